@@ -124,7 +124,10 @@ impl<M: StateMachine> Applier<M> {
             self.checksums.add_entry(entry.at.index, self.time, entry.time);
             match &entry.payload {
                 Payload::Empty => {}
-                Payload::Membership(membership) => self.membership = Arc::clone(membership),
+                Payload::Membership(membership) => {
+                    self.sessions.end_all_but(membership);
+                    self.membership = Arc::clone(membership);
+                }
                 Payload::Command(command) => {
                     if let Some(response) = self.apply_command(&mut machine, entry, command) {
                         responses.push(response);

@@ -238,6 +238,8 @@ impl Consensus {
         match &self.role {
             Role::Follower(follower) => follower.patience,
             Role::Candidate(candidate) => candidate.patience,
+            // A founder sends nothing before its first write has ended.
+            Role::Leader(_) if self.writes.durable() == 0 => self.settings.heartbeat,
             Role::Leader(leader) => leader.next_heartbeat,
         }
     }
@@ -313,10 +315,20 @@ impl Consensus {
         self.can_vote = can_vote;
     }
 
+    /// Asks for a write, although nothing has changed.
+    pub(crate) fn force_write(&mut self) {
+        self.is_state_unwritten = true;
+    }
+
     /// Returns whether the log on the disk has an entry.
     pub(crate) fn has_on_disk(&self, at: Position) -> bool {
         let is_same = at.index <= self.commit || self.log.term(at.index) == Some(at.term);
         is_same && at.index <= self.writes.durable()
+    }
+
+    /// Returns how long no write has ended although one is under way.
+    pub(crate) fn disk_stalled(&self) -> Duration {
+        self.writes.stalled()
     }
 
     fn is_member(&self, sender: Sender) -> bool {

@@ -7,8 +7,10 @@ mod accepted;
 mod addresses;
 pub(crate) mod changes;
 mod clock;
+mod compaction;
 mod comparison;
 mod founding;
+mod installation;
 pub(crate) mod jobs;
 pub(crate) mod packet;
 mod proposals;
@@ -20,7 +22,7 @@ mod tests;
 pub(crate) mod transfers;
 mod turn;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -39,6 +41,7 @@ use crate::engine::jobs::{ApplyJob, LogJob, SnapshotJob};
 use crate::engine::packet::{Content, Packet};
 use crate::engine::proposals::Proposals;
 use crate::engine::recovery::Recovery;
+use crate::engine::report::Stalls;
 use crate::engine::routes::Routes;
 use crate::engine::transfers::Transfers;
 use crate::engine::turn::{empty_log, log_after};
@@ -46,6 +49,9 @@ use crate::entry::{Position, SessionId, Timestamp};
 use crate::membership::{Address, ClusterId, DiskId};
 use crate::rules::Rule;
 use crate::storage::Recovered;
+
+/// The engine has a turn at least this often.
+const LONGEST_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
@@ -61,11 +67,13 @@ pub(crate) struct LogLimits {
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly
     /// behind.
     pub keep: usize,
+    /// How many bytes of a snapshot travel in one message.
+    pub chunk: u64,
 }
 
 impl Default for LogLimits {
     fn default() -> Self {
-        Self { snapshot_after: 64 << 20, keep: 16 << 20 }
+        Self { snapshot_after: 64 << 20, keep: 16 << 20, chunk: 256 << 10 }
     }
 }
 
@@ -78,6 +86,10 @@ pub(crate) enum Exclusion {
     Replaced,
     #[error("the server was removed from the cluster")]
     Removed,
+    #[error(
+        "the data folder belongs to another cluster than most servers in the configuration; check its path"
+    )]
+    OtherCluster,
 }
 
 /// What the caller has to do. Each list is in order.
@@ -115,7 +127,7 @@ pub(crate) struct Engine {
     exclusion: Option<Exclusion>,
     addresses: Addresses,
     /// The servers that belong to other clusters.
-    strangers: BTreeMap<Pid, ClusterId>,
+    strangers: BTreeSet<Pid>,
     consensus: Consensus,
     proposals: Proposals,
     accepted: Accepted,
@@ -130,6 +142,11 @@ pub(crate) struct Engine {
     /// The bytes of the entries since the last snapshot.
     since_snapshot: usize,
     is_capturing: bool,
+    /// The latest snapshot could not be sent, so the server needs a new one.
+    is_snapshot_damaged: bool,
+    /// How long the full log has waited for a snapshot.
+    log_full_for: Duration,
+    stalls: Stalls,
     /// When the server may take a snapshot again.
     next_capture: Duration,
     /// A snapshot from the leader replaces the log. Until then, the consensus must not change.
@@ -173,11 +190,11 @@ impl Engine {
             addresses,
             newcomers: BTreeMap::new(),
             reconfiguration: None,
-            recovery: has_lost_entries.then(Recovery::default),
+            recovery: has_lost_entries.then(|| Recovery::new(start)),
             loneliness: Duration::ZERO,
             has_led: false,
             exclusion: None,
-            strangers: BTreeMap::new(),
+            strangers: BTreeSet::new(),
             consensus,
             proposals: Proposals::new(id),
             accepted: Accepted::default(),
@@ -189,6 +206,9 @@ impl Engine {
             snapshot: snapshot.map(|(header, size)| (header.at, size)),
             since_snapshot: 0,
             is_capturing: false,
+            is_snapshot_damaged: false,
+            log_full_for: Duration::ZERO,
+            stalls: Stalls::default(),
             next_capture: Duration::ZERO,
             is_installing: false,
             clock: Clock::default(),
@@ -218,10 +238,13 @@ impl Engine {
     /// Lets time pass: see [`Consensus::advance`]. `now` is the wall clock. It may jump.
     pub(crate) fn advance(&mut self, elapsed: Duration, now: Timestamp) {
         self.clock.advance(elapsed, now, self.consensus.log().last_time());
+        // After a pause of the process, the messages that have arrived meanwhile come first.
+        let elapsed = elapsed.min(2 * LONGEST_WAIT);
         if !self.is_installing {
             self.consensus.advance(elapsed);
         }
-        self.next_capture = self.next_capture.saturating_sub(elapsed);
+        self.advance_compaction(elapsed);
+        self.advance_stalls(elapsed);
         self.proposals.advance(elapsed);
         self.routes.advance(elapsed);
         self.comparison.advance(elapsed);
@@ -244,6 +267,9 @@ impl Engine {
     /// Notes that a peer is down, or that the two servers do not hear each other.
     pub(crate) fn disconnected(&mut self, pid: Pid) {
         self.routes.disconnect(pid);
+        if self.routes.reaches(pid) {
+            return self.returned(pid);
+        }
         self.consensus.disconnected(pid);
         if self.transfers.end(pid) {
             self.consensus.snapshot_ended(pid, None);
@@ -254,6 +280,7 @@ impl Engine {
     pub(crate) fn returned(&mut self, pid: Pid) {
         if self.consensus.is_leader() {
             self.consensus.disconnected(pid);
+            self.transfers.note_lost(pid);
         } else if self.consensus.leader() == Some(pid) {
             self.proposals.note_lost();
         }
@@ -261,7 +288,10 @@ impl Engine {
 
     /// Returns when [`advance`](Self::advance) has something to do.
     pub(crate) fn next_timeout(&self) -> Duration {
-        self.consensus.next_timeout()
+        if self.is_installing {
+            return LONGEST_WAIT;
+        }
+        self.consensus.next_timeout().min(LONGEST_WAIT)
     }
 
     /// Returns the server that should lead when this leader stops.
@@ -276,11 +306,10 @@ impl Engine {
             return self.forward(packet);
         }
         let Packet { cluster, from, to, content, .. } = packet;
-        let is_other = |other: &ClusterId| self.cluster.is_some_and(|own| own != *other);
-        if let Some(other) = cluster.filter(is_other) {
-            self.strangers.insert(from.pid, other);
-            return;
+        if cluster.zip(self.cluster).is_some_and(|(other, own)| other != own) {
+            return self.meet_stranger(from.pid, &content);
         }
+        self.strangers.remove(&from.pid);
         if to.disk.is_some_and(|disk| disk != self.me.disk) && !Rule::RefuseOtherDisks.is_off() {
             // A sender that is behind can still know a former server with this pid.
             if self.consensus.leader().is_none() {
@@ -308,10 +337,12 @@ impl Engine {
         match content {
             Content::Greeting(_) => {}
             Content::Consensus(message) => {
-                let has_entries =
-                    matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty());
-                // The leader sends the entries again when this server has room.
-                let has_room = !has_entries || !self.is_behind();
+                let has_room = match &message.body {
+                    // The leader sends the entries again when this server has room.
+                    Body::Append { entries, .. } => entries.is_empty() || !self.is_behind(),
+                    Body::StandNow => !self.is_log_full(),
+                    _ => true,
+                };
                 if has_room && !self.is_installing {
                     self.consensus.receive(from, message);
                 }
@@ -324,8 +355,8 @@ impl Engine {
             Content::Target(request) => self.take_target(request),
             Content::AmIRemoved => self.answer_loneliness(from),
             Content::Removed { index } => self.note_removal(index),
-            Content::Lost => self.answer_loss(from.pid),
-            Content::Regain { last } => self.take_answer(last),
+            Content::Lost { start } => self.answer_loss(from.pid, start),
+            Content::Regain { start, last } => self.take_answer(start, last),
             Content::Checksums { latest } => self.compare(from.pid, &latest),
             Content::Offer { snapshot, size } => self.answer_offer(from.pid, snapshot, size),
             Content::Chunk { snapshot, offset, data } => {
@@ -334,6 +365,7 @@ impl Engine {
                     self.output.snapshots.push(SnapshotJob::Add { from, snapshot, offset, data });
                 }
             }
+            Content::Rejected { snapshot } => self.abandon_transfer(from.pid, snapshot),
             Content::Received { snapshot, offset } => {
                 if self.transfers.confirm(from.pid, snapshot, offset) {
                     self.consensus.snapshot_ended(from.pid, Some(snapshot.index));

@@ -20,6 +20,11 @@ pub enum Event {
     Members(Vec<Pid>),
     /// This server has written a snapshot that contains all entries up to this index.
     Snapshot(u64),
+    /// This server was far behind, and has got a snapshot up to this index from the leader.
+    SnapshotReceived(u64),
+    /// A snapshot could not be written. The server tries again in five seconds. Meanwhile its log grows up to
+    /// its limit.
+    SnapshotFailed(String),
     /// The disk has no room for further entries. The server continues once it has room again. Until then,
     /// it neither leads nor acknowledges commands.
     DiskFull(String),
@@ -46,6 +51,10 @@ impl fmt::Display for Event {
             Self::Leader(None) => f.write_str("there is no leader"),
             Self::Members(pids) => write!(f, "the members are {}", list(pids)),
             Self::Snapshot(index) => write!(f, "a snapshot contains all entries up to {index}"),
+            Self::SnapshotReceived(index) => {
+                write!(f, "the leader has sent a snapshot with all entries up to {index}")
+            }
+            Self::SnapshotFailed(cause) => write!(f, "cannot write a snapshot: {cause}"),
             Self::DiskFull(cause) => write!(f, "the disk is full: {cause}"),
             Self::LostEntries(cause) => {
                 write!(f, "the disk has lost entries, and the leader sends them again: {cause}")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use raft_cluster::Pid;
+use raft_cluster::{Config, Pid};
 
 /// A random number that identifies a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,6 +38,12 @@ pub(crate) struct Address {
 }
 
 impl Address {
+    /// Returns what a configuration says about a server.
+    pub(crate) fn of(config: &Config, pid: Pid) -> Self {
+        let public_keys = config.public_keys(pid).iter().map(ToString::to_string).collect();
+        Self { url: config.url(pid).unwrap_or_default().to_owned(), public_keys }
+    }
+
     /// Returns whether a server with this address must have replaced the one with the other.
     pub(crate) fn replaces(&self, other: &Self) -> bool {
         self.url == other.url || self.public_keys.iter().any(|key| other.public_keys.contains(key))

@@ -8,7 +8,9 @@ use crate::engine::routes::tests as routes;
 use crate::rules::{ALL, Rule};
 use crate::sessions::tests as sessions;
 use crate::storage::tests::{crashes, damage, disk_errors, snapshots as files};
-use crate::testing::tests::{changes, commands, partitions, scenarios, snapshots};
+use crate::testing::tests::{
+    changes, commands, comparison, disks, load, partitions, scenarios, snapshots,
+};
 
 /// Returns a scenario that fails without a rule.
 #[rustfmt::skip]
@@ -71,6 +73,11 @@ fn scenario(rule: Rule) -> fn() {
         Rule::RestoreBeforeNext => snapshots::a_snapshot_is_restored_before_the_next_one_arrives,
         Rule::OfferLatestSnapshot => snapshots::a_late_snapshot_does_not_hide_a_newer_one,
         Rule::SnapshotsMakeRoom => snapshots::a_snapshot_makes_room_on_a_full_disk,
+        Rule::KeepLogForFollowers => load::a_large_state_is_sent_once_and_disturbs_nobody,
+        Rule::HandOverFullLog => load::a_leader_whose_state_machine_hangs_hands_over,
+        Rule::ReplaceDamagedSnapshot => disks::a_leader_replaces_its_damaged_snapshot,
+
+        Rule::CompareResponses => comparison::an_odd_server_is_named_after_a_single_command,
     }
 }
 

@@ -18,7 +18,6 @@ use crate::event::Event;
 use crate::machine::StateMachine;
 pub use crate::replica::builder::Builder;
 use crate::replica::builder::addresses;
-pub(crate) use crate::replica::builder::random;
 pub use crate::replica::error::{
     ProposeError, ReadError, ReconfigureError, StartError, TransferError,
 };
@@ -32,6 +31,8 @@ pub(crate) const MAX_COMMAND: usize = 8 << 20;
 ///
 /// All methods take `&self`, so threads can share a replica in an [`Arc`]. The server runs until
 /// [`shutdown`](Self::shutdown) or until the handle is dropped.
+///
+/// The state machine, and closures that read it, must not call the replica. Such a call panics.
 #[derive(Debug)]
 #[must_use = "a replica stops when its handle is dropped"]
 pub struct Replica<M: StateMachine> {
@@ -39,6 +40,8 @@ pub struct Replica<M: StateMachine> {
     pub(crate) common: Arc<Common>,
     threads: Mutex<Option<Threads>>,
     events: Receiver<Event>,
+    /// The configuration with which the server has started.
+    config: Config,
     timeout: Duration,
     #[cfg(feature = "prometheus")]
     pub(crate) source: crate::prometheus::Source,
@@ -150,7 +153,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Reads the copy of this server at once. It can be behind, by about a heartbeat or by as long as the
-    /// server is cut off.
+    /// server is cut off. After a start, it has the first state until the server has read its data folder and
+    /// heard the leader. The call blocks while the state machine applies commands or restores a snapshot.
     ///
     /// # Panics
     ///
@@ -163,10 +167,11 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the server does not lead within two seconds. The old leader then continues.
+    /// If the server does not lead within a second. The old leader then continues.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
-        const PATIENCE: Duration = Duration::from_secs(2);
+        const PATIENCE: Duration = Duration::from_secs(1);
         const POLL: Duration = Duration::from_millis(10);
+        assert_outside();
         let _ = self.common.inputs.send(Input::TransferLeadership(to));
         for _ in 0..PATIENCE.as_millis() / POLL.as_millis() {
             let status = self.status();
@@ -195,6 +200,11 @@ impl<M: StateMachine> Replica<M> {
     /// After [`TimedOut`](ReconfigureError::TimedOut), the change continues if the cluster had a leader when you
     /// called this. Call this again to wait longer.
     pub fn reconfigure(&self, config: &Config) -> Result<(), ReconfigureError> {
+        let has_keys =
+            |config: &Config| config.pids().iter().any(|&pid| config.public_key(pid).is_some());
+        if config.cluster() != self.config.cluster() || has_keys(config) != has_keys(&self.config) {
+            return Err(ReconfigureError::OtherCluster);
+        }
         // If this server does not know the last change yet, it would take that for a competing one.
         self.read(|_| ()).map_err(|error| match error {
             ReadError::TimedOut => ReconfigureError::TimedOut,
@@ -217,6 +227,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the state of this server. Its `Display` says in words why the cluster makes no progress.
     pub fn status(&self) -> Status {
+        assert_outside();
         self.common.status()
     }
 
@@ -238,14 +249,22 @@ impl<M: StateMachine> Replica<M> {
     /// Stops the server, and waits until it has ended. A leader hands over first, for at most half a
     /// second. Later calls fail with `Stopped`.
     ///
+    /// If the disk or the state machine hangs, this returns after three seconds, and the report says so. The
+    /// data folder stays locked until the blocked thread ends.
+    ///
     /// Dropping the replica does the same.
     pub fn shutdown(&self) -> Report {
+        assert_outside();
+        self.stop();
+        Report { failure: self.common.failure.get().map(ToString::to_string) }
+    }
+
+    fn stop(&self) {
         let _ = self.common.inputs.send(Input::Stop);
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(threads) = threads.take() {
-            threads.join();
+        if let Some(Err(failure)) = threads.take().map(Threads::join) {
+            self.common.fail(failure);
         }
-        Report { failure: self.common.failure.get().map(ToString::to_string) }
     }
 
     fn wake(&self, must_wake: bool) {
@@ -258,7 +277,7 @@ impl<M: StateMachine> Replica<M> {
 
 impl<M: StateMachine> Drop for Replica<M> {
     fn drop(&mut self) {
-        self.shutdown();
+        self.stop();
     }
 }
 
@@ -266,7 +285,7 @@ impl<M: StateMachine> Drop for Replica<M> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// Why the server had stopped by itself before, such as a disk that failed.
+    /// Why the server had stopped by itself before, such as a disk that failed, or which thread has not ended.
     pub failure: Option<String>,
 }
 
@@ -283,6 +302,7 @@ impl Pending {
     /// [`TimedOut`](ProposeError::TimedOut) gives the pending command back. [`Stopped`](ProposeError::Stopped)
     /// means that the server has stopped, and the command may have been applied.
     pub fn wait(self, timeout: Duration) -> Result<Bytes, ProposeError> {
+        assert_outside();
         match self.0.wait(timeout) {
             Ok(Some(response)) => Ok(response),
             Ok(None) => Err(ProposeError::Stopped),

@@ -133,6 +133,15 @@ rules! {
     OfferLatestSnapshot,
     /// A new snapshot makes room for a log that waits for it.
     SnapshotsMakeRoom,
+    /// The next snapshot waits for a follower that catches up.
+    KeepLogForFollowers,
+    /// A leader that cannot make room in its log hands over.
+    HandOverFullLog,
+    /// A leader whose snapshot is damaged writes a new one.
+    ReplaceDamagedSnapshot,
+
+    /// The servers compare what their state machines respond.
+    CompareResponses,
 }
 
 impl Rule {

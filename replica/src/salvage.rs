@@ -10,8 +10,8 @@ use crate::engine::jobs::ApplyJob;
 use crate::entry::SessionId;
 use crate::machine::StateMachine;
 use crate::membership::DiskId;
-use crate::replica::{StartError, random};
-use crate::storage::{Folder, Recovered, Storage};
+use crate::replica::StartError;
+use crate::storage::{Folder, Inspection, Recovered, Snapshots};
 use crate::workers::ApplyWorker;
 
 /// The state that [`salvage`] has found.
@@ -25,6 +25,8 @@ pub struct Salvaged<M> {
     pub index: u64,
     /// The term of the last command.
     pub term: u64,
+    /// The folder is damaged. The state lacks all commands from the damaged place on.
+    pub is_damaged: bool,
 }
 
 /// Reads the state from the data folder of a server that does not run, after a majority of the servers was
@@ -32,6 +34,7 @@ pub struct Salvaged<M> {
 ///
 /// `machine` is the state before the first command. The result has all commands that this server had received,
 /// even if they were never answered. It lacks answered commands if this server had not received them.
+/// The data in the folder stays as it is.
 ///
 /// ```no_run
 /// # use raft_replica::{Bytes, Entry, Pid, Snapshot, StateMachine};
@@ -49,7 +52,7 @@ pub struct Salvaged<M> {
 ///
 /// # Errors
 ///
-/// If the folder cannot be read, is in use, or belongs to another server.
+/// If the folder is empty, cannot be read, is in use, or belongs to another server.
 pub fn salvage<M: StateMachine>(
     pid: Pid,
     folder: impl AsRef<Path>,
@@ -57,15 +60,20 @@ pub fn salvage<M: StateMachine>(
 ) -> Result<Salvaged<M>, StartError> {
     let path = folder.as_ref();
     let error = |source| StartError::Folder { folder: path.to_owned(), source };
+    // `Folder::open` would create a folder that is missing.
+    path.read_dir().map_err(|source| error(source.into()))?;
     let files = Folder::open(path).map_err(|source| error(source.into()))?;
-    let opened = Storage::open(files, pid, DiskId(random()?));
-    let (storage, _, recovered) = opened.map_err(|source| error(source.into()))?;
-    let Recovered { disk, start, snapshot, entries, .. } = recovered;
+    let inspection = Inspection::new(files.clone(), pid, DiskId::default());
+    let recovered = inspection.map_err(|source| error(source.into()))?.into_recovered();
+    let Recovered { disk, start, snapshot, entries, has_lost_entries, .. } = recovered;
+    if start == 1 {
+        return Err(error("no server has used it".into()));
+    }
     let snapshot = snapshot.map(|(header, _)| header.at);
     let last = entries.last().map(|entry| entry.at).or(snapshot).unwrap_or_default();
     let shared = Arc::new(Shared::new(machine));
     let own = SessionId { disk, start };
-    let mut worker = ApplyWorker::new(Arc::clone(&shared), own, storage.snapshots());
+    let mut worker = ApplyWorker::new(Arc::clone(&shared), own, Snapshots::new(files));
     let restore = snapshot.map(ApplyJob::Restore);
     for job in restore.into_iter().chain([ApplyJob::Apply(entries)]) {
         worker.run(job).map_err(|source| error(source.into()))?;
@@ -73,5 +81,5 @@ pub fn salvage<M: StateMachine>(
     drop(worker);
     let machine = Arc::into_inner(shared).map(Shared::into_inner);
     let machine = machine.ok_or_else(|| error("the state machine is still in use".into()))?;
-    Ok(Salvaged { machine, index: last.index, term: last.term })
+    Ok(Salvaged { machine, index: last.index, term: last.term, is_damaged: has_lost_entries })
 }

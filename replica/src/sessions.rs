@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::entry::{Command, SessionId};
-use crate::membership::DiskId;
+use crate::membership::{DiskId, Membership};
 use crate::rules::Rule;
 
 /// The sessions of all servers, by their data folders. They are part of the replicated state.
@@ -57,6 +57,21 @@ impl Sessions {
         let session = self.sessions.entry(command.session.disk).or_default();
         session.applied = command.number;
         session.responses.push_back(response);
+    }
+
+    /// Drops the responses for servers that are no members. Their numbers stay, so that late copies of their
+    /// commands are skipped.
+    pub(crate) fn end_all_but(&mut self, membership: &Membership) {
+        for (disk, session) in &mut self.sessions {
+            if membership.members.values().all(|member| member.disk != *disk) {
+                session.responses = VecDeque::new();
+            }
+        }
+    }
+
+    /// Returns the number of the last command of a process whose response is no longer kept.
+    pub(crate) fn dropped(&self, id: SessionId) -> u64 {
+        self.get(id).map_or(0, |session| session.applied - session.responses.len() as u64)
     }
 
     /// Returns the number of the last applied command of a process.
@@ -117,6 +132,15 @@ pub(crate) mod tests {
         assert!(offer(&mut sessions, &command(7, 5, 4)));
         let kept: Vec<u64> = sessions.responses(command(7, 1, 0).session).map(|(n, _)| n).collect();
         assert_eq!(kept, [5]);
+    }
+
+    #[test]
+    fn a_removed_server_leaves_no_responses_and_repeats_no_commands() {
+        let (mut sessions, command) = (Sessions::default(), command(7, 1, 0));
+        assert!(offer(&mut sessions, &command));
+        sessions.end_all_but(&Membership::default());
+        assert_eq!(sessions.responses(command.session).count(), 0);
+        assert!(!offer(&mut sessions, &command));
     }
 
     #[test]

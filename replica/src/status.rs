@@ -81,10 +81,26 @@ pub enum Problem {
     NotMember,
     /// These servers belong to another cluster.
     OtherCluster(Vec<Pid>),
-    /// No server has the votes of a majority.
+    /// There is no leader, and this server does not reach these servers, not even through others. Without
+    /// them there is no majority.
+    Unreachable(Vec<Pid>),
+    /// There is no leader although a majority is connected. An election is under way, or other servers have a
+    /// problem.
     NoLeader,
-    /// This server leads, and these servers do not answer. Without them there is no majority.
+    /// This server leads, and these servers do not write its entries. Without them there is no majority.
     NoMajority(Vec<Pid>),
+    /// This leader sends no new commits. Its own status says why: it may first send a snapshot.
+    LeaderStalled(Pid),
+    /// The disk of this server is full or hangs.
+    DiskStalled,
+    /// The disk has lost entries. The server does not vote until a leader has sent them again.
+    LostEntries,
+    /// The state machine restores a snapshot.
+    Restoring,
+    /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
+    StateMachineStalled,
+    /// The log is full, and the snapshot that makes room is not written yet.
+    LogFull,
     /// The server has stopped for this reason.
     Stopped(String),
 }
@@ -119,7 +135,7 @@ impl fmt::Display for Status {
         if self.problem.is_none() {
             write!(f, ", {} entries committed, {} applied", self.committed, self.applied)?;
             if !self.adding.is_empty() {
-                write!(f, ", adds {}", list(&self.adding))?;
+                write!(f, ", waits for {} to run and catch up", list(&self.adding))?;
             }
         }
         if !self.differing.is_empty() {
@@ -144,10 +160,29 @@ impl fmt::Display for Problem {
             Self::OtherCluster(pids) => {
                 write!(f, "the data folder belongs to another cluster than that of {}", list(pids))
             }
-            Self::NoLeader => f.write_str("no leader: no server has the votes of a majority"),
-            Self::NoMajority(pids) => {
-                write!(f, "no majority: this server leads, but does not hear {}", list(pids))
+            Self::Unreachable(pids) => {
+                write!(f, "no leader: this server has no connection with {}", list(pids))
             }
+            Self::NoLeader => f.write_str(
+                "no leader, although a majority is connected; if this lasts, see the status of the others",
+            ),
+            Self::NoMajority(pids) => {
+                write!(f, "no majority: this server leads, and waits for the disks of {}", list(pids))
+            }
+            Self::LeaderStalled(pid) => {
+                write!(f, "waits for entries or a snapshot from server {pid}; if this lasts, see its status")
+            }
+            Self::DiskStalled => f.write_str("the disk is full or hangs; free some space, or check it"),
+            Self::LostEntries => f.write_str(
+                "the disk has lost entries; this server does not vote until a leader has sent them again",
+            ),
+            Self::Restoring => f.write_str("the state machine restores a snapshot"),
+            Self::StateMachineStalled => f.write_str(
+                "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",
+            ),
+            Self::LogFull => f.write_str(
+                "the log is full until a snapshot is written; if this lasts, check the space on the disk",
+            ),
             Self::Stopped(reason) => write!(f, "stopped: {reason}"),
         }
     }

@@ -3,11 +3,12 @@
 //! | file | content |
 //! |---|---|
 //! | `identity` | whose folder this is: see [`identity`] |
+//! | `cluster` | the name of the cluster, if it has one |
 //! | `lock` | locked while a process uses the folder |
 //! | `00000001.log` … | segments of the log. Each has its full size from the beginning, and zeros at its end |
 //! | `000000000700-3.snapshot` | the [snapshot](snapshot_file) up to entry 700, which has term 3 |
 //! | `*.new`, `*.incoming` | unfinished files |
-//! | `*.damaged` | segments that could not be read. They are kept until the server has got the entries back |
+//! | `*.damaged` | files that could not be read. They are kept until the first start after the server has recovered |
 //!
 //! The log consists of [batches](batch). Each one is written in one piece and then synced, and the
 //! next one is written only afterwards. In the log, an entry replaces everything from its index on.
@@ -41,16 +42,14 @@ use batch::Header;
 use segment::{Needed, Segment};
 use upkeep::Shared;
 
-#[cfg(feature = "testing")]
-pub(crate) use error::OpenError;
-pub(crate) use error::WriteError;
+pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::{File, Files};
 pub(crate) use folder::Folder;
-pub(crate) use open::Recovered;
+pub(crate) use open::{Inspection, Recovered};
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::Snapshots;
-pub(crate) use transfer::{IncomingSnapshot, OutgoingSnapshot};
+pub(crate) use transfer::IncomingSnapshot;
 pub(crate) use upkeep::Upkeep;
 
 /// The memory that the log keeps for the next batch, in bytes.

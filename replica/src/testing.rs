@@ -45,6 +45,7 @@
 
 #![allow(clippy::panic, clippy::expect_used, reason = "a test that goes wrong must panic")]
 
+mod agenda;
 mod cluster;
 mod explore;
 mod faults;

@@ -17,11 +17,13 @@ mod network;
 mod workers;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 use std::{io, panic};
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use raft_cluster::{Config, Mailbox, Pid, Server};
 
 use crate::applier::Shared;
@@ -40,11 +42,14 @@ use crate::threads::links::Links;
 use crate::threads::network::Network;
 use crate::workers::{ApplyWorker, LogWorker, SnapshotWorker};
 
+/// How long a shutdown waits for the threads.
+const SHUTDOWN: Duration = Duration::from_secs(3);
+
 /// What wakes the engine, besides messages from other servers.
 pub(crate) enum Input {
     /// There are new commands, reads or urgent reports.
     Wake,
-    /// Another thread had to stop. [`Shared`] has the reason.
+    /// Another thread had to stop. [`Common`] has the reason.
     Failed,
     TransferLeadership(Pid),
     /// Makes the cluster consist of these servers.
@@ -68,6 +73,7 @@ pub(crate) struct Common {
     pub events: Mutex<Option<Sender<Event>>>,
     /// Why the server has stopped by itself.
     pub failure: OnceLock<Failure>,
+    has_ended: AtomicBool,
 }
 
 /// Why a server cannot continue.
@@ -79,7 +85,9 @@ pub(crate) enum Failure {
         "the log cannot be written: {0}; replace the disk, then the server by one with a new pid"
     )]
     Log(io::Error),
-    #[error("the latest snapshot cannot be restored: {0}")]
+    #[error(
+        "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
+    )]
     Restore(io::Error),
     #[error("the state machine has panicked at entry {0}; correct it, and start the server again")]
     StateMachine(u64),
@@ -87,6 +95,8 @@ pub(crate) enum Failure {
     Network(String),
     #[error("the thread {0} of the server has panicked, which is a mistake in this library")]
     Thread(String),
+    #[error("the disk or the state machine hangs, so these threads have not ended: {0}")]
+    Blocked(String),
 }
 
 impl Common {
@@ -99,6 +109,7 @@ impl Common {
             reports,
             events: Mutex::new(Some(events)),
             failure: OnceLock::new(),
+            has_ended: AtomicBool::new(false),
         }
     }
 
@@ -143,13 +154,14 @@ impl Common {
 
     /// Ends all calls, and the channel of events.
     pub(crate) fn end(&self) {
+        self.has_ended.store(true, Ordering::Release);
         self.reads.end();
         self.submissions.end();
         self.events().take();
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.submissions.has_ended()
+        self.has_ended.load(Ordering::Acquire)
     }
 }
 
@@ -157,6 +169,8 @@ impl Common {
 #[derive(Debug)]
 pub(crate) struct Threads {
     handles: Vec<JoinHandle<()>>,
+    /// Disconnects when the last thread ends.
+    running: Receiver<()>,
 }
 
 /// What the threads start with.
@@ -195,14 +209,16 @@ impl Threads {
         };
         let (for_log, for_apply, for_snapshots) =
             (Arc::clone(&common), Arc::clone(&common), Arc::clone(&common));
+        let (runs, running) = bounded(0);
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let common = Arc::clone(&common);
+            let (common, runs) = (Arc::clone(&common), runs.clone());
             thread::Builder::new().name(format!("{name}-{pid}")).spawn(move || {
                 let result = panic::catch_unwind(panic::AssertUnwindSafe(run));
                 if result.is_err() {
                     let name = thread::current().name().unwrap_or_default().to_owned();
                     common.fail(Failure::Thread(name));
                 }
+                drop(runs);
             })
         };
         let handles = vec![
@@ -225,14 +241,18 @@ impl Threads {
                 }),
             )?,
         ];
-        Ok(Self { handles })
+        Ok(Self { handles, running })
     }
 
-    /// Waits until all threads have ended.
-    pub(crate) fn join(self) {
-        for handle in self.handles {
-            // `spawn` catches panics.
-            let _ = handle.join();
+    /// Waits until all threads have ended. Leaves blocked ones behind, and names them.
+    pub(crate) fn join(self) -> Result<(), Failure> {
+        if self.running.recv_timeout(SHUTDOWN) == Err(RecvTimeoutError::Timeout) {
+            let blocked = self.handles.iter().filter(|handle| !handle.is_finished());
+            let names: Vec<&str> = blocked.filter_map(|handle| handle.thread().name()).collect();
+            return Err(Failure::Blocked(names.join(", ")));
         }
+        // `spawn` catches panics.
+        self.handles.into_iter().for_each(|handle| drop(handle.join()));
+        Ok(())
     }
 }

@@ -16,7 +16,7 @@ use crate::engine::packet::{Commands, Content, Greeting, Packet, Receiver, Targe
 use crate::entry::{LogEntry, Position};
 
 /// The version of the protocol. All servers of a cluster must use the same one.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 impl Packet {
     pub(crate) fn to_bytes(&self) -> Bytes {
@@ -131,10 +131,11 @@ variants!(Content {
     5 Received { snapshot, offset } [snapshot offset]
     6 Target (request) [request]
     7 Removed { index } [index]
-    8 Lost {} []
-    9 Regain { last } [last]
+    8 Lost { start } [start]
+    9 Regain { start, last } [start last]
     10 AmIRemoved {} []
     11 Checksums { latest } [latest]
+    12 Rejected { snapshot } [snapshot]
 });
 
 variants!(Greeting {
@@ -215,9 +216,10 @@ mod tests {
             Content::Received { snapshot: position, offset: 5 },
             Content::Target(TargetRequest { before: 1, id: 2, servers: [].into() }),
             Content::Removed { index: 3 },
-            Content::Lost,
+            Content::Rejected { snapshot: position },
+            Content::Lost { start: 2 },
             Content::AmIRemoved,
-            Content::Regain { last: position },
+            Content::Regain { start: 2, last: position },
             Content::Checksums { latest: vec![Checksum { first: 1, last: 9, value: 1 << 60 }] },
         ];
         contents.map(packet).into_iter().chain([append(&[5, 6])]).collect()

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_cluster::Pid;
@@ -17,7 +17,10 @@ use crate::histogram::Histogram;
 use crate::machine::{Snapshot, StateMachine};
 use crate::rules::Rule;
 use crate::snapshot::SnapshotHeader;
-use crate::storage::{Files, IncomingSnapshot, OutgoingSnapshot, Snapshots, Storage, WriteError};
+use crate::storage::{Files, IncomingSnapshot, Snapshots, Storage, WriteError};
+
+/// How long the log waits for room on a full disk before it tries again.
+pub(crate) const NO_ROOM: Duration = Duration::from_millis(500);
 
 /// Writes the log.
 pub(crate) struct LogWorker<F: Files> {
@@ -149,14 +152,14 @@ impl<M: StateMachine, F: Files> ApplyWorker<M, F> {
 /// Writes, reads and receives snapshots.
 pub(crate) struct SnapshotWorker<F: Files> {
     snapshots: Snapshots<F>,
-    /// The snapshot that is being sent, to one or more servers.
-    outgoing: Option<(Position, OutgoingSnapshot<F::File>)>,
+    /// The index of the last snapshot that has arrived.
+    completed: u64,
     incoming: Option<(Position, IncomingSnapshot<F>)>,
 }
 
 impl<F: Files> SnapshotWorker<F> {
     pub(crate) fn new(snapshots: Snapshots<F>) -> Self {
-        Self { snapshots, outgoing: None, incoming: None }
+        Self { snapshots, completed: 0, incoming: None }
     }
 
     /// Does a job. Nothing depends on a single attempt, so an error only ends this one.
@@ -165,19 +168,24 @@ impl<F: Files> SnapshotWorker<F> {
             SnapshotJob::Create(header, snapshot) => {
                 let at = header.at;
                 let created = self.create(&header, snapshot);
-                Some(created.map_or(Done::NotCreated, |size| Done::Created { snapshot: at, size }))
+                Some(
+                    created
+                        .map_or_else(Done::NotCreated, |size| Done::Created { snapshot: at, size }),
+                )
             }
             SnapshotJob::Read(request) => Some(Done::Read(request, self.read(&request).ok())),
-            SnapshotJob::Receive { from, snapshot, size } => {
+            // The engine does not know yet that a snapshot has arrived. A further one would replace its file.
+            SnapshotJob::Receive { known, .. } if known < self.completed => None,
+            SnapshotJob::Receive { from, snapshot, size, .. } => {
                 self.receive(snapshot, size).ok()?;
                 self.report(from, snapshot)
             }
             SnapshotJob::Add { from, snapshot, offset, data } => {
                 let (at, incoming) = self.incoming.as_mut()?;
-                if *at == snapshot
-                    && incoming.received() == offset
-                    && incoming.write(&data).is_err()
-                {
+                if *at != snapshot || offset < incoming.received() {
+                    return None;
+                }
+                if offset == incoming.received() && incoming.write(&data).is_err() {
                     self.incoming = None;
                 }
                 self.report(from, snapshot)
@@ -191,20 +199,15 @@ impl<F: Files> SnapshotWorker<F> {
         file.finish()
     }
 
-    fn read(&mut self, request: &ChunkRequest) -> io::Result<Bytes> {
-        if self.outgoing.as_ref().is_none_or(|(at, _)| *at != request.snapshot) {
-            self.outgoing = Some((request.snapshot, self.snapshots.send(request.snapshot)?));
-        }
+    fn read(&self, request: &ChunkRequest) -> io::Result<Bytes> {
         let length = usize::try_from(request.length).unwrap_or(usize::MAX);
-        match &self.outgoing {
-            Some((_, outgoing)) => outgoing.read(request.offset, length),
-            None => Ok(Bytes::new()),
-        }
+        let chunk = self.snapshots.send(request.snapshot)?.read(request.offset, length)?;
+        if chunk.len() == length { Ok(chunk) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
     /// Begins to receive a snapshot, unless it arrives already.
     fn receive(&mut self, snapshot: Position, size: u64) -> io::Result<()> {
-        if self.incoming.as_ref().is_none_or(|(at, _)| *at != snapshot) {
+        if self.incoming.as_ref().is_none_or(|(at, file)| (*at, file.size()) != (snapshot, size)) {
             self.incoming = None;
             self.incoming = Some((snapshot, self.snapshots.receive(snapshot, size)?));
         }
@@ -220,10 +223,15 @@ impl<F: Files> SnapshotWorker<F> {
             self.incoming = Some((snapshot, incoming));
             return Some(Done::Received { from, snapshot, offset });
         }
-        // A damaged snapshot begins again from the start.
-        Some(match incoming.finish() {
-            Ok(header) => Done::Completed { from, size: offset, header },
-            Err(_) => Done::Received { from, snapshot, offset: 0 },
-        })
+        match incoming.finish() {
+            Ok(header) => {
+                self.completed = self.completed.max(snapshot.index);
+                Some(Done::Completed { from, size: offset, header })
+            }
+            Err(error) => {
+                let is_damaged = error.kind() == io::ErrorKind::InvalidData;
+                is_damaged.then_some(Done::Rejected { from, snapshot })
+            }
+        }
     }
 }

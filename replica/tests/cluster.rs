@@ -1,13 +1,16 @@
 //! Real servers with threads, sockets and disks work together. Everything else is shown in the simulation.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
+use raft_cluster::ServerEntry;
 use raft_replica::prometheus::{self, prometheus_client};
 use raft_replica::{
-    Bytes, Config, Entry, Event, Pid, ProposeError, Replica, Snapshot, StartError, StateMachine,
+    Bytes, Config, Entry, Event, Pid, Problem, ProposeError, Replica, Snapshot, StartError,
+    StateMachine,
 };
 
 /// Much longer than anything takes here.
@@ -163,6 +166,7 @@ fn the_state_of_a_lost_cluster_can_be_read() {
     drop(server);
     let salvaged = raft_replica::salvage(Pid::new(1), cluster.data(1), Sum::default()).unwrap();
     assert_eq!(salvaged.machine.0, 7);
+    assert!(raft_replica::salvage(Pid::new(1), cluster.data(2), Sum::default()).is_err());
 }
 
 #[test]
@@ -223,11 +227,12 @@ fn a_folder_of_another_cluster_is_recognized() {
     servers[1].propose(vec![2]).unwrap();
     drop(servers.remove(0));
     let mixed = Replica::start(&other.config, Pid::new(1), one.data(1), Sum::default()).unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !mixed.status().to_string().contains("belongs to another cluster") {
-        assert!(Instant::now() < end, "{}", mixed.status());
-        std::thread::yield_now();
-    }
+    assert!(matches!(mixed.propose(vec![1]), Err(ProposeError::Stopped)));
+    assert!(
+        mixed.status().to_string().contains("belongs to another cluster"),
+        "{}",
+        mixed.status()
+    );
     assert_eq!(servers[0].propose(vec![2]).unwrap(), "4", "the other servers are not disturbed");
 }
 
@@ -239,6 +244,9 @@ fn wrong_use_has_clear_errors() {
     assert!(in_use.contains("another process uses the data folder"), "{in_use}");
     let too_large = format!("{:?}", server.propose(vec![0; 9 << 20]).unwrap_err());
     assert!(too_large.contains("the limit is 8388608"), "{too_large}");
+    let renamed = Config::builder().cluster("other").server(Pid::new(1), "127.0.0.1:4001");
+    let renamed = server.reconfigure(&renamed.build().unwrap()).unwrap_err().to_string();
+    assert!(renamed.contains("another cluster name"), "{renamed}");
     drop(server);
     let not_listed = format!("{:?}", cluster.start(9).unwrap_err());
     assert!(not_listed.contains('9') && !cluster.data(9).as_ref().exists(), "{not_listed}");
@@ -257,4 +265,72 @@ fn events_end_when_a_server_stops_by_itself() {
     let reason = "the state machine has panicked at entry 2";
     assert!(replica.status().to_string().contains(reason), "{}", replica.status());
     assert!(replica.shutdown().failure.unwrap().contains(reason));
+}
+
+fn contents(folder: impl AsRef<Path>) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+}
+
+#[test]
+fn a_refused_folder_is_not_changed() {
+    let cluster = Cluster::new(1);
+    let start = |name: &str| {
+        let url = cluster.config.url(Pid::new(1)).unwrap();
+        let config = Config::builder().cluster(name).server(Pid::new(1), url).build().unwrap();
+        cluster.start_with(&config, 1)
+    };
+    let assert_refused = |name: &str, reason: &str| {
+        let before = contents(cluster.data(1));
+        let error = format!("{:?}", start(name).unwrap_err());
+        assert!(error.contains(reason), "{error}");
+        assert!(contents(cluster.data(1)) == before);
+    };
+    start("orders").unwrap().propose(vec![1]).unwrap();
+    assert_refused("locks", r#"belongs to the cluster "orders", not to "locks""#);
+    std::fs::write(cluster.data(1).as_ref().join("00000001.log"), "rubbish").unwrap();
+    assert_refused("orders", "00000001.log is damaged");
+}
+
+#[test]
+fn a_server_that_listens_elsewhere_connects_with_new_members() {
+    let cluster = Cluster::new(2);
+    let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+    let first = || {
+        let entry = ServerEntry::new(Pid::new(1), format!("127.0.0.1:{port}"));
+        Config::builder().entry(entry.listen(format!("0.0.0.0:{port}")))
+    };
+    let one = cluster.start_with(&first().build().unwrap(), 1).unwrap();
+    let both =
+        first().server(Pid::new(2), cluster.config.url(Pid::new(2)).unwrap()).build().unwrap();
+    let two = cluster.start_with(&both, 2).unwrap();
+    one.reconfigure(&both).unwrap();
+    assert_eq!(two.propose(vec![1]).unwrap(), "1");
+}
+
+#[test]
+fn shutdown_does_not_wait_for_a_blocked_state_machine() {
+    let cluster = Cluster::new(1);
+    let replica = cluster.start(1).unwrap();
+    replica.propose(vec![1]).unwrap();
+    let shut_down = || {
+        let pending = replica.submit(vec![1]).unwrap();
+        while replica.status().problem != Some(Problem::StateMachineStalled) {
+            std::thread::yield_now();
+        }
+        (replica.shutdown(), pending.wait(PATIENCE))
+    };
+    // The closure blocks `apply`.
+    let (report, response) =
+        replica.read_local(|_| std::thread::scope(|scope| scope.spawn(shut_down).join().unwrap()));
+    assert!(report.failure.unwrap().contains("apply-1"));
+    assert!(matches!(response, Err(ProposeError::Stopped)));
+}
+
+#[test]
+#[should_panic = "must not call its replica"]
+fn a_read_closure_cannot_shut_its_replica_down() {
+    let cluster = Cluster::new(1);
+    let replica = cluster.start(1).unwrap();
+    replica.read_local(|_| replica.shutdown());
 }

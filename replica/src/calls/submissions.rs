@@ -115,10 +115,6 @@ impl Submissions {
         }
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
-        self.lock().has_ended
-    }
-
     /// Returns how long the responses have taken.
     #[cfg(feature = "prometheus")]
     pub(crate) fn times(&self) -> &Histogram {

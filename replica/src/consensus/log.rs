@@ -35,6 +35,12 @@ impl Log {
         self.size
     }
 
+    /// Estimates how many bytes the entries after an index take, from the mean size of the entries in memory.
+    pub(crate) fn size_after(&self, index: u64) -> usize {
+        let count = usize::try_from(self.last().index.saturating_sub(index)).unwrap_or(usize::MAX);
+        count.saturating_mul(self.size / self.entries.len().max(1))
+    }
+
     pub(crate) fn last(&self) -> Position {
         self.entries.back().map_or(self.start, |entry| entry.at)
     }

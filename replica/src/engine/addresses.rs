@@ -1,6 +1,6 @@
 //! Where a server finds the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft_cluster::Pid;
 
@@ -55,6 +55,11 @@ impl Addresses {
 
     pub(super) fn pids(&self) -> impl Iterator<Item = Pid> + '_ {
         self.current.keys().copied()
+    }
+
+    /// Returns whether these servers are a majority of those in the file.
+    pub(super) fn are_most_of_file(&self, pids: &BTreeSet<Pid>) -> bool {
+        2 * self.in_file.keys().filter(|pid| pids.contains(pid)).count() > self.in_file.len()
     }
 
     /// Takes the changes of a new membership.

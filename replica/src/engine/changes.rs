@@ -23,8 +23,8 @@ const LONELY: Duration = Duration::from_secs(2);
 /// A server waits to be added as long as it says so at least this often.
 const PRESENT: Duration = Duration::from_secs(1);
 
-/// How many entries a new server may lack when it becomes a voter.
-const NEARLY_ALL: u64 = 1_000;
+/// How many bytes of entries a new server may lack when it becomes a voter.
+const NEARLY_ALL: usize = 8 << 20;
 
 /// What a leader knows about the servers.
 pub(super) struct View<'a> {
@@ -236,7 +236,10 @@ impl Engine {
         if !self.consensus.is_leader() || self.consensus.log().membership().has_reached_target() {
             return;
         }
-        let last = self.consensus.log().last().index;
+        let log = self.consensus.log();
+        // With the latest membership, a server also has the snapshot and knows all others.
+        let is_current =
+            |&index: &u64| index >= log.membership_index() && log.size_after(index) <= NEARLY_ALL;
         let (mut silence, mut durable) = (BTreeMap::new(), BTreeMap::new());
         for (pid, peer) in self.consensus.progress() {
             silence.insert(pid, peer.silence);
@@ -246,7 +249,7 @@ impl Engine {
         let view = View {
             me,
             answers: &|pid| pid == me || silence.get(&pid).is_some_and(|silence| *silence < SILENT),
-            is_current: &|pid| durable.get(&pid).is_some_and(|index| index + NEARLY_ALL >= last),
+            is_current: &|pid| durable.get(&pid).is_some_and(is_current),
             newcomer: &|pid| self.newcomers.get(&pid).map(|(disk, _)| *disk),
         };
         if let Some(next) = self.consensus.log().membership().next_step(&view) {

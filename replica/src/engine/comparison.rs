@@ -8,6 +8,7 @@ use raft_cluster::Pid;
 use crate::checksum::{Checksum, Checksums};
 use crate::engine::Engine;
 use crate::engine::packet::Content;
+use crate::rules::Rule;
 
 /// How often a server sends its latest checksums to the others. Each window lasts longer.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -68,7 +69,7 @@ impl Engine {
         let Some(difference) = latest.iter().find(|other| self.comparison.differs(other)) else {
             return;
         };
-        if self.comparison.differing.insert(pid) {
+        if !Rule::CompareResponses.is_off() && self.comparison.differing.insert(pid) {
             self.output.differences.push((pid, difference.first..=difference.last));
         }
     }

@@ -1,5 +1,7 @@
 //! What the engine asks the other threads to do, and what they report.
 
+use std::io;
+
 use bytes::Bytes;
 use raft_cluster::Pid;
 
@@ -54,6 +56,8 @@ pub(crate) enum SnapshotJob {
         from: Pid,
         snapshot: Position,
         size: u64,
+        /// The index of the latest snapshot, as far as the engine knows.
+        known: u64,
     },
     /// Adds a chunk to an arriving snapshot.
     Add {
@@ -87,7 +91,7 @@ pub(crate) enum Done {
         size: u64,
     },
     /// The snapshot could not be written.
-    NotCreated,
+    NotCreated(io::Error),
     /// A chunk, or `None` if it cannot be read.
     Read(ChunkRequest, Option<Bytes>),
     /// An arriving snapshot has this many bytes.
@@ -95,6 +99,11 @@ pub(crate) enum Done {
         from: Pid,
         snapshot: Position,
         offset: u64,
+    },
+    /// An arriving snapshot is damaged.
+    Rejected {
+        from: Pid,
+        snapshot: Position,
     },
     /// An arriving snapshot is complete and checked.
     Completed {

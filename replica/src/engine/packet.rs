@@ -52,15 +52,22 @@ pub(crate) enum Content {
     Removed {
         index: u64,
     },
-    /// The sender has lost entries that it had acknowledged.
-    Lost,
+    /// The sender has lost entries that it had acknowledged. The answer repeats its start number.
+    Lost {
+        start: u64,
+    },
     /// The sender of `Lost` must not vote until it has all entries up to this position.
     Regain {
+        start: u64,
         last: Position,
     },
     /// The latest checksums of what the sender's state machine has responded.
     Checksums {
         latest: Vec<Checksum>,
+    },
+    /// The snapshot has arrived with a wrong checksum.
+    Rejected {
+        snapshot: Position,
     },
     /// The sender has the snapshot up to this offset.
     Received {
@@ -85,7 +92,7 @@ pub(crate) struct Commands {
 pub(crate) enum Greeting {
     /// The sender has an empty data folder. Its configuration lists these servers.
     Newcomer { listed: Vec<Pid> },
-    /// Answers a newcomer: the cluster exists.
+    /// Answers a newcomer or a server of another cluster: the sender has a cluster.
     Member,
 }
 

@@ -91,6 +91,12 @@ impl Proposals {
         }
     }
 
+    /// Returns whether a snapshot lacks responses that this process waits for. That happens only if the server
+    /// was removed, and added again.
+    pub(crate) fn misses_responses(&self, sessions: &Sessions) -> bool {
+        sessions.dropped(self.session) > self.committed
+    }
+
     /// Notes that a snapshot replaces the log.
     pub(crate) fn install(&mut self, sessions: &Sessions) {
         self.commit(sessions.applied(self.session));

@@ -15,11 +15,19 @@ use crate::entry::Position;
 /// How often a server tells the leader of its loss until the leader answers.
 const REPEAT: Duration = Duration::from_millis(300);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Recovery {
+    /// The start number of this process. An answer to an earlier process is about an earlier loss.
+    start: u64,
     /// The last entry of the leader that has answered. It has the leader's term.
     answer: Option<Position>,
     next_request: Duration,
+}
+
+impl Recovery {
+    pub(super) fn new(start: u64) -> Self {
+        Self { start, answer: None, next_request: Duration::ZERO }
+    }
 }
 
 impl Engine {
@@ -36,26 +44,29 @@ impl Engine {
         let answer = recovery.answer.filter(|last| last.term == self.consensus.term());
         if answer.is_none() && recovery.next_request.is_zero() {
             recovery.next_request = REPEAT;
-            return self.send(leader, Content::Lost);
+            let start = recovery.start;
+            return self.send(leader, Content::Lost { start });
         }
         if answer.is_some_and(|last| self.consensus.has_on_disk(last)) {
             self.recovery = None;
             self.consensus.allow_votes(true);
             self.output.log.push(LogJob::EndLoss);
+            // The disk learns of this with the next batch.
+            self.consensus.force_write();
         }
     }
 
     /// Answers a server that has lost entries. The next heartbeat notices which ones, and the consensus sends
     /// them again.
-    pub(super) fn answer_loss(&mut self, pid: Pid) {
+    pub(super) fn answer_loss(&mut self, pid: Pid, start: u64) {
         if self.consensus.is_leader() {
             let last = self.consensus.log().last();
-            self.send(pid, Content::Regain { last });
+            self.send(pid, Content::Regain { start, last });
         }
     }
 
-    pub(super) fn take_answer(&mut self, last: Position) {
-        if let Some(recovery) = &mut self.recovery {
+    pub(super) fn take_answer(&mut self, start: u64, last: Position) {
+        if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.start == start) {
             recovery.answer = Some(last);
         }
     }

@@ -9,8 +9,30 @@ use crate::engine::{Engine, Exclusion};
 use crate::membership::Membership;
 use crate::status::{PeerStatus, Problem, Role, Status};
 
-/// A peer that has not answered for this time counts as silent.
-const SILENT: Duration = Duration::from_secs(1);
+/// Work that has not moved for this time is a problem.
+const STALLED: Duration = Duration::from_secs(1);
+
+/// For how long each stage of a command has not moved although it has work.
+#[derive(Debug, Default)]
+pub(super) struct Stalls {
+    commit: Stall,
+    apply: Stall,
+}
+
+#[derive(Debug, Default)]
+struct Stall {
+    /// Where the stage waits, or `None` if it has no work.
+    at: Option<u64>,
+    time: Duration,
+}
+
+impl Stall {
+    fn advance(&mut self, elapsed: Duration, at: Option<u64>) {
+        self.time =
+            if at.is_some() && at == self.at { self.time + elapsed } else { Duration::ZERO };
+        self.at = at;
+    }
+}
 
 impl Engine {
     pub(crate) fn status(&self) -> Status {
@@ -32,12 +54,37 @@ impl Engine {
             pending: self.proposals.pending(),
             adding: self.consensus.log().membership().missing_voters(),
             differing: self.differing(),
-            problem: self.problem(&peers),
+            problem: self.own_problem().or_else(|| self.cluster_problem()),
             peers,
         }
     }
 
-    fn problem(&self, peers: &[PeerStatus]) -> Option<Problem> {
+    pub(super) fn advance_stalls(&mut self, elapsed: Duration) {
+        let commit = self.consensus.commit();
+        let waits = commit < self.consensus.log().last().index || self.proposals.pending() > 0;
+        self.stalls.commit.advance(elapsed, waits.then_some(commit));
+        self.stalls.apply.advance(elapsed, (self.applied < self.handed).then_some(self.applied));
+    }
+
+    /// Returns what is wrong with this server itself.
+    fn own_problem(&self) -> Option<Problem> {
+        if self.consensus.disk_stalled() >= STALLED {
+            Some(Problem::DiskStalled)
+        } else if self.recovery.is_some() {
+            Some(Problem::LostEntries)
+        } else if self.stalls.apply.time >= STALLED {
+            Some(if self.is_restoring() {
+                Problem::Restoring
+            } else {
+                Problem::StateMachineStalled
+            })
+        } else {
+            (self.log_full_for >= STALLED).then_some(Problem::LogFull)
+        }
+    }
+
+    /// Returns what this server lacks from the others.
+    fn cluster_problem(&self) -> Option<Problem> {
         if let Some(newcomer) = &self.newcomer {
             let (missing, disagreeing) = (newcomer.missing(), newcomer.disagreeing());
             return Some(match (missing.is_empty(), disagreeing.is_empty()) {
@@ -46,23 +93,30 @@ impl Engine {
                 (true, true) => Problem::NotMember,
             });
         }
-        if self.consensus.is_leader() {
-            let membership = self.consensus.log().membership();
-            let is_silent =
-                |pid: Pid| peers.iter().any(|peer| peer.pid == pid && peer.silence >= SILENT);
-            let has_majority = membership.has_majority(|pid| !is_silent(pid));
-            let silent = || membership.voters().filter(|&pid| is_silent(pid)).collect();
-            return (!has_majority).then(|| Problem::NoMajority(silent()));
+        match self.consensus.leader() {
+            None => Some(self.why_no_leader()),
+            Some(_) if self.stalls.commit.time < STALLED => None,
+            Some(leader) if leader != self.me.pid => Some(Problem::LeaderStalled(leader)),
+            Some(_) => {
+                let log = self.consensus.log();
+                let voters =
+                    self.consensus.progress().filter(|(pid, _)| log.membership().is_voter(*pid));
+                let behind = voters.filter(|(_, peer)| peer.matched < log.last().index);
+                Some(Problem::NoMajority(behind.map(|(pid, _)| pid).collect()))
+            }
         }
-        if self.consensus.leader().is_some() {
-            return None;
-        }
-        let strangers: Vec<Pid> = self.strangers.keys().copied().collect();
-        Some(if strangers.is_empty() {
+    }
+
+    fn why_no_leader(&self) -> Problem {
+        let membership = self.consensus.log().membership();
+        let reaches = |pid| pid == self.me.pid || self.routes.reaches(pid);
+        if !self.strangers.is_empty() {
+            Problem::OtherCluster(self.strangers.iter().copied().collect())
+        } else if membership.members.is_empty() || membership.has_majority(reaches) {
             Problem::NoLeader
         } else {
-            Problem::OtherCluster(strangers)
-        })
+            Problem::Unreachable(membership.voters().filter(|pid| !reaches(*pid)).collect())
+        }
     }
 
     /// Returns the members according to the committed entries.

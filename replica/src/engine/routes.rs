@@ -20,6 +20,9 @@ const LIFETIME: Duration = Duration::from_secs(1);
 /// connection first has to repeat what the old one has lost.
 const OVERLAP: Duration = Duration::from_secs(3);
 
+/// A way still works if a packet came along it within this time, which is longer than a heartbeat.
+const FRESH: Duration = Duration::from_millis(150);
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Routes {
     /// The servers that hear this one and are heard by it: `true`. The others were connected before.
@@ -37,6 +40,8 @@ struct Way {
     length: usize,
     /// How much longer the way is used.
     left: Duration,
+    /// The time since the last packet that came along it.
+    silence: Duration,
 }
 
 impl Routes {
@@ -49,16 +54,21 @@ impl Routes {
 
     pub(crate) fn disconnect(&mut self, pid: Pid) {
         self.connected.entry(pid).and_modify(|is_connected| *is_connected = false);
-        // The old way to this server may be out of date by now.
-        self.ways.retain(|to, way| *to != pid && way.neighbor != pid);
+        self.ways.retain(|to, way| (*to != pid || way.silence < FRESH) && way.neighbor != pid);
     }
 
     pub(crate) fn is_connected(&self, pid: Pid) -> bool {
         self.connected.get(&pid) == Some(&true)
     }
 
+    /// Returns whether packets reach a server, directly or through others.
+    pub(crate) fn reaches(&self, pid: Pid) -> bool {
+        self.is_connected(pid) || self.ways.contains_key(&pid)
+    }
+
     pub(crate) fn advance(&mut self, elapsed: Duration) {
         self.ways.retain(|_, way| {
+            way.silence += elapsed;
             way.left = way.left.saturating_sub(elapsed);
             !way.left.is_zero()
         });
@@ -69,7 +79,11 @@ impl Routes {
         let (origin, length) = (packet.from.pid, packet.passed.len());
         let is_useful = length > 0 && self.is_connected(neighbor) && !self.is_connected(origin);
         if is_useful && self.ways.get(&origin).is_none_or(|way| length <= way.length) {
-            self.ways.insert(origin, Way { neighbor, length, left: LIFETIME });
+            self.ways
+                .insert(origin, Way { neighbor, length, left: LIFETIME, silence: Duration::ZERO });
+        } else if let Some(way) = self.ways.get_mut(&origin).filter(|way| way.neighbor == neighbor)
+        {
+            way.silence = Duration::ZERO;
         }
     }
 

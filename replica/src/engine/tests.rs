@@ -57,16 +57,24 @@ fn heartbeat() -> Content {
 fn each_leader_must_say_what_was_lost() {
     let mut engine = engine(&[0], true);
     let asks = |engine: &mut Engine| {
-        engine.advance(Duration::from_millis(400), Timestamp(1));
-        engine.output().packets.iter().any(|(_, packet)| packet.content == Content::Lost)
+        (0..4).for_each(|_| engine.advance(Duration::from_millis(100), Timestamp(1)));
+        engine
+            .output()
+            .packets
+            .iter()
+            .any(|(_, packet)| packet.content == Content::Lost { start: 2 })
     };
     receive(&mut engine, 2, heartbeat());
     assert!(asks(&mut engine));
     // The answer of a former leader is late. It does not know what the new leader has.
-    receive(&mut engine, 1, Content::Regain { last: Position { term: 4, index: 90 } });
+    receive(&mut engine, 1, Content::Regain { start: 2, last: Position { term: 4, index: 90 } });
     receive(&mut engine, 2, heartbeat());
     assert!(asks(&mut engine));
-    receive(&mut engine, 2, Content::Regain { last: Position { term: 5, index: 1 } });
+    // An earlier process had lost entries, too.
+    receive(&mut engine, 2, Content::Regain { start: 1, last: Position { term: 5, index: 1 } });
+    receive(&mut engine, 2, heartbeat());
+    assert!(asks(&mut engine));
+    receive(&mut engine, 2, Content::Regain { start: 2, last: Position { term: 5, index: 1 } });
     receive(&mut engine, 2, heartbeat());
     let output = engine.output();
     assert!(output.log.iter().any(|job| matches!(job, LogJob::EndLoss)));

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft_cluster::Pid;
 
 use crate::consensus::Write;
@@ -12,15 +11,11 @@ use crate::consensus::message::Sender;
 use crate::engine::founding::Newcomer;
 use crate::engine::jobs::{ApplyJob, Done, LogJob, LogWrite, SnapshotJob};
 use crate::engine::packet::{Commands, Content, Greeting, Packet, Receiver};
-use crate::engine::transfers::ChunkRequest;
 use crate::engine::{Engine, Exclusion, Output};
 use crate::entry::{LogEntry, Position, Timestamp};
 use crate::membership::{ClusterId, DiskId, Membership};
 use crate::rules::Rule;
 use crate::snapshot::SnapshotHeader;
-
-/// How long a server waits after it could not write a snapshot.
-const CAPTURE_RETRY: Duration = Duration::from_secs(5);
 
 /// Returns the log of a new server.
 pub(super) fn empty_log() -> Log {
@@ -49,10 +44,9 @@ impl Engine {
         self.pass_commands();
         self.replicate();
         self.hand_over_committed();
+        self.send_snapshots();
         self.capture();
         self.send_checksums();
-        let chunks = self.transfers.next_chunks();
-        self.output.snapshots.extend(chunks.into_iter().map(SnapshotJob::Read));
         self.output.addresses = self.addresses.take_change();
         std::mem::take(&mut self.output)
     }
@@ -73,6 +67,17 @@ impl Engine {
         } else if matches!(greeting, Greeting::Newcomer { .. }) {
             self.newcomers.insert(from.pid, (from.disk, Duration::ZERO));
             self.send(from.pid, Content::Greeting(Greeting::Member));
+        }
+    }
+
+    /// Answers a server of another cluster, so that both notice the mistake. The one in the minority stops.
+    pub(super) fn meet_stranger(&mut self, pid: Pid, content: &Content) {
+        self.strangers.insert(pid);
+        if self.addresses.are_most_of_file(&self.strangers) && self.consensus.leader().is_none() {
+            self.exclusion = Some(Exclusion::OtherCluster);
+        }
+        if !matches!(content, Content::Greeting(_)) {
+            self.send(pid, Content::Greeting(Greeting::Member));
         }
     }
 
@@ -133,23 +138,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether the log has no room for further commands. It has room again after a snapshot.
-    pub(super) fn is_log_full(&self) -> bool {
-        self.consensus.log().size() > self.log_limit() && !Rule::BoundLog.is_off()
-    }
-
-    /// Returns whether a snapshot is overdue. Uncommitted entries do not count: the next entry of the leader
-    /// may be the one that commits them.
-    pub(super) fn is_behind(&self) -> bool {
-        self.since_snapshot > self.log_limit()
-    }
-
-    fn log_limit(&self) -> usize {
-        2 * self.snapshot_interval() + self.limits.keep
-    }
-
     /// Does what the consensus asks for.
-    fn replicate(&mut self) {
+    pub(super) fn replicate(&mut self) {
         let output = self.consensus.output();
         for (to, message) in output.messages {
             self.send(to, Content::Consensus(message));
@@ -168,15 +158,7 @@ impl Engine {
             }
         }
         self.has_led = self.consensus.is_leader();
-        for pid in output.snapshots {
-            match self.snapshot {
-                Some((snapshot, size)) => {
-                    self.transfers.begin(pid, snapshot, size);
-                    self.send(pid, Content::Offer { snapshot, size });
-                }
-                None => self.consensus.snapshot_ended(pid, None),
-            }
-        }
+        output.snapshots.into_iter().for_each(|pid| self.transfers.request(pid));
     }
 
     /// Passes newly committed entries to the state machine.
@@ -197,21 +179,6 @@ impl Engine {
         self.output.apply.push(ApplyJob::Apply(entries));
     }
 
-    /// Takes a snapshot if the log has grown enough.
-    fn capture(&mut self) {
-        let is_due = self.since_snapshot > self.snapshot_interval() && self.next_capture.is_zero();
-        if is_due && !self.is_capturing && !self.is_installing {
-            self.is_capturing = true;
-            self.output.apply.push(ApplyJob::Capture);
-        }
-    }
-
-    /// Returns after how many bytes of entries this server takes the next snapshot.
-    fn snapshot_interval(&self) -> usize {
-        let size = self.snapshot.map_or(0, |(_, size)| usize::try_from(size).unwrap_or(usize::MAX));
-        self.limits.snapshot_after.max(size / 4)
-    }
-
     /// Handles the report of a thread.
     pub(crate) fn finish(&mut self, done: Done) {
         match done {
@@ -224,92 +191,15 @@ impl Engine {
             Done::Captured(header, snapshot) => {
                 self.output.snapshots.push(SnapshotJob::Create(header, snapshot));
             }
-            Done::NotCreated => {
-                self.is_capturing = false;
-                self.next_capture = CAPTURE_RETRY;
-            }
+            Done::NotCreated(_) => self.retry_capture(),
             Done::Read(request, data) => self.send_chunk(request, data),
-            Done::Created { snapshot, size } => {
-                self.is_capturing = false;
-                let later = self.consensus.log().from(snapshot.index + 1);
-                let handed = later.take_while(|entry| entry.at.index <= self.handed);
-                self.since_snapshot = handed.map(LogEntry::size).sum();
-                self.note_snapshot(snapshot, size);
-                self.consensus.compact(snapshot.index, self.limits.keep);
-                self.output.log.push(LogJob::Compact(snapshot));
-            }
+            Done::Created { snapshot, size } => self.compact(snapshot, size),
+            Done::Rejected { from, snapshot } => self.send(from, Content::Rejected { snapshot }),
             Done::Received { from, snapshot, offset } => {
                 self.send(from, Content::Received { snapshot, offset });
             }
             Done::Completed { from, size, header } => self.take_snapshot(from, size, header),
             Done::Installed(header) => self.install(&header),
-        }
-    }
-
-    fn send_chunk(&mut self, request: ChunkRequest, data: Option<Bytes>) {
-        let ChunkRequest { to, snapshot, offset, .. } = request;
-        match data {
-            Some(data) => self.send(to, Content::Chunk { snapshot, offset, data }),
-            // A newer snapshot has replaced this one, or the disk has failed.
-            None if self.transfers.end(to) => self.consensus.snapshot_ended(to, None),
-            None => {}
-        }
-    }
-
-    /// Notes that the disk has a complete snapshot. It keeps only the latest one.
-    fn note_snapshot(&mut self, at: Position, size: u64) {
-        let is_latest = self.snapshot.is_none_or(|(latest, _)| latest.index <= at.index);
-        if is_latest || Rule::OfferLatestSnapshot.is_off() {
-            self.snapshot = Some((at, size));
-        }
-    }
-
-    /// Returns whether the state machine still has to restore a snapshot from the leader. A further one
-    /// would replace its file.
-    pub(super) fn is_restoring(&self) -> bool {
-        let is_restored = self.applied >= self.consensus.log().start().index;
-        self.is_installing || !is_restored && !Rule::RestoreBeforeNext.is_off()
-    }
-
-    /// Answers a leader that offers a snapshot.
-    pub(super) fn answer_offer(&mut self, from: Pid, snapshot: Position, size: u64) {
-        if self.is_restoring() {
-            return;
-        }
-        if self.consensus.needs(snapshot) {
-            self.output.snapshots.push(SnapshotJob::Receive { from, snapshot, size });
-        } else {
-            self.send(from, Content::Received { snapshot, offset: size });
-        }
-    }
-
-    /// Uses a snapshot that has arrived.
-    fn take_snapshot(&mut self, from: Pid, size: u64, header: SnapshotHeader) {
-        let snapshot = header.at;
-        self.note_snapshot(snapshot, size);
-        if self.is_installing {
-            return;
-        }
-        if self.consensus.needs(snapshot) {
-            // The writes that the consensus has asked for come first.
-            self.replicate();
-            self.is_installing = true;
-            self.output.log.push(LogJob::Install(header));
-        } else {
-            self.send(from, Content::Received { snapshot, offset: size });
-        }
-    }
-
-    /// Continues after a snapshot that is on the disk, with an empty log after it.
-    fn install(&mut self, header: &SnapshotHeader) {
-        self.is_installing = false;
-        self.consensus.install(log_after(header));
-        self.handed = header.at.index;
-        self.since_snapshot = 0;
-        self.proposals.install(&header.sessions);
-        self.output.apply.push(ApplyJob::Restore(header.at));
-        if let (Some(leader), Some((snapshot, size))) = (self.consensus.leader(), self.snapshot) {
-            self.send(leader, Content::Received { snapshot, offset: size });
         }
     }
 

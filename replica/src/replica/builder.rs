@@ -17,7 +17,7 @@ use crate::machine::StateMachine;
 use crate::membership::{Address, DiskId};
 use crate::replica::{Replica, StartError};
 use crate::status::Problem;
-use crate::storage::{Folder, Storage};
+use crate::storage::{Folder, Inspection, OpenError};
 use crate::threads::{Common, Failure, Parts, Threads};
 
 /// How long a server with an empty data folder waits for the others, to learn whether it was a member
@@ -48,7 +48,8 @@ impl<M: StateMachine> Builder<M> {
         }
     }
 
-    /// Sets how long [`propose`](Replica::propose) and [`read`](Replica::read) wait. The default is 10 s.
+    /// Sets how long [`propose`](Replica::propose), [`read`](Replica::read) and
+    /// [`reconfigure`](Replica::reconfigure) wait. The default is 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -68,9 +69,9 @@ impl<M: StateMachine> Builder<M> {
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
         let pid = self.pid;
-        let folder_error = |source: Box<dyn std::error::Error + Send + Sync>| StartError::Folder {
+        let folder_error = |error: OpenError| StartError::Folder {
             folder: self.folder.clone(),
-            source,
+            source: error.into(),
         };
         // A mistake in the pid must not create a folder.
         if !self.config.pids().contains(&pid) {
@@ -78,9 +79,11 @@ impl<M: StateMachine> Builder<M> {
             let source = raft_cluster::StartError::NotListed { pid, listed };
             return Err(StartError::Network { pid, source });
         }
-        let folder = Folder::open(&self.folder).map_err(|error| folder_error(error.into()))?;
-        let opened = Storage::open(folder, pid, DiskId(random()?));
-        let (storage, upkeep, recovered) = opened.map_err(|error| folder_error(error.into()))?;
+        let folder = Folder::open(&self.folder).map_err(folder_error)?;
+        let mut inspection =
+            Inspection::new(folder, pid, DiskId(random()?)).map_err(folder_error)?;
+        inspection.check(&self.config).map_err(folder_error)?;
+        let (storage, upkeep, recovered) = inspection.open().map_err(folder_error)?;
         let (mailbox, server) = self.connect()?;
         #[cfg(feature = "prometheus")]
         let source =
@@ -119,6 +122,7 @@ impl<M: StateMachine> Builder<M> {
             common,
             threads: Mutex::new(Some(threads)),
             events,
+            config: self.config.clone(),
             timeout,
             #[cfg(feature = "prometheus")]
             source,
@@ -143,14 +147,12 @@ impl<M: StateMachine> Builder<M> {
     /// Waits until the other servers have said whether they know this one.
     fn introduce(&self, replica: Replica<M>) -> Result<Replica<M>, StartError> {
         let end = Instant::now() + INTRODUCTION;
-        while Instant::now() < end {
-            if let Some(Failure::Excluded(Exclusion::Replaced)) = replica.common.failure.get() {
-                return Err(StartError::Replaced { pid: self.pid, folder: self.folder.clone() });
-            }
-            if !matches!(replica.status().problem, Some(Problem::Missing(_))) {
-                break;
-            }
+        while Instant::now() < end && matches!(replica.status().problem, Some(Problem::Missing(_)))
+        {
             std::thread::sleep(Duration::from_millis(10));
+        }
+        if let Some(Failure::Excluded(Exclusion::Replaced)) = replica.common.failure.get() {
+            return Err(StartError::Replaced { pid: self.pid, folder: self.folder.clone() });
         }
         Ok(replica)
     }
@@ -158,14 +160,10 @@ impl<M: StateMachine> Builder<M> {
 
 /// Returns where a configuration says that the servers are.
 pub(super) fn addresses(config: &Config) -> BTreeMap<Pid, Address> {
-    let address = |pid: &Pid| {
-        let public_keys = config.public_keys(*pid).iter().map(ToString::to_string).collect();
-        (*pid, Address { url: config.url(*pid).unwrap_or_default().to_owned(), public_keys })
-    };
-    config.pids().iter().map(address).collect()
+    config.pids().iter().map(|&pid| (pid, Address::of(config, pid))).collect()
 }
 
 /// Returns a random number.
-pub(crate) fn random() -> Result<u64, StartError> {
+fn random() -> Result<u64, StartError> {
     getrandom::u64().map_err(|error| StartError::Threads { source: error.into() })
 }

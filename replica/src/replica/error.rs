@@ -118,6 +118,11 @@ pub enum ReconfigureError {
         "the new configuration has none of the members; keep one of them, and replace it later"
     )]
     NobodyStays,
+    /// The configuration has another cluster name, or switches keys on or off. Nothing was changed.
+    #[error(
+        "the new configuration has another cluster name, or switches keys on or off; check the file"
+    )]
+    OtherCluster,
     /// This server has stopped, for example because the change has removed it.
     #[error("the server has stopped")]
     Stopped,

@@ -12,6 +12,13 @@ pub(crate) enum OpenError {
     InUse(PathBuf),
     #[error("{} belongs to server {found}, not to server {expected}", path.display())]
     OtherServer { path: PathBuf, found: Pid, expected: Pid },
+    #[error(
+        "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {}",
+        path.display()
+    )]
+    OtherCluster { path: PathBuf, found: String, expected: String },
+    #[error("{0}, and no other server has a copy. `raft_replica::salvage` reads what is left")]
+    OnlyCopy(Damage),
     #[error("{} has format {version}, which this version of the library cannot read", path.display())]
     UnknownFormat { path: PathBuf, version: u32 },
     #[error("{0}. Replace this server: add it under a new pid, with an empty data folder")]

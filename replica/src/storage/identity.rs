@@ -36,30 +36,46 @@ const SIZE: usize = 40;
 /// A power cut during a write can damage one sector, but not both notes.
 const NOTES: [usize; 2] = [4096, 8192];
 
-#[derive(Debug)]
-pub(super) struct Identity<F: Files> {
-    file: F::File,
+/// The content of the file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Identity {
+    pid: Pid,
     pub(super) disk: DiskId,
+    /// How often the server has started, including this time.
     pub(super) start: u64,
+    pub(super) note: Header,
+}
+
+/// The open file, to write further notes.
+#[derive(Debug)]
+pub(super) struct Notes<F: Files> {
+    file: F::File,
+    disk: DiskId,
     /// Which note was written last.
     last_note: usize,
 }
 
-impl<F: Files> Identity<F> {
-    /// Reads the identity and raises the number of starts. An empty folder gets the id `new_disk`.
-    /// Returns the last note, too.
-    pub(super) fn open(files: &F, pid: Pid, new_disk: DiskId) -> Result<(Self, Header), OpenError> {
+impl Identity {
+    /// Returns the identity of the next process. An empty folder gets the id `new_disk`.
+    pub(super) fn next(files: &impl Files, pid: Pid, new_disk: DiskId) -> Result<Self, OpenError> {
         let names = files.list()?;
+        let has_data = |name: &String| {
+            segment::number(name).is_some() || snapshot_file::position(name).is_some()
+        };
         let (disk, start, note) = if names.iter().any(|name| name == NAME) {
             read(files, pid)?
-        } else if names.iter().any(|name| {
-            segment::number(name).or(snapshot_file::position(name).map(|at| at.index)).is_some()
-        }) {
+        } else if names.iter().any(has_data) {
             return Err(Damage { path: files.path(NAME), offset: 0 }.into());
         } else {
             (new_disk, 0, Header::default())
         };
         let start = if Rule::CountStarts.is_off() { 1 } else { start + 1 };
+        Ok(Self { pid, disk, start, note })
+    }
+
+    /// Replaces the file.
+    pub(super) fn write<F: Files>(self, files: &F) -> io::Result<Notes<F>> {
+        let Self { pid, disk, start, note } = self;
         let mut content = Vec::with_capacity(NOTES[1] + HEADER);
         content.put_slice(&MAGIC);
         content.put_u32_le(VERSION);
@@ -73,9 +89,11 @@ impl<F: Files> Identity<F> {
         content.put_slice(&bytes);
         content.resize(NOTES[1] + HEADER, 0);
         let file = files.replace(NAME, &content)?;
-        Ok((Self { file, disk, start, last_note: 0 }, note))
+        Ok(Notes { file, disk, last_note: 0 })
     }
+}
 
+impl<F: Files> Notes<F> {
     /// Notes that a batch was synced.
     pub(super) fn note(&mut self, synced: Header) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(HEADER);

@@ -8,6 +8,7 @@ use std::io;
 use super::batch::{HEADER, Header, decode_entries};
 use super::error::{Damage, OpenError};
 use super::files::{File, Files};
+use super::identity::Identity;
 use super::segment::{self, Needed};
 use crate::codec::Malformed;
 use crate::entry::{HardState, LogEntry, Position};
@@ -31,13 +32,14 @@ pub(super) struct FoundLog {
 }
 
 impl FoundLog {
-    /// Reads the log after a snapshot. `synced` is a batch that was synced before.
+    /// Reads the log after a snapshot. `snapshot_damage` says that a later snapshot is lost.
     pub(super) fn read<F: Files>(
         files: &F,
-        disk: DiskId,
+        identity: &Identity,
         snapshot: Position,
-        synced: Header,
+        snapshot_damage: Option<Damage>,
     ) -> Result<Self, OpenError> {
+        let Identity { disk, note: synced, .. } = *identity;
         let mut replay = Replay::default();
         for number in needed_segments(files, disk, snapshot.index)? {
             replay.read_segment(files, disk, number)?;
@@ -50,7 +52,7 @@ impl FoundLog {
         let is_cut = is_damaged || is_short;
         let entries = replay.into_entries_after(snapshot);
         let mut header = Header { snapshot, ..last };
-        let damage = (is_cut || entries.is_none()).then(|| {
+        let damage = (is_cut || entries.is_none() || snapshot_damage.is_some()).then(|| {
             for other in [newest, synced] {
                 header.number = header.number.max(other.number);
                 header.state = later(header.state, other.state);
@@ -59,7 +61,7 @@ impl FoundLog {
             // Otherwise the first segments are missing.
             let number = segments.last().filter(|_| is_cut).map_or(1, |last| last.number);
             let offset = if is_cut { end as u64 } else { 0 };
-            Damage { path: files.path(&segment::name(number)), offset }
+            snapshot_damage.unwrap_or(Damage { path: files.path(&segment::name(number)), offset })
         });
         Ok(Self { header, segments, end, entries: entries.unwrap_or_default(), damage })
     }

@@ -51,13 +51,24 @@ pub(super) fn position(name: &str) -> Option<Position> {
 /// Gives a complete file the name of its snapshot, and removes older ones.
 pub(super) fn publish(files: &impl Files, file: &str, at: Position) -> io::Result<()> {
     files.rename(file, &name(at))?;
-    remove_old(files)
+    // The snapshot counts now. An old one that stays is removed with the next one.
+    let _ = remove_old(files);
+    Ok(())
 }
 
 /// Returns the last entry of the latest snapshot.
 pub(super) fn latest(files: &impl Files) -> io::Result<Option<Position>> {
     let names = files.list()?;
     Ok(names.iter().filter_map(|name| position(name)).max_by_key(|at| at.index))
+}
+
+/// Reads a whole file to check it. Returns its header, and its size in bytes.
+pub(super) fn check(files: &impl Files, name: &str) -> io::Result<(SnapshotHeader, u64)> {
+    let (header, mut reader) = SnapshotReader::new(files.open(name)?, files.path(name))?;
+    while !reader.is_complete {
+        reader.read_block()?;
+    }
+    Ok((header, reader.size))
 }
 
 /// Removes all snapshots but the latest.

@@ -15,7 +15,7 @@ pub(crate) struct Snapshots<F: Files> {
 }
 
 impl<F: Files> Snapshots<F> {
-    pub(super) fn new(files: F) -> Self {
+    pub(crate) fn new(files: F) -> Self {
         Self { files }
     }
 

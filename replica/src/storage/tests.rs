@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
+use super::Inspection;
 use super::simulated::{SimulatedDisk, SimulatedFiles};
 use super::{OpenError, Recovered, Snapshots, Storage, Upkeep, WriteError};
 use crate::entry::{Command, HardState, LogEntry, Payload, Position, SessionId, Timestamp};
@@ -128,7 +129,8 @@ struct Server {
 
 impl Server {
     fn start(disk: &SimulatedDisk) -> Result<(Self, Recovered), OpenError> {
-        let (storage, upkeep, found) = Storage::open(disk.start_process(), PID, DiskId(9))?;
+        let (storage, upkeep, found) =
+            Inspection::new(disk.start_process(), PID, DiskId(9))?.open()?;
         Ok((Self { storage, upkeep }, found))
     }
 

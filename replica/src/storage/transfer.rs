@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use bytes::Bytes;
 
 use super::files::{File, Files};
-use super::snapshot_file::{INCOMING, SYNC_INTERVAL, SnapshotReader, name, publish};
+use super::snapshot_file::{INCOMING, SYNC_INTERVAL, check, name, publish};
 use crate::entry::Position;
 use crate::rules::Rule;
 use crate::snapshot::SnapshotHeader;
@@ -23,6 +23,7 @@ impl<T: File> OutgoingSnapshot<T> {
         Ok(Self { file, size })
     }
 
+    #[cfg(test)]
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
@@ -101,14 +102,12 @@ impl<F: Files> IncomingSnapshot<F> {
     pub(crate) fn finish(self) -> io::Result<SnapshotHeader> {
         let incoming = incoming_name(self.at);
         self.file.sync()?;
-        let path = self.files.path(&incoming);
-        let check = SnapshotReader::new(self.file, path).and_then(|(header, mut rest)| {
-            io::copy(&mut rest, &mut io::sink())?;
+        let checked = check(&self.files, &incoming).and_then(|(header, _)| {
             let is_expected = header.at == self.at;
             let other = || io::Error::new(ErrorKind::InvalidData, "another snapshot has arrived");
             if is_expected { Ok(header) } else { Err(other()) }
         });
-        match check {
+        match checked {
             Ok(header) => {
                 publish(&self.files, &incoming, self.at)?;
                 Ok(header)

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::batch::Header;
 use super::files::Files;
-use super::identity::Identity;
+use super::identity::Notes;
 use super::segment::{self, Spare};
 
 /// How many bytes of a new segment are written at once. The disk has to write them before a batch
@@ -18,7 +18,7 @@ const STEP: u64 = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Upkeep<F: Files> {
     files: F,
-    identity: Identity<F>,
+    notes: Notes<F>,
     shared: Arc<Shared<F>>,
     /// The number of the last batch that was noted.
     noted: u64,
@@ -58,9 +58,9 @@ impl<F: Files> Shared<F> {
 }
 
 impl<F: Files> Upkeep<F> {
-    pub(super) fn new(files: F, identity: Identity<F>, shared: Arc<Shared<F>>) -> Self {
+    pub(super) fn new(files: F, notes: Notes<F>, shared: Arc<Shared<F>>) -> Self {
         let oldest = shared.progress().oldest;
-        Self { files, identity, shared, noted: 0, oldest }
+        Self { files, notes, shared, noted: 0, oldest }
     }
 
     /// Does a part of the work, which takes a few milliseconds. Returns whether there is more to do
@@ -70,7 +70,7 @@ impl<F: Files> Upkeep<F> {
     pub(crate) fn run(&mut self) -> io::Result<bool> {
         let Progress { synced, oldest } = *self.shared.progress();
         if self.noted < synced.number {
-            self.identity.note(synced)?;
+            self.notes.note(synced)?;
             self.noted = synced.number;
         }
         if self.oldest < oldest {

@@ -5,8 +5,7 @@ mod acts;
 mod probes;
 mod reads;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -19,14 +18,12 @@ use crate::entry::Timestamp;
 use crate::machine::StateMachine;
 use crate::membership::Address;
 use crate::storage::{Fault, SimulatedDisk};
+use crate::testing::agenda::Agenda;
 use crate::testing::cluster::acts::Act;
 #[cfg(test)]
 pub(super) use crate::testing::cluster::reads::ReadTicket;
 use crate::testing::network::Network;
 use crate::testing::process::{Process, Worker};
-
-/// The size of a segment of the log, in bytes.
-const SEGMENT: u64 = 8 << 10;
 
 /// How long the transport takes to notice that a process has died, that a connection is broken, and that it
 /// works again.
@@ -47,10 +44,7 @@ pub struct Cluster<M> {
     pub(super) settings: Settings,
     pub(super) network: Network,
     pub(super) random: Rng,
-    now: Duration,
-    /// What happens next: the time, a number that keeps the order, and the act.
-    agenda: BinaryHeap<Reverse<(Duration, u64, Act)>>,
-    next_act: u64,
+    agenda: Agenda<(Pid, Act)>,
 }
 
 pub(super) struct Server<M> {
@@ -64,10 +58,12 @@ pub(super) struct Server<M> {
     pub(super) clock_offset: Duration,
     /// How long a write to the disk takes.
     pub(super) disk_delay: Duration,
-    /// How long the state machine takes for the entries of a turn, or for a snapshot.
+    /// How long the state machine takes for a job.
     pub(super) apply_delay: Duration,
+    /// How much longer it takes to write or to restore a snapshot.
+    pub(super) snapshot_delay: Duration,
     /// The process is suspended until then.
-    pub(super) suspended: Duration,
+    suspended: Duration,
     /// When the engine gets its next turn, unless something happens before.
     next_turn: Duration,
     /// The responses by start and number.
@@ -106,12 +102,13 @@ impl<M: StateMachine> Cluster<M> {
             settings,
             network: Network::new(),
             random: Rng::with_seed(seed),
-            now: Duration::ZERO,
-            agenda: BinaryHeap::new(),
-            next_act: 0,
+            agenda: Agenda::new(),
         };
         for pid in (1..=servers).map(Pid::new) {
-            cluster.servers.insert(pid, Server::new((1..=servers).map(Pid::new).collect()));
+            cluster.servers.insert(
+                pid,
+                Server::new((1..=servers).map(Pid::new).collect(), cluster.new_disk()),
+            );
         }
         for pid in (1..=servers).map(Pid::new) {
             cluster.start(pid);
@@ -121,7 +118,7 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Returns the virtual time since the cluster was created.
     pub fn now(&self) -> Duration {
-        self.now
+        self.agenda.now()
     }
 
     /// Returns the servers that run.
@@ -138,7 +135,7 @@ impl<M: StateMachine> Cluster<M> {
     pub(super) fn transfer_leadership(&mut self, server: Pid, to: Option<Pid>) {
         if let (Some(process), Some(to)) = (&mut self.server(server).process, to) {
             process.engine.transfer_leadership(to);
-            self.wake(server, Duration::ZERO);
+            self.wake(server);
         }
     }
 
@@ -165,7 +162,7 @@ impl<M: StateMachine> Cluster<M> {
         process.engine.propose(command.into());
         state.proposed += 1;
         let ticket = Ticket { server, start: state.starts, number: state.proposed };
-        self.wake(server, Duration::ZERO);
+        self.wake(server);
         ticket
     }
 
@@ -177,10 +174,7 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
     pub fn wait(&mut self, ticket: Ticket) -> Option<Bytes> {
-        let end = self.now + PATIENCE;
-        while self.response(ticket).is_none() && self.now < end {
-            self.run(Duration::from_millis(1));
-        }
+        self.run_until(PATIENCE, |cluster| cluster.response(ticket).is_some());
         self.response(ticket).cloned()
     }
 
@@ -197,12 +191,13 @@ impl<M: StateMachine> Cluster<M> {
     /// Panics if its disk has no usable data.
     pub fn start(&mut self, pid: Pid) {
         let machine = (self.new_machine)();
-        let environment = (self.settings.clone(), self.now, self.random.u64(..));
+        let environment = (self.settings.clone(), self.now(), self.random.u64(..));
         let server = self.server(pid);
         if server.process.is_some() {
             return;
         }
         server.disk.limit_space(None);
+        server.disk.cancel_faults();
         let listed = server.listed.iter().map(|&pid| (pid, address(pid))).collect();
         match Process::start(pid, listed, server.disk.start_process(), machine, environment) {
             Ok(process) => server.process = Some(process),
@@ -213,7 +208,7 @@ impl<M: StateMachine> Cluster<M> {
         server.reads.clear();
         server.links.clear();
         self.notice_links(RECONNECTION);
-        self.wake(pid, Duration::ZERO);
+        self.wake(pid);
     }
 
     /// Kills the process of a server, as `kill -9` does. Its disk keeps everything that was written.
@@ -230,9 +225,11 @@ impl<M: StateMachine> Cluster<M> {
         let mut random = self.random.fork();
         let server = self.server(pid);
         if let Some(process) = &mut server.process {
-            // The power fails in the middle of what the log does.
-            server.disk.inject(server.disk.changes() + random.u64(..4), Fault::Crash);
-            let _ = process.work(Worker::Log);
+            // The power fails in the middle of what the workers do.
+            server.disk.inject(server.disk.changes() + random.u64(..8), Fault::Crash);
+            let mut workers = [Worker::Log, Worker::Snapshots];
+            random.shuffle(&mut workers);
+            workers.into_iter().for_each(|worker| drop(process.work(worker)));
         }
         self.kill(pid);
         let disk = &self.server(pid).disk;
@@ -251,7 +248,9 @@ impl<M: StateMachine> Cluster<M> {
     /// Breaks the connection from one server to another. The other direction still works.
     pub fn cut(&mut self, from: Pid, to: Pid) {
         self.network.cut(from, to);
-        self.notice_links(SILENCE_DETECTION);
+        for pid in [from, to] {
+            self.agenda.plan(SILENCE_DETECTION, (pid, Act::NoticeLinks));
+        }
     }
 
     /// Repairs all connections.
@@ -262,16 +261,31 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Lets time pass.
     pub fn run(&mut self, time: Duration) {
-        let end = self.now + time;
-        while let Some(Reverse((at, _, _))) = self.agenda.peek() {
-            if *at > end {
-                break;
-            }
-            let Some(Reverse((at, _, act))) = self.agenda.pop() else { break };
-            self.now = at;
-            self.act(act);
+        self.run_until(time, |_| false);
+    }
+
+    /// Lets time pass until a condition holds, but at most `limit`. Returns whether it holds.
+    pub(super) fn run_until(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now() + limit;
+        while !holds(self) {
+            let Some((pid, act)) = self.agenda.next_until(end) else { return false };
+            self.act(pid, act);
         }
-        self.now = end;
+        true
+    }
+
+    /// Suspends the process of a server, as `kill -STOP` does.
+    pub(super) fn suspend(&mut self, pid: Pid, time: Duration) {
+        self.server(pid).suspended = self.now() + time;
+        self.notice_links(SILENCE_DETECTION);
+        self.notice_links(time + RECONNECTION);
+    }
+
+    /// Returns an empty disk. Its segments are so small that snapshots delete some.
+    fn new_disk(&self) -> SimulatedDisk {
+        SimulatedDisk::new(
+            (self.settings.log.snapshot_after as u64).next_power_of_two().min(8 << 10),
+        )
     }
 
     pub(super) fn server(&mut self, pid: Pid) -> &mut Server<M> {
@@ -283,15 +297,16 @@ impl<M: StateMachine> Cluster<M> {
 }
 
 impl<M: StateMachine> Server<M> {
-    fn new(listed: Vec<Pid>) -> Self {
+    fn new(listed: Vec<Pid>, disk: SimulatedDisk) -> Self {
         Self {
             listed,
-            disk: SimulatedDisk::new(SEGMENT),
+            disk,
             process: None,
             starts: 0,
             clock_offset: Duration::from_secs(1_700_000_000),
             disk_delay: Duration::from_micros(500),
             apply_delay: Duration::from_micros(20),
+            snapshot_delay: Duration::ZERO,
             suspended: Duration::ZERO,
             next_turn: Duration::MAX,
             responses: BTreeMap::new(),
@@ -303,7 +318,9 @@ impl<M: StateMachine> Server<M> {
 
     /// Returns how long a job of a worker takes.
     fn delay(&self, worker: Worker) -> Duration {
-        if worker == Worker::Apply { self.apply_delay } else { self.disk_delay }
+        let delay = if worker == Worker::Apply { self.apply_delay } else { self.disk_delay };
+        let is_long = self.process.as_ref().is_some_and(|process| process.copies_state(worker));
+        if is_long { delay + self.snapshot_delay } else { delay }
     }
 
     /// Returns the wall clock of the machine.
@@ -331,7 +348,9 @@ impl<M: StateMachine> fmt::Debug for Cluster<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut servers = f.debug_map();
         for (pid, server) in &self.servers {
-            servers.entry(pid, &server.process.as_ref().map(|process| process.engine.status()));
+            let status = server.process.as_ref().map(|process| process.engine.status());
+            // One line for each server, also with `{:#?}`.
+            servers.entry(&pid.as_u32(), &format_args!("{status:?}"));
         }
         servers.finish()
     }

@@ -1,7 +1,6 @@
 //! Runs a state machine under random commands and faults.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -50,12 +49,11 @@ pub fn explore<M: StateMachine, C: Into<Bytes>>(
         let mut cluster = Cluster::with_settings(3, seed, small_log(), recorded);
         let mut random = Rng::with_seed(!seed);
         let mut faults = Faults::new(seed);
-        while cluster.now() < Duration::from_secs(20) {
-            faults.strike(&mut cluster);
+        for _ in 0..400 {
             if let Some(server) = random.choice(cluster.running().collect::<Vec<_>>()) {
                 cluster.propose(server, command(random.u64(..)));
             }
-            cluster.run(Duration::from_millis(random.u64(..100)));
+            faults.step(&mut cluster);
         }
         Faults::end(&mut cluster);
         for server in cluster.pids() {
@@ -67,7 +65,10 @@ pub fn explore<M: StateMachine, C: Into<Bytes>>(
 
 /// Returns settings with which servers take many snapshots.
 pub(super) fn small_log() -> Settings {
-    Settings { log: LogLimits { snapshot_after: 4_000, keep: 1_000 }, ..Settings::default() }
+    Settings {
+        log: LogLimits { snapshot_after: 4_000, keep: 1_000, chunk: 1_000 },
+        ..Settings::default()
+    }
 }
 
 /// Prints the seed if the test panics.

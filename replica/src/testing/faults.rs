@@ -1,4 +1,4 @@
-//! Random faults.
+//! Random faults, at the moments when they hurt.
 
 use std::time::Duration;
 
@@ -8,66 +8,137 @@ use raft_cluster::Pid;
 use crate::machine::StateMachine;
 use crate::testing::cluster::Cluster;
 
-/// Causes faults at random times. How many there are depends on the seed.
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    PowerCut,
+    /// All servers lose power at once.
+    Blackout,
+    Suspension,
+    BrokenLinks,
+    Isolation,
+    /// Messages are lost, late and repeated.
+    BadNetwork,
+    SlowDisk,
+    FullDisk,
+    SlowStateMachine,
+    ClockJump,
+    Handover,
+}
+
+const ALL: [Fault; 12] = [
+    Fault::Kill,
+    Fault::PowerCut,
+    Fault::Blackout,
+    Fault::Suspension,
+    Fault::BrokenLinks,
+    Fault::Isolation,
+    Fault::BadNetwork,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::SlowStateMachine,
+    Fault::ClockJump,
+    Fault::Handover,
+];
+
+/// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times.
 #[derive(Debug)]
 pub(super) struct Faults {
     random: Rng,
-    /// The mean time between two faults.
-    interval: Duration,
-    next: Duration,
+    kinds: Vec<Fault>,
+    /// The share of the steps that have a fault.
+    share: f64,
 }
 
 impl Faults {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
-        let interval = Duration::from_millis(random.u64(100..3_000));
-        Self { random, interval, next: interval }
+        let kinds = (0..random.u8(2..10)).filter_map(|_| random.choice(ALL)).collect();
+        Self { kinds, share: 0.1 + 0.3 * random.f64(), random }
     }
 
-    /// Causes the faults that are due.
-    pub(super) fn strike<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
-        if cluster.now() >= self.next {
-            self.next = cluster.now() + self.interval.mul_f64(2.0 * self.random.f64());
-            self.strike_once(cluster);
+    /// May cause a fault or end some, and then lets time pass.
+    pub(super) fn step<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
+        if self.random.f64() < self.share {
+            self.heal(cluster);
+        }
+        if self.random.f64() < self.share {
+            self.strike(cluster);
+        }
+        self.wait(cluster);
+    }
+
+    /// Lets time pass. Mostly the next step comes while messages and writes are still under way.
+    fn wait<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
+        let leader = cluster.leader();
+        match self.random.u8(..if leader.is_some() { 24 } else { 4 }) {
+            0 => {
+                let is_elected =
+                    |cluster: &Cluster<M>| cluster.leader().is_some_and(|new| Some(new) != leader);
+                cluster.run_until(Duration::from_millis(1_200), is_elected);
+            }
+            1 | 4..=6 => cluster.run(Duration::from_millis(self.random.u64(..250))),
+            _ => cluster.run(cluster.network.delay * self.random.u32(..64) / 8),
         }
     }
 
-    fn strike_once<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
+    fn strike<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
         let pids = cluster.pids();
-        let victim = self.random.choice(&pids).copied().unwrap_or_default();
+        let anyone = pids[self.random.usize(..pids.len())];
         // Often the leader, since that hurts most.
-        let victim = cluster.leader().filter(|_| self.random.bool()).unwrap_or(victim);
-        match self.random.u8(..14) {
-            0 | 1 => cluster.kill(victim),
-            2 => cluster.cut_power(victim),
-            3 => pids.into_iter().for_each(|pid| cluster.cut_power(pid)),
-            4..=6 => pids.into_iter().for_each(|pid| {
-                if self.random.bool() {
-                    cluster.start(pid);
-                }
-            }),
-            7 => self.cut(&pids, cluster),
-            8 => self.isolate(victim, &pids, cluster),
-            9 | 10 => cluster.repair(),
-            11 => cluster.network.unreliability = self.random.f64() * 0.3,
-            12 => self.disturb(victim, cluster),
-            _ => cluster.transfer_leadership(victim, self.random.choice(&pids).copied()),
+        let victim = cluster.leader().filter(|_| self.random.bool()).unwrap_or(anyone);
+        let time = Duration::from_millis(self.random.u64(..3_000));
+        let slow = time / (1 << self.random.u8(1..8));
+        match self.kinds[self.random.usize(..self.kinds.len())] {
+            Fault::Kill => self.crash(cluster, &[victim], Cluster::kill),
+            Fault::PowerCut => self.crash(cluster, &[victim], Cluster::cut_power),
+            Fault::Blackout => self.crash(cluster, &pids, Cluster::cut_power),
+            Fault::Suspension => cluster.suspend(victim, time),
+            Fault::BrokenLinks => self.break_links(cluster),
+            Fault::Isolation => self.isolate(cluster, victim),
+            Fault::BadNetwork => cluster.network.unreliability = self.random.f64() * 0.3,
+            Fault::SlowDisk => cluster.server(victim).disk_delay = slow,
+            Fault::FullDisk => {
+                let disk = &cluster.server(victim).disk;
+                disk.limit_space(Some(disk.used_space()));
+            }
+            Fault::SlowStateMachine => cluster.server(victim).apply_delay = slow,
+            Fault::ClockJump => {
+                let seconds = self.random.u64(1_600_000_000..1_800_000_000);
+                cluster.server(victim).clock_offset = Duration::from_secs(seconds);
+            }
+            Fault::Handover => cluster.transfer_leadership(victim, self.random.choice(pids)),
         }
     }
 
-    /// Breaks some connections, each in one direction.
-    fn cut<M: StateMachine>(&mut self, pids: &[Pid], cluster: &mut Cluster<M>) {
-        for &from in pids {
-            for &to in pids {
-                if self.random.u8(..4) == 0 {
-                    cluster.cut(from, to);
-                }
+    /// Ends processes. A supervisor starts some of them again at once.
+    fn crash<M: StateMachine>(
+        &mut self,
+        cluster: &mut Cluster<M>,
+        victims: &[Pid],
+        end: fn(&mut Cluster<M>, Pid),
+    ) {
+        for &victim in victims {
+            end(cluster, victim);
+            if self.random.bool() {
+                cluster.start(victim);
             }
         }
     }
 
-    fn isolate<M: StateMachine>(&mut self, victim: Pid, pids: &[Pid], cluster: &mut Cluster<M>) {
-        for &other in pids {
+    /// Breaks some connections, each in one direction.
+    fn break_links<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
+        for from in cluster.pids() {
+            for to in cluster.pids().into_iter().filter(|_| self.random.u8(..4) == 0) {
+                cluster.cut(from, to);
+            }
+        }
+    }
+
+    /// Cuts one server off, and connects all others. The server may still hear some of them.
+    fn isolate<M: StateMachine>(&mut self, cluster: &mut Cluster<M>, victim: Pid) {
+        cluster.repair();
+        for other in cluster.pids() {
             cluster.cut(victim, other);
             if self.random.u8(..4) != 0 {
                 cluster.cut(other, victim);
@@ -75,32 +146,28 @@ impl Faults {
         }
     }
 
-    /// Suspends a process, slows its disk or its state machine down, fills its disk, or sets its clock.
-    fn disturb<M: StateMachine>(&mut self, victim: Pid, cluster: &mut Cluster<M>) {
-        let now = cluster.now();
-        let time = Duration::from_millis(self.random.u64(..4_000));
-        let server = cluster.server(victim);
-        match self.random.u8(..5) {
-            0 => server.suspended = now + time,
-            1 => server.disk_delay = time / 8,
-            2 => server.apply_delay = time / 8,
-            3 => server.disk.limit_space(Some(server.disk.used_space())),
-            _ => {
-                server.clock_offset =
-                    Duration::from_secs(self.random.u64(1_600_000_000..1_800_000_000));
-            }
+    /// Ends some faults.
+    fn heal<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
+        if self.random.u8(..4) == 0 {
+            cluster.repair();
+        }
+        for pid in cluster.pids().into_iter().filter(|_| self.random.bool()) {
+            heal_server(cluster, pid);
         }
     }
 
     /// Ends all faults.
     pub(super) fn end<M: StateMachine>(cluster: &mut Cluster<M>) {
         cluster.repair();
-        for pid in cluster.pids() {
-            let server = cluster.server(pid);
-            (server.suspended, server.disk_delay) = (Duration::ZERO, Duration::from_micros(500));
-            server.apply_delay = Duration::from_micros(20);
-            server.disk.limit_space(None);
-            cluster.start(pid);
-        }
+        cluster.pids().into_iter().for_each(|pid| heal_server(cluster, pid));
     }
+}
+
+fn heal_server<M: StateMachine>(cluster: &mut Cluster<M>, pid: Pid) {
+    let server = cluster.server(pid);
+    server.disk_delay = Duration::from_micros(500);
+    server.apply_delay = Duration::from_micros(20);
+    server.disk.limit_space(None);
+    server.disk.cancel_faults();
+    cluster.start(pid);
 }

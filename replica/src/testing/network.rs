@@ -6,33 +6,36 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
+#[cfg(test)]
+use crate::engine::packet::{Content, Packet};
+
 /// How long data waits at most for a connection. The transport returns what does not fit.
 const QUEUE: Duration = Duration::from_millis(50);
 
 /// Decides when a message arrives. Messages can be lost, late, repeated and out of order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Network {
     /// The broken connections, each in one direction.
     broken: BTreeSet<(Pid, Pid)>,
     /// The share of the messages that is lost, and that arrives twice.
     pub(super) unreliability: f64,
     /// The usual time that a message takes.
-    delay: Duration,
+    pub(super) delay: Duration,
     /// How many bytes of data a connection transfers in a second, or `None` if there is no limit.
     pub(super) rate: Option<u64>,
     /// When each connection has transferred all data.
     idle: BTreeMap<(Pid, Pid), Duration>,
+    /// How many messages were delivered.
+    #[cfg(test)]
+    pub(super) messages: usize,
+    /// How many bytes of snapshots they had.
+    #[cfg(test)]
+    pub(super) snapshot_bytes: usize,
 }
 
 impl Network {
     pub(super) fn new() -> Self {
-        Self {
-            broken: BTreeSet::new(),
-            unreliability: 0.0,
-            delay: Duration::from_micros(200),
-            rate: None,
-            idle: BTreeMap::new(),
-        }
+        Self { delay: Duration::from_micros(200), ..Self::default() }
     }
 
     pub(super) fn cut(&mut self, from: Pid, to: Pid) {
@@ -60,7 +63,7 @@ impl Network {
         size: usize,
         now: Duration,
     ) -> Option<Duration> {
-        let Some(rate) = self.rate else { return Some(Duration::ZERO) };
+        let Some(rate) = self.rate.filter(|_| size > 0) else { return Some(Duration::ZERO) };
         let idle = self.idle.entry(way).or_default();
         let begin = now.max(*idle);
         if begin - now > QUEUE {
@@ -70,20 +73,31 @@ impl Network {
         Some(*idle - now)
     }
 
-    /// Returns how long each copy of a message takes.
-    pub(super) fn send(&self, from: Pid, to: Pid, random: &mut Rng) -> Vec<Duration> {
+    /// Returns how often a message arrives.
+    pub(super) fn copies(&self, from: Pid, to: Pid, random: &mut Rng) -> usize {
         if !self.connects(from, to) || random.f64() < self.unreliability {
-            return Vec::new();
+            return 0;
         }
-        let mut delay = || {
-            let is_late = random.f64() < self.unreliability;
-            let factor = if is_late { random.f64() * 500.0 } else { 0.5 + random.f64() };
-            self.delay.mul_f64(factor)
-        };
-        let mut copies = vec![delay(), delay()];
-        if random.f64() >= self.unreliability {
-            copies.pop();
-        }
-        copies
+        1 + usize::from(random.f64() < self.unreliability)
     }
+
+    /// Returns how long a message takes. A late one can take longer than an election.
+    pub(super) fn latency(&self, random: &mut Rng) -> Duration {
+        let is_late = random.f64() < self.unreliability;
+        let usual = if is_late { Duration::from_millis(1 << random.u8(..12)) } else { self.delay };
+        vary(usual, random)
+    }
+
+    #[cfg(test)]
+    pub(super) fn count(&mut self, packet: &Packet, copies: usize) {
+        self.messages += copies;
+        if let Content::Chunk { data, .. } = &packet.content {
+            self.snapshot_bytes += copies * data.len();
+        }
+    }
+}
+
+/// Returns a time that differs from the usual one by up to a half.
+pub(super) fn vary(usual: Duration, random: &mut Rng) -> Duration {
+    usual * random.u32(512..1_536) / 1_024
 }

@@ -15,8 +15,8 @@ use crate::engine::{Engine, Settings};
 use crate::entry::{SessionId, Timestamp};
 use crate::machine::StateMachine;
 use crate::membership::{Address, DiskId};
-use crate::storage::{SimulatedFiles, Storage, Upkeep};
-use crate::workers::{ApplyWorker, LogProgress, LogWorker, SnapshotWorker};
+use crate::storage::{Inspection, SimulatedFiles, Upkeep};
+use crate::workers::{ApplyWorker, LogProgress, LogWorker, NO_ROOM, SnapshotWorker};
 
 /// The threads of a process, beside the one of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,19 +36,24 @@ pub(super) struct Process<M> {
     log_jobs: VecDeque<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
-    inbox: Vec<(Pid, Bytes)>,
+    /// The servers that the transport lists.
+    peers: Vec<Pid>,
     done: Vec<Done>,
     /// All entries up to this index are applied.
     pub(super) applied: u64,
     /// When the engine had its last turn.
     last_turn: Duration,
+    /// When it has the next one, unless something happens before.
+    next_turn: Duration,
 }
 
 /// What a turn of the engine has caused.
 pub(super) struct Turn {
     pub(super) packets: Vec<(Pid, Packet)>,
     /// The workers that have new jobs.
-    pub(super) workers: Vec<Worker>,
+    pub(super) workers: [Option<Worker>; 3],
+    /// The transport has a new list of servers.
+    pub(super) has_other_peers: bool,
 }
 
 impl<M: StateMachine> Process<M> {
@@ -61,11 +66,12 @@ impl<M: StateMachine> Process<M> {
         (settings, now, seed): (Settings, Duration, u64),
     ) -> Result<Self, crate::storage::OpenError> {
         let new_disk = DiskId(seed.rotate_left(32));
-        let (storage, upkeep, recovered) = Storage::open(files, pid, new_disk)?;
+        let (storage, upkeep, recovered) = Inspection::new(files, pid, new_disk)?.open()?;
         let snapshots = storage.snapshots();
         let own = SessionId { disk: recovered.disk, start: recovered.start };
         let machine = Arc::new(Shared::new(machine));
         Ok(Self {
+            peers: listed.keys().copied().collect(),
             engine: Engine::new(pid, recovered, listed, settings, seed),
             upkeep,
             log: LogWorker::new(storage, Arc::default()),
@@ -75,47 +81,62 @@ impl<M: StateMachine> Process<M> {
             log_jobs: VecDeque::new(),
             apply_jobs: VecDeque::new(),
             snapshot_jobs: VecDeque::new(),
-            inbox: Vec::new(),
             done: Vec::new(),
             applied: 0,
             last_turn: now,
+            next_turn: now,
         })
     }
 
+    /// Returns whether the transport lists a peer. It exchanges no messages with others.
+    pub(super) fn knows(&self, peer: Pid) -> bool {
+        self.peers.contains(&peer)
+    }
+
     pub(super) fn receive(&mut self, from: Pid, message: Bytes) {
-        self.inbox.push((from, message));
+        if self.knows(from) {
+            let packet = Packet::from_bytes(message).expect("servers send valid packets");
+            self.engine.receive(from, packet);
+        }
     }
 
     /// Does what the engine's thread does when it wakes up.
     pub(super) fn turn(&mut self, now: Duration, clock: Timestamp) -> Turn {
-        for (from, message) in self.inbox.drain(..) {
-            let packet = Packet::from_bytes(message).expect("servers send valid packets");
-            self.engine.receive(from, packet);
-        }
         for done in self.done.drain(..) {
             self.engine.finish(done);
         }
         self.engine.advance(now - self.last_turn, clock);
         self.last_turn = now;
         let output = self.engine.output();
-        let mut workers = Vec::new();
-        let mut wake = |worker, has_work: bool, was_idle: bool| {
-            if has_work && was_idle {
-                workers.push(worker);
-            }
-        };
-        wake(Worker::Log, !output.log.is_empty(), self.log_jobs.is_empty());
-        wake(Worker::Apply, !output.apply.is_empty(), self.apply_jobs.is_empty());
-        wake(Worker::Snapshots, !output.snapshots.is_empty(), self.snapshot_jobs.is_empty());
-        self.log_jobs.extend(output.log);
-        self.apply_jobs.extend(output.apply);
-        self.snapshot_jobs.extend(output.snapshots);
-        Turn { packets: output.packets, workers }
+        self.next_turn = now + self.engine.next_timeout();
+        if let Some(addresses) = &output.addresses {
+            self.peers = addresses.keys().copied().collect();
+        }
+        let workers = [
+            add_jobs(&mut self.log_jobs, output.log).then_some(Worker::Log),
+            add_jobs(&mut self.apply_jobs, output.apply).then_some(Worker::Apply),
+            add_jobs(&mut self.snapshot_jobs, output.snapshots).then_some(Worker::Snapshots),
+        ];
+        Turn { packets: output.packets, workers, has_other_peers: output.addresses.is_some() }
     }
 
-    /// Returns when the engine wakes up without a reason.
     pub(super) fn next_turn(&self) -> Duration {
-        self.last_turn + self.engine.next_timeout()
+        self.next_turn
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.next_turn = Duration::ZERO;
+    }
+
+    /// Returns whether the next job of a worker writes or reads the whole state.
+    pub(super) fn copies_state(&self, worker: Worker) -> bool {
+        match worker {
+            Worker::Log => false,
+            Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::Restore(_))),
+            Worker::Snapshots => {
+                matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Create(..)))
+            }
+        }
     }
 
     /// Does the next job of a worker.
@@ -129,11 +150,11 @@ impl<M: StateMachine> Process<M> {
                         self.done.push(done);
                         work.packets = packets;
                     }
-                    LogProgress::NoRoom(_) => work.has_more = true,
+                    LogProgress::NoRoom(_) => (work.has_more, work.pause) = (true, NO_ROOM),
                     LogProgress::Idle => {}
                 }
                 // In a real process, another thread does this.
-                let _ = self.upkeep.run();
+                while self.upkeep.run().unwrap_or(false) {}
                 work.has_more |= !self.log_jobs.is_empty();
             }
             Worker::Apply => {
@@ -161,11 +182,20 @@ impl<M: StateMachine> Process<M> {
     }
 }
 
+/// Adds jobs to the queue of a worker. Returns whether the worker has to wake up.
+fn add_jobs<T>(queue: &mut VecDeque<T>, jobs: Vec<T>) -> bool {
+    let wakes = queue.is_empty() && !jobs.is_empty();
+    queue.extend(jobs);
+    wakes
+}
+
 #[derive(Default)]
 pub(super) struct Work {
     pub(super) packets: Vec<(Pid, Packet)>,
     pub(super) responses: Vec<Response>,
     pub(super) has_more: bool,
+    /// How long the worker waits before its next job.
+    pub(super) pause: Duration,
     /// The engine must have a turn now.
     pub(super) is_urgent: bool,
 }

@@ -17,9 +17,6 @@ use crate::membership::Membership;
 use crate::threads::network::Network;
 use crate::threads::{Common, Failure, Input};
 
-/// The engine wakes up at least this often.
-const LONGEST_WAIT: Duration = Duration::from_millis(50);
-
 /// How many messages, events and inputs a turn takes at most of each.
 const TURN: usize = 1_024;
 
@@ -86,7 +83,7 @@ impl EngineThread {
 
     /// Waits for the next message, input or timeout, and takes what has arrived.
     fn wait(&mut self) {
-        let timeout = self.engine.next_timeout().min(LONGEST_WAIT);
+        let timeout = self.engine.next_timeout();
         let Network { mailbox, server, .. } = &self.network;
         select_biased! {
             recv(mailbox.inbox) -> envelope => match envelope {
@@ -117,8 +114,17 @@ impl EngineThread {
 
     fn take_reports(&mut self) {
         while let Ok(done) = self.reports.try_recv() {
-            if let Done::Created { snapshot, .. } = &done {
-                self.common.report(Event::Snapshot(snapshot.index));
+            match &done {
+                Done::Created { snapshot, .. } => {
+                    self.common.report(Event::Snapshot(snapshot.index))
+                }
+                Done::NotCreated(error) => {
+                    self.common.report(Event::SnapshotFailed(error.to_string()))
+                }
+                Done::Installed(header) => {
+                    self.common.report(Event::SnapshotReceived(header.at.index))
+                }
+                _ => {}
             }
             self.engine.finish(done);
         }
@@ -148,10 +154,8 @@ impl EngineThread {
             self.reads.push_back((group, self.engine.begin_read()));
         }
         let now = Instant::now();
-        // After a pause of the process, the messages that have arrived meanwhile come first.
-        let elapsed = (now - self.last_turn).min(2 * LONGEST_WAIT);
+        self.engine.advance(now - self.last_turn, wall_clock());
         self.last_turn = now;
-        self.engine.advance(elapsed, wall_clock());
         let output = self.engine.output();
         if let Some(addresses) = &output.addresses {
             let removed = self.network.connect(addresses);
@@ -239,7 +243,7 @@ fn note(engine: &mut Engine, event: &raft_cluster::Event) {
     }
 }
 
-/// Returns the time of day. It only orders nothing and decides nothing: entries carry it for the
+/// Returns the time of day. It decides nothing: entries carry it for the
 /// application.
 #[expect(clippy::disallowed_methods, reason = "entries carry the time of day")]
 fn wall_clock() -> Timestamp {

@@ -31,8 +31,7 @@ impl Network {
     /// Connects this server with others, after the members have changed. Returns the servers from which it
     /// is disconnected now: the transport does not report them.
     pub(super) fn connect(&self, addresses: &BTreeMap<Pid, Address>) -> Vec<Pid> {
-        // `reconfigure` has checked the addresses. If they do not fit to this server, such as keys in a
-        // cluster without keys, the old connections stay.
+        // `Replica::reconfigure` has checked the addresses.
         let Ok(config) = self.config_with(addresses) else { return Vec::new() };
         let changes = self.server.reconfigure(&config).unwrap_or_default();
         self.links.update(&self.server);
@@ -45,17 +44,16 @@ impl Network {
             builder = builder.cluster(name);
         }
         // This server listens where its own configuration says.
-        let own_url = self.config.url(self.own).unwrap_or_default();
-        let mut own = ServerEntry::new(self.own, own_url);
-        for key in self.config.public_keys(self.own) {
-            own = own.public_key(*key);
-        }
-        builder = builder.entry(own);
-        // An old membership can list a former server that had this server's url.
-        let is_other = |pid: Pid, address: &Address| pid != self.own && address.url != own_url;
-        for (&pid, address) in addresses.iter().filter(|(pid, address)| is_other(**pid, address)) {
+        let own = Address::of(&self.config, self.own);
+        // An old membership can list a former server that had this server's url or key.
+        let others =
+            addresses.iter().filter(|(pid, other)| **pid != self.own && !own.replaces(other));
+        for (&pid, address) in others.chain([(&self.own, &own)]) {
             let keys = address.public_keys.iter().filter_map(|key| key.parse().ok());
-            let entry = ServerEntry::new(pid, address.url.clone());
+            let mut entry = ServerEntry::new(pid, address.url.clone());
+            if let Some(listen) = self.config.listen(pid).filter(|_| pid == self.own) {
+                entry = entry.listen(listen.to_string());
+            }
             builder = builder.entry(keys.fold(entry, ServerEntry::public_key));
         }
         builder.build()

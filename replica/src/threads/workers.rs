@@ -1,7 +1,9 @@
 //! The loops of the threads that work for the engine.
 
 use std::collections::VecDeque;
+use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -9,14 +11,11 @@ use crossbeam_channel::{Receiver, Sender};
 
 use crate::engine::jobs::{ApplyJob, Done, LogJob, SnapshotJob};
 use crate::event::Event;
-use crate::machine::StateMachine;
+use crate::machine::{Snapshot, StateMachine};
 use crate::storage::{Files, Upkeep};
 use crate::threads::links::Links;
 use crate::threads::{Common, Failure};
-use crate::workers::{ApplyWorker, LogProgress, LogWorker, SnapshotWorker};
-
-/// How long the log waits for room on a full disk before it tries again.
-const NO_ROOM: Duration = Duration::from_millis(500);
+use crate::workers::{ApplyWorker, LogProgress, LogWorker, NO_ROOM, SnapshotWorker};
 
 /// How often the log notes what was synced.
 const UPKEEP: Duration = Duration::from_millis(100);
@@ -71,7 +70,7 @@ pub(super) fn apply<M: StateMachine, F: Files>(
     jobs: &Receiver<ApplyJob>,
     common: &Common,
 ) {
-    for job in jobs {
+    for job in jobs.iter().take_while(|_| !common.has_ended()) {
         let result = catch_unwind(AssertUnwindSafe(|| worker.run(job)));
         let Ok(result) = result else {
             let entry = worker.applied() + 1;
@@ -94,11 +93,36 @@ pub(super) fn apply<M: StateMachine, F: Files>(
 pub(super) fn handle_snapshots<F: Files>(
     mut worker: SnapshotWorker<F>,
     jobs: &Receiver<SnapshotJob>,
-    common: &Common,
+    common: &Arc<Common>,
 ) {
-    for job in jobs {
+    for mut job in jobs.iter().take_while(|_| !common.has_ended()) {
+        if let SnapshotJob::Create(header, snapshot) = job {
+            let common = Arc::clone(common);
+            let snapshot =
+                Snapshot::new(move |file| snapshot.write_to(&mut UntilEnd { file, common }));
+            job = SnapshotJob::Create(header, snapshot);
+        }
         if let Some(done) = worker.run(job) {
             common.finish(done);
         }
+    }
+}
+
+/// A file that fails once the server has stopped, so that a large snapshot does not delay the shutdown.
+struct UntilEnd<'a> {
+    file: &'a mut dyn Write,
+    common: Arc<Common>,
+}
+
+impl Write for UntilEnd<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.common.has_ended() {
+            return Err(io::Error::other("the server has stopped"));
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
     }
 }

@@ -3,7 +3,7 @@
 use raft_cluster::Pid;
 
 use super::super::simulated::SimulatedDisk;
-use super::super::{Folder, OpenError, Storage};
+use super::super::{Folder, Inspection, OpenError};
 use super::{PID, Server, entries};
 use crate::membership::DiskId;
 
@@ -11,7 +11,7 @@ use crate::membership::DiskId;
 fn a_folder_is_used_by_one_process_and_keeps_the_log() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("data/1");
-    let open = || Storage::open(Folder::open(&path)?, PID, DiskId(fastrand::u64(..)));
+    let open = || Inspection::new(Folder::open(&path)?, PID, DiskId(fastrand::u64(..)))?.open();
     let (mut storage, mut upkeep, found) = open().unwrap();
     assert_eq!((found.start, found.entries.len()), (1, 0));
     storage.write(None, &entries(1, 1..10)).unwrap();
@@ -37,7 +37,9 @@ fn folders_of_others_are_refused() {
     let (mut server, found) = Server::start(&disk).unwrap();
     assert_eq!(found.disk, DiskId(9));
     server.storage.write(None, &entries(1, 1..3)).unwrap();
-    let open = |pid| Storage::open(disk.start_process(), pid, DiskId(10)).map(|(.., found)| found);
+    let open = |pid| {
+        Inspection::new(disk.start_process(), pid, DiskId(10))?.open().map(|(.., found)| found)
+    };
     assert_eq!(open(PID).unwrap().disk, DiskId(9));
     assert!(matches!(open(Pid::new(2)), Err(OpenError::OtherServer { found: PID, .. })));
     disk.damage("identity", |content| content[8] += 1);

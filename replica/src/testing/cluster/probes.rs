@@ -1,7 +1,5 @@
 //! What only the tests of this library do with a cluster.
 
-use std::time::Duration;
-
 use raft_cluster::Pid;
 
 use super::{SILENCE_DETECTION, Server, address};
@@ -14,7 +12,7 @@ use crate::testing::cluster::{Cluster, Ticket};
 impl<M: StateMachine> Cluster<M> {
     /// Adds a server with an empty disk, and starts it. Its configuration lists these servers.
     pub(in crate::testing) fn add_server(&mut self, pid: Pid, listed: &[Pid]) {
-        self.servers.insert(pid, Server::new(listed.to_vec()));
+        self.servers.insert(pid, Server::new(listed.to_vec(), self.new_disk()));
         self.start(pid);
     }
 
@@ -28,7 +26,7 @@ impl<M: StateMachine> Cluster<M> {
         let members = members.into_iter().map(|pid| (pid, address(pid))).collect();
         if let Some(process) = &mut self.server(server).process {
             process.engine.reconfigure(id, members);
-            self.wake(server, Duration::ZERO);
+            self.wake(server);
         }
     }
 
@@ -68,9 +66,48 @@ impl<M: StateMachine> Cluster<M> {
         (!membership.has_reached_target()).then(|| membership.target.servers.clone())
     }
 
-    /// Returns how many messages, turns and jobs there were.
-    pub(in crate::testing) fn acts(&self) -> u64 {
-        self.next_act
+    /// Returns the running servers whose lists do not connect them with this one, not even through others.
+    pub(in crate::testing) fn unknown_to(&self, pid: Pid) -> Vec<Pid> {
+        let knows = |a: Pid, b: Pid| self.servers[&a].process.as_ref().is_some_and(|a| a.knows(b));
+        let mut unknown: Vec<Pid> = self.running().filter(|other| *other != pid).collect();
+        let mut found = vec![pid];
+        while let Some(a) = found.pop() {
+            let known: Vec<Pid>;
+            (known, unknown) = unknown.iter().partition(|&&b| knows(a, b) && knows(b, a));
+            found.extend(known);
+        }
+        unknown
+    }
+
+    /// Starts a server again, with a configuration that lists all servers.
+    pub(in crate::testing) fn update_configuration(&mut self, pid: Pid) {
+        self.kill(pid);
+        self.server(pid).listed = self.pids();
+        self.start(pid);
+    }
+
+    /// Returns the running server with the most recent log.
+    pub(in crate::testing) fn most_recent(&self) -> Option<Pid> {
+        let last =
+            |pid: &Pid| Some(self.servers[pid].process.as_ref()?.engine.consensus().log().last());
+        self.running().max_by_key(last)
+    }
+
+    /// Kills a server, and gives it an empty disk.
+    pub(in crate::testing) fn wipe(&mut self, pid: Pid) {
+        self.kill(pid);
+        self.server(pid).disk = self.new_disk();
+    }
+
+    /// Returns whether no majority is possible without these servers, according to the log of another one.
+    pub(in crate::testing) fn needs_one_of(&self, pids: &[Pid]) -> bool {
+        let others = self.servers.iter().filter(|(pid, _)| !pids.contains(pid));
+        let processes = others.filter_map(|(_, server)| server.process.as_ref());
+        let views = processes.map(|process| process.engine.consensus().log().membership());
+        let mut views = views.filter(|view| !view.members.is_empty()).peekable();
+        let is_stuck = views.peek().is_none()
+            || views.any(|view| !view.has_majority(|pid| !pids.contains(&pid)));
+        is_stuck && !pids.is_empty()
     }
 
     /// Returns how many bytes the log of a running server takes in memory.

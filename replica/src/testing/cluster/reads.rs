@@ -1,7 +1,5 @@
 //! Linearizable reads.
 
-use std::time::Duration;
-
 use raft_cluster::Pid;
 
 use crate::machine::StateMachine;
@@ -21,10 +19,7 @@ impl<M: StateMachine> Cluster<M> {
     /// `None` if it is not, or if the server does not run.
     pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
         let ticket = self.begin_read(server)?;
-        let end = self.now + PATIENCE;
-        while !self.is_read_ready(ticket) && self.now < end {
-            self.run(Duration::from_millis(1));
-        }
+        self.run_until(PATIENCE, |cluster| cluster.is_read_ready(ticket));
         self.end_read(ticket, read)
     }
 
@@ -34,7 +29,7 @@ impl<M: StateMachine> Cluster<M> {
         let id = state.process.as_mut()?.engine.begin_read();
         state.reads.insert(id, None);
         let ticket = ReadTicket { server, start: state.starts, id };
-        self.wake(server, Duration::ZERO);
+        self.wake(server);
         Some(ticket)
     }
 

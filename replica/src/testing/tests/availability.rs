@@ -10,7 +10,11 @@ use crate::testing::cluster::Cluster;
 use crate::testing::tests::journal::Journal;
 
 /// Proposes a command every 5 ms at each of these servers. Returns the longest time without a response.
-fn longest_gap(cluster: &mut Cluster<Journal>, servers: &[Pid], time: Duration) -> Duration {
+pub(super) fn longest_gap(
+    cluster: &mut Cluster<Journal>,
+    servers: &[Pid],
+    time: Duration,
+) -> Duration {
     const STEP: Duration = Duration::from_millis(5);
     let end = cluster.now() + time;
     let mut waiting = vec![Vec::new(); servers.len()];
@@ -53,8 +57,7 @@ fn gap_after(seed: u64, hits_leader: bool, fault: impl Fn(&mut Cluster<Journal>,
 }
 
 fn suspend<M: StateMachine>(cluster: &mut Cluster<M>, pid: Pid) {
-    let end = cluster.now() + Duration::from_secs(60);
-    cluster.server(pid).suspended = end;
+    cluster.suspend(pid, Duration::from_secs(60));
 }
 
 #[test]

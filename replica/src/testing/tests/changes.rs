@@ -133,3 +133,16 @@ pub(crate) fn a_removed_server_returns_with_its_disk() {
     write(&mut cluster, THREE, 6..20);
     assert_eq!(cluster.members(), [ONE, TWO, THREE]);
 }
+
+/// A short log can stand for a large state.
+#[test]
+fn a_new_server_gets_no_vote_before_it_has_written_the_log() {
+    let mut cluster = Cluster::new(1, 1, Journal::default);
+    write(&mut cluster, ONE, 1..2);
+    cluster.add_server(TWO, &[ONE, TWO]);
+    cluster.server(TWO).disk_delay = seconds(3_600);
+    cluster.reconfigure(ONE, [ONE, TWO]);
+    cluster.run(seconds(2));
+    write(&mut cluster, ONE, 2..3);
+    assert_eq!(cluster.status(ONE).unwrap().adding, [TWO]);
+}

@@ -52,7 +52,7 @@ fn differing(cluster: &Cluster<Echo>) -> Vec<Vec<u32>> {
 }
 
 #[test]
-fn an_odd_server_is_named_after_a_single_command() {
+pub(crate) fn an_odd_server_is_named_after_a_single_command() {
     let mut cluster = cluster(1);
     let harmless = cluster.propose(Pid::new(1), "harmless");
     assert!(cluster.wait(harmless).is_some());

@@ -4,7 +4,6 @@
 //! the order is known, and only has to be compared with the times of the operations.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use fastrand::Rng;
 use raft_cluster::Pid;
@@ -13,7 +12,7 @@ use crate::testing::cluster::{Cluster, ReadTicket, Ticket};
 use crate::testing::recorded::Recorded;
 use crate::testing::tests::journal::Journal;
 
-type Journals = Cluster<Recorded<Journal>>;
+pub(super) type Journals = Cluster<Recorded<Journal>>;
 
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -26,19 +25,21 @@ pub(super) struct History {
     open_reads: BTreeMap<Pid, VecDeque<usize>>,
     /// The longest journal that was read.
     journal: Vec<u64>,
+    /// A logical clock. An operation can begin at the virtual time at which another one has ended.
+    now: u64,
 }
 
 #[derive(Debug)]
 struct Operation<T> {
     ticket: T,
-    begun: Duration,
-    ended: Option<Duration>,
+    begun: u64,
+    ended: Option<u64>,
     /// The position of the command, or the length of the journal that was read.
     position: u64,
 }
 
 impl<T> Operation<T> {
-    fn new(ticket: T, begun: Duration) -> Self {
+    fn new(ticket: T, begun: u64) -> Self {
         Self { ticket, begun, ended: None, position: 0 }
     }
 }
@@ -57,9 +58,9 @@ impl History {
         }
     }
 
-    /// Begins a command and a read at each member.
-    pub(super) fn begin_last(&mut self, cluster: &mut Journals) {
-        for server in cluster.members() {
+    /// Begins a command and a read at each of these servers.
+    pub(super) fn begin_at(&mut self, cluster: &mut Journals, servers: &[Pid]) {
+        for &server in servers {
             self.propose(cluster, server);
             self.read(cluster, server);
         }
@@ -69,19 +70,20 @@ impl History {
         let id = self.commands.len() as u64 + 1;
         let ticket = cluster.propose(server, id.to_le_bytes().to_vec());
         self.open_commands.entry(server).or_default().push_back(self.commands.len());
-        self.commands.push(Operation::new(ticket, cluster.now()));
+        self.commands.push(Operation::new(ticket, self.now));
     }
 
     fn read(&mut self, cluster: &mut Journals, server: Pid) {
         if let Some(ticket) = cluster.begin_read(server) {
             self.open_reads.entry(server).or_default().push_back(self.reads.len());
-            self.reads.push(Operation::new(ticket, cluster.now()));
+            self.reads.push(Operation::new(ticket, self.now));
         }
     }
 
     /// Notes the responses that have arrived.
     pub(super) fn note(&mut self, cluster: &mut Journals) {
-        let now = cluster.now();
+        let now = self.now;
+        self.now += 1;
         for open in self.open_commands.values_mut() {
             while let Some(command) = open.front().map(|&index| &mut self.commands[index]) {
                 if let Some(response) = cluster.response(command.ticket) {
@@ -131,7 +133,8 @@ impl History {
         self.check_times();
     }
 
-    /// Each command is in the journal once, where its response says.
+    /// Each command is in the journal once, where its response says. If the journal is too short, a later
+    /// operation fails [`check_times`](Self::check_times).
     fn check_positions(&self) {
         let mut positions = BTreeMap::new();
         for (position, id) in (1..).zip(&self.journal) {
@@ -139,7 +142,7 @@ impl History {
             assert_eq!(before, None, "command {id} was applied twice");
         }
         for (id, command) in (1..).zip(&self.commands) {
-            if command.ended.is_some() {
+            if command.ended.is_some() && command.position <= self.journal.len() as u64 {
                 let position = positions.get(&id).copied();
                 assert_eq!(
                     position,
@@ -153,18 +156,18 @@ impl History {
     /// An operation sees everything that had ended before it began.
     fn check_times(&self) {
         // All ended operations: when they ended, and what they had seen.
-        let ends = |ended: Option<Duration>, position| ended.map(|ended| (ended, position));
+        let ends = |ended: Option<u64>, position| ended.map(|ended| (ended, position));
         let commands =
             self.commands.iter().filter_map(|command| ends(command.ended, command.position));
         let reads = self.reads.iter().filter_map(|read| ends(read.ended, read.position));
-        let mut ended: Vec<(Duration, u64)> = commands.chain(reads).collect();
+        let mut ended: Vec<(u64, u64)> = commands.chain(reads).collect();
         ended.sort_unstable();
         let mut highest = 0;
         for (_, position) in &mut ended {
             highest = highest.max(*position);
             *position = highest;
         }
-        let seen_before = |begun: Duration| {
+        let seen_before = |begun: u64| {
             let count = ended.partition_point(|(ended, _)| *ended < begun);
             count.checked_sub(1).map_or(0, |last| ended[last].1)
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
+use crate::status::Problem;
 use crate::storage::SimulatedDisk;
 use crate::testing::cluster::Cluster;
 use crate::testing::tests::journal::Journal;
@@ -30,6 +31,10 @@ pub(super) fn journal(cluster: &Cluster<Journal>, server: Pid) -> Vec<u64> {
     cluster.read_local(server, |journal| journal.0.clone()).unwrap_or_default()
 }
 
+pub(super) fn problem(cluster: &Cluster<Journal>, server: Pid) -> Option<Problem> {
+    cluster.status(server).unwrap().problem
+}
+
 /// Breaks all connections of a server.
 pub(super) fn isolate(cluster: &mut Cluster<Journal>, server: Pid) {
     for other in cluster.pids() {
@@ -39,7 +44,7 @@ pub(super) fn isolate(cluster: &mut Cluster<Journal>, server: Pid) {
 }
 
 /// Removes the last batches from the log, although they were synced.
-fn lose_last_batches(disk: &SimulatedDisk) {
+pub(super) fn lose_last_batches(disk: &SimulatedDisk) {
     let log = disk.names().into_iter().filter(|name| name.ends_with(".log"));
     for name in log {
         disk.damage(&name, |content| {
@@ -64,7 +69,8 @@ pub(crate) fn a_server_that_lost_entries_does_not_vote_them_away() {
     cluster.start(TWO);
     cluster.start(THREE);
     cluster.run(seconds(10));
-    assert_eq!(cluster.leader(), None);
+    assert_eq!(problem(&cluster, TWO), Some(Problem::LostEntries));
+    assert_eq!(problem(&cluster, THREE), Some(Problem::NoLeader));
     cluster.start(ONE);
     write(&mut cluster, THREE, 40..41);
     cluster.run(seconds(2));

@@ -8,7 +8,7 @@ use crate::testing::cluster::Cluster;
 use crate::testing::explore::small_log;
 use crate::testing::tests::journal::Journal;
 
-fn cluster(servers: u32) -> Cluster<Journal> {
+pub(super) fn cluster(servers: u32) -> Cluster<Journal> {
     Cluster::with_settings(servers, 1, small_log(), Journal::default)
 }
 
@@ -73,6 +73,7 @@ pub(crate) fn a_late_snapshot_does_not_hide_a_newer_one() {
     cluster.repair();
     cluster.run(seconds(8));
     assert_eq!(journal(&cluster, THREE), (1..200).collect::<Vec<_>>());
+    assert!(cluster.status(THREE).unwrap().snapshot > 100);
     cluster.server(THREE).apply_delay = Duration::ZERO;
     cluster.transfer_leadership(ONE, Some(THREE));
     cluster.run(seconds(1));

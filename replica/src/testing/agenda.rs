@@ -1,0 +1,34 @@
+//! Virtual time, and what is planned in it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Agenda<T> {
+    now: Duration,
+    /// Sorted by time, then by the order of planning. Most new items belong near the front.
+    planned: VecDeque<(Duration, T)>,
+}
+
+impl<T> Agenda<T> {
+    pub(super) fn new() -> Self {
+        Self { now: Duration::ZERO, planned: VecDeque::new() }
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.now
+    }
+
+    pub(super) fn plan(&mut self, delay: Duration, item: T) {
+        let at = self.now + delay;
+        let place = self.planned.partition_point(|(other, _)| *other <= at);
+        self.planned.insert(place, (at, item));
+    }
+
+    /// Lets time pass until the next item, and returns it. Stops at `end` if that comes first.
+    pub(super) fn next_until(&mut self, end: Duration) -> Option<T> {
+        let due = self.planned.front().map(|(at, _)| *at).filter(|at| *at <= end);
+        self.now = due.unwrap_or(end);
+        due.and_then(|_| self.planned.pop_front()).map(|(_, item)| item)
+    }
+}
