@@ -30,6 +30,8 @@ pub enum Role {
     /// Returns each message that it receives from server 1.
     Echo {
         config: String,
+        pid: u32,
+        folder: PathBuf,
     },
 }
 
@@ -90,7 +92,7 @@ impl StateMachine for Table {
 /// Runs the process with this role until its parent ends.
 pub fn run(role: &str) -> Result<()> {
     match serde_json::from_str(role)? {
-        Role::Echo { config } => floor::echo(&config.parse()?),
+        Role::Echo { config, pid, folder } => floor::echo(&config.parse()?, pid, &folder),
         Role::Replica { config, pid, folder } => serve(&config.parse()?, Pid::new(pid), folder),
     }
 }

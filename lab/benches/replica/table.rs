@@ -20,13 +20,14 @@ type Turns = Vec<Vec<f64>>;
 struct Results {
     disk: Turns,
     round_trip: Turns,
+    quorum: Turns,
     /// For each row, what `raft-replica` and etcd reached.
     rows: Vec<(&'static Row, Turns, Turns)>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let floor = Floor::start(folder.path())?;
+    let mut floor = Floor::start(folder.path())?;
     let mut servers = Servers::start(folder.path())?;
     let etcd = if args.alone { None } else { Some(Etcd::start(folder.path())?) };
     let lasts = Duration::from_secs_f64(args.seconds);
@@ -37,6 +38,7 @@ pub fn run(args: &Args) -> Result<()> {
         writeln!(io::stderr(), "turn {turn} of {}", args.turns)?;
         results.disk.push(floor.disk(lasts / 2)?);
         results.round_trip.push(floor.round_trip(lasts / 2)?);
+        results.quorum.push(floor.quorum(lasts)?);
         for (row, replica, other) in &mut results.rows {
             replica.push(servers.work(row.at, row.work, lasts)?);
             if let Some(etcd) = etcd.as_ref().filter(|_| row.is_compared) {
@@ -70,6 +72,7 @@ impl Results {
             ("one small write to the disk with fdatasync", disk),
             ("one round trip of raft-cluster", round_trip),
             ("1.5 times both", 1.5 * (disk + round_trip)),
+            ("the messages and writes of three servers alone", median(&self.quorum, 0)),
         ] {
             writeln!(out, "{name:<50} {:>12}", show(Unit::Seconds, figure))?;
         }

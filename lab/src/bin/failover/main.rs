@@ -11,6 +11,7 @@ mod disk;
 mod faults;
 mod history;
 mod journal;
+mod machine;
 mod network;
 mod server;
 
@@ -25,6 +26,7 @@ use lab::Result;
 
 use cluster::{Cluster, Log};
 use faults::Fault;
+use machine::Probe;
 
 /// Lets servers of `raft-replica` fail under load, and checks that no write is lost or doubled.
 ///
@@ -71,9 +73,10 @@ fn main() -> Result<()> {
     let log = Log::new(args.verbose);
     let mut cluster = Cluster::start(folder.path(), args.servers, args.pending, log)?;
     let (mut random, mut gaps) = (Rng::with_seed(seed), BTreeMap::new());
+    let probe = Probe::start(folder.path())?;
     let lasts = Duration::try_from_secs_f64(args.minutes * 60.0)?;
     while log.elapsed() < lasts {
-        let (kind, gap) = round(&mut cluster, &args.faults, &mut random)?;
+        let (kind, gap) = round(&mut cluster, &probe, &args.faults, &mut random)?;
         gaps.entry(kind).or_insert_with(Vec::new).push(gap);
         cluster.check()?;
     }
@@ -84,8 +87,14 @@ fn main() -> Result<()> {
 
 /// Lets one or two servers fail for a while. Returns what has happened, and the longest time without a
 /// response at the others.
-fn round(cluster: &mut Cluster, faults: &[Fault], random: &mut Rng) -> Result<(String, Duration)> {
+fn round(
+    cluster: &mut Cluster,
+    probe: &Probe,
+    faults: &[Fault],
+    random: &mut Rng,
+) -> Result<(String, Duration)> {
     let leader = cluster.settle()?;
+    probe.take_longest();
     let mut victims: Vec<usize> = cluster.all().collect();
     random.shuffle(&mut victims);
     if random.bool() {
@@ -107,7 +116,10 @@ fn round(cluster: &mut Cluster, faults: &[Fault], random: &mut Rng) -> Result<(S
     let longest = if random.u8(..10) == 0 { 20_000 } else { 3_000 };
     thread::sleep(Duration::from_millis(random.u64(1_000..longest)));
     let (gap, pid) = cluster.longest_gap()?.unwrap_or_default();
-    cluster.log.print(&format!("longest gap: {} ms, at server {pid}", gap.as_millis()));
+    let [millis, pause] = [gap, probe.take_longest()].map(|time| time.as_millis());
+    cluster
+        .log
+        .print(&format!("longest gap: {millis} ms at server {pid}, {pause} ms at this machine"));
     hits.iter().try_for_each(|(fault, at)| fault.end(cluster, *at))?;
     let whom = if victims[0] == leader { "leader" } else { "follower" };
     let what = if let [(fault, _)] = hits[..] { fault.to_string() } else { "two".to_owned() };
