@@ -305,7 +305,12 @@ impl Consensus {
         self.unwritten = self.commit + 1;
         self.writes.reset(self.commit);
         self.log = log;
-        let term = self.state.term.max(self.log.start().term);
+        self.step_down(self.log.start().term);
+    }
+
+    /// Becomes a follower in this term or a later one.
+    pub(crate) fn step_down(&mut self, term: u64) {
+        let term = self.state.term.max(term);
         self.follow(term, self.leader.filter(|_| term == self.state.term && !self.is_leader()));
     }
 

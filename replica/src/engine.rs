@@ -29,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use crate::consensus::message::{Body, Sender};
+use crate::consensus::message::{Body, Message, Sender};
 use crate::consensus::{self, Consensus};
 use crate::engine::accepted::Accepted;
 use crate::engine::addresses::Addresses;
@@ -128,6 +128,8 @@ pub(crate) struct Engine {
     addresses: Addresses,
     /// The servers that belong to other clusters.
     strangers: BTreeSet<Pid>,
+    /// The data folders of the leaders and candidates that have addressed this server.
+    callers: BTreeMap<Pid, DiskId>,
     consensus: Consensus,
     proposals: Proposals,
     accepted: Accepted,
@@ -144,8 +146,8 @@ pub(crate) struct Engine {
     is_capturing: bool,
     /// The latest snapshot could not be sent, so the server needs a new one.
     is_snapshot_damaged: bool,
-    /// How long the full log has waited for a snapshot.
-    log_full_for: Duration,
+    /// How long commands have waited for the next snapshot of this server.
+    snapshot_awaited: Duration,
     stalls: Stalls,
     /// When the server may take a snapshot again.
     next_capture: Duration,
@@ -195,6 +197,7 @@ impl Engine {
             has_led: false,
             exclusion: None,
             strangers: BTreeSet::new(),
+            callers: BTreeMap::new(),
             consensus,
             proposals: Proposals::new(id),
             accepted: Accepted::default(),
@@ -207,7 +210,7 @@ impl Engine {
             since_snapshot: 0,
             is_capturing: false,
             is_snapshot_damaged: false,
-            log_full_for: Duration::ZERO,
+            snapshot_awaited: Duration::ZERO,
             stalls: Stalls::default(),
             next_capture: Duration::ZERO,
             is_installing: false,
@@ -312,7 +315,9 @@ impl Engine {
         self.strangers.remove(&from.pid);
         if to.disk.is_some_and(|disk| disk != self.me.disk) && !Rule::RefuseOtherDisks.is_off() {
             // A sender that is behind can still know a former server with this pid.
-            if self.consensus.leader().is_none() {
+            let is_from_leader = matches!(content, Content::Consensus(Message { term, body: Body::Append { .. } })
+                if term >= self.consensus.term());
+            if self.cluster.is_none() || is_from_leader && self.consensus.leader().is_none() {
                 self.exclusion = Some(Exclusion::Replaced);
             }
             return;
@@ -337,6 +342,9 @@ impl Engine {
         match content {
             Content::Greeting(_) => {}
             Content::Consensus(message) => {
+                if let Body::Append { .. } | Body::VoteRequest(_) = message.body {
+                    self.callers.insert(from.pid, from.disk);
+                }
                 let has_room = match &message.body {
                     // The leader sends the entries again when this server has room.
                     Body::Append { entries, .. } => entries.is_empty() || !self.is_behind(),

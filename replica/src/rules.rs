@@ -58,7 +58,7 @@ rules! {
 
     /// Only a round that began after a read confirms it.
     ConfirmReadsByLaterRound,
-    /// A new leader's reads see at least its own first entry.
+    /// A new leader answers reads only after its first entry is committed, and they see that entry.
     ReadsSeeFirstEntry,
     /// The processes of a server use different numbers for their reads.
     NewReadNumbers,

@@ -99,8 +99,8 @@ pub enum Problem {
     Restoring,
     /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
     StateMachineStalled,
-    /// The log is full, and the snapshot that makes room is not written yet.
-    LogFull,
+    /// Commands wait for a snapshot that is not written yet, mostly because the log is full.
+    SnapshotOverdue,
     /// The server has stopped for this reason.
     Stopped(String),
 }
@@ -161,7 +161,7 @@ impl fmt::Display for Problem {
                 write!(f, "the data folder belongs to another cluster than that of {}", list(pids))
             }
             Self::Unreachable(pids) => {
-                write!(f, "no leader: this server has no connection with {}", list(pids))
+                write!(f, "no leader: this server has no connection with {}; check them, the network, and that the configuration lists all members", list(pids))
             }
             Self::NoLeader => f.write_str(
                 "no leader, although a majority is connected; if this lasts, see the status of the others",
@@ -180,8 +180,8 @@ impl fmt::Display for Problem {
             Self::StateMachineStalled => f.write_str(
                 "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",
             ),
-            Self::LogFull => f.write_str(
-                "the log is full until a snapshot is written; if this lasts, check the space on the disk",
+            Self::SnapshotOverdue => f.write_str(
+                "commands wait until a snapshot is written; if this lasts, check the space on the disk",
             ),
             Self::Stopped(reason) => write!(f, "stopped: {reason}"),
         }

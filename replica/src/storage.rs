@@ -127,6 +127,11 @@ impl<F: Files> Storage<F> {
             return;
         }
         self.header.snapshot = snapshot;
+        self.release(snapshot);
+    }
+
+    /// Gives up the segments that a snapshot on the disk replaces. Further batches still continue the old log.
+    pub(crate) fn release(&mut self, snapshot: Position) {
         let first = self.segments.iter().rposition(|segment| segment.after <= snapshot.index);
         self.segments.drain(..first.unwrap_or(0));
         self.shared.progress().oldest = self.segments[0].number;

@@ -141,6 +141,7 @@ variants!(Content {
 variants!(Greeting {
     0 Newcomer { listed } [listed]
     1 Member {} []
+    2 Returning {} []
 });
 
 variants!(Body {
@@ -211,6 +212,7 @@ mod tests {
             message(Body::StandNow),
             Content::Greeting(Greeting::Newcomer { listed: vec![Pid::new(1), Pid::new(2)] }),
             Content::Greeting(Greeting::Member),
+            Content::Greeting(Greeting::Returning),
             Content::Offer { snapshot: position, size: 1 << 30 },
             Content::Chunk { snapshot: position, offset: 5, data: Bytes::from_static(b"data") },
             Content::Received { snapshot: position, offset: 5 },

@@ -56,7 +56,7 @@ impl<F: Files> LogWorker<F> {
             // A snapshot that comes after the write makes room for it.
             for job in jobs.iter().filter(|_| !Rule::SnapshotsMakeRoom.is_off()) {
                 if let LogJob::Compact(at) | LogJob::Install(SnapshotHeader { at, .. }) = job {
-                    self.storage.compact(*at);
+                    self.storage.release(*at);
                 }
             }
             return self.write(write, jobs);

@@ -80,9 +80,12 @@ impl Consensus {
         at.index
     }
 
-    /// Returns whether this server accepts commands.
+    /// Returns whether this server accepts commands. A leader that is about to resign does not, so that its
+    /// successor has the whole log and wins the election.
     pub(crate) fn accepts_commands(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.handover.is_none())
+        let will_resign = !self.log.membership().is_voter(self.me)
+            || self.writes.stalled() + self.settings.heartbeat >= 2 * self.settings.election;
+        !will_resign && matches!(&self.role, Role::Leader(leader) if leader.handover.is_none())
     }
 
     /// Appends a command to the log. Call this only if the server

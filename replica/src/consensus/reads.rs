@@ -107,6 +107,11 @@ impl Consensus {
 
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
+        // A read would wait for an entry that the next leader may not have.
+        let is_new = self.commit < leader.first && !Rule::ReadsSeeFirstEntry.is_off();
+        if leader.reads.is_empty() || is_new {
+            return;
+        }
         let round = |pid| leader.peers.get(&pid).map_or(0, |peer| peer.round);
         let own = leader.round;
         let members = self.log.membership();

@@ -75,20 +75,29 @@ impl Engine {
         self.since_snapshot > self.log_limit()
     }
 
-    /// Lets time pass. A leader whose log stays full asks another follower each second to take over. Otherwise
-    /// its state machine or its disk would stop the whole cluster.
+    /// Lets time pass. If commands wait for its snapshot, a leader asks another follower each second to take
+    /// over. Otherwise its state machine or its disk would stop the whole cluster.
     pub(super) fn advance_compaction(&mut self, elapsed: Duration) {
         self.next_capture = self.next_capture.saturating_sub(elapsed);
-        let attempts = self.log_full_for.as_secs();
-        let waits = self.is_log_full() && self.since_snapshot > self.snapshot_interval();
-        self.log_full_for = if waits { self.log_full_for + elapsed } else { Duration::ZERO };
-        if self.log_full_for.as_secs() > attempts && !Rule::HandOverFullLog.is_off() {
+        let attempts = self.snapshot_awaited.as_secs();
+        let waits = self.do_commands_wait();
+        self.snapshot_awaited =
+            if waits { self.snapshot_awaited + elapsed } else { Duration::ZERO };
+        if self.snapshot_awaited.as_secs() > attempts && !Rule::HandOverFullLog.is_off() {
             let followers: Vec<Pid> = self.consensus.progress().map(|(pid, _)| pid).collect();
             let turn = usize::try_from(attempts).unwrap_or(0).checked_rem(followers.len());
             if let Some(turn) = turn {
                 self.consensus.transfer(followers[turn]);
             }
         }
+    }
+
+    /// Returns whether commands wait for the next snapshot: for room in the log, or for a follower that needs it.
+    fn do_commands_wait(&self) -> bool {
+        let is_needed = (self.is_capturing || self.is_snapshot_damaged)
+            && self.is_commit_stalled()
+            && self.consensus.progress().any(|(_, peer)| peer.is_in_snapshot());
+        is_needed || self.is_log_full() && self.since_snapshot > self.snapshot_interval()
     }
 
     /// Returns how many bytes the log may have. After the latest moment for a snapshot, it has room for one more

@@ -41,7 +41,7 @@ impl Newcomer {
             Greeting::Newcomer { listed } => {
                 self.met.insert(from.pid, (from.disk, listed));
             }
-            Greeting::Member => {
+            Greeting::Member | Greeting::Returning => {
                 self.members.insert(from.pid);
             }
         }

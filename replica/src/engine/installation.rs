@@ -33,7 +33,8 @@ impl Engine {
         let snapshot = header.at;
         self.note_snapshot(snapshot, size);
         if self.consensus.needs(snapshot) {
-            // The writes that the consensus has asked for come first.
+            // The writes that the consensus has asked for come first, and no entries may follow them.
+            self.consensus.step_down(snapshot.term);
             self.replicate();
             self.is_installing = true;
             self.output.log.push(LogJob::Install(header));

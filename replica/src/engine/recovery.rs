@@ -39,10 +39,10 @@ impl Engine {
 
     /// Tells the leader of a loss, or ends the recovery if all entries are back.
     pub(super) fn recover(&mut self) {
-        let Some(leader) = self.consensus.leader() else { return };
         let Some(recovery) = &mut self.recovery else { return };
         let answer = recovery.answer.filter(|last| last.term == self.consensus.term());
-        if answer.is_none() && recovery.next_request.is_zero() {
+        let is_due = answer.is_none() && recovery.next_request.is_zero();
+        if let Some(leader) = self.consensus.leader().filter(|_| is_due) {
             recovery.next_request = REPEAT;
             let start = recovery.start;
             return self.send(leader, Content::Lost { start });

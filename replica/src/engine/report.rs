@@ -66,6 +66,10 @@ impl Engine {
         self.stalls.apply.advance(elapsed, (self.applied < self.handed).then_some(self.applied));
     }
 
+    pub(super) fn is_commit_stalled(&self) -> bool {
+        self.stalls.commit.time >= STALLED
+    }
+
     /// Returns what is wrong with this server itself.
     fn own_problem(&self) -> Option<Problem> {
         if self.consensus.disk_stalled() >= STALLED {
@@ -79,7 +83,7 @@ impl Engine {
                 Problem::StateMachineStalled
             })
         } else {
-            (self.log_full_for >= STALLED).then_some(Problem::LogFull)
+            (self.snapshot_awaited >= STALLED).then_some(Problem::SnapshotOverdue)
         }
     }
 
@@ -95,7 +99,7 @@ impl Engine {
         }
         match self.consensus.leader() {
             None => Some(self.why_no_leader()),
-            Some(_) if self.stalls.commit.time < STALLED => None,
+            Some(_) if !self.is_commit_stalled() => None,
             Some(leader) if leader != self.me.pid => Some(Problem::LeaderStalled(leader)),
             Some(_) => {
                 let log = self.consensus.log();

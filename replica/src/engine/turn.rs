@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 
 use crate::consensus::Write;
 use crate::consensus::log::Log;
-use crate::consensus::message::Sender;
+use crate::consensus::message::{Body, Message, Sender};
 use crate::engine::founding::Newcomer;
 use crate::engine::jobs::{ApplyJob, Done, LogJob, LogWrite, SnapshotJob};
 use crate::engine::packet::{Commands, Content, Greeting, Packet, Receiver};
@@ -55,6 +55,7 @@ impl Engine {
     fn greet(&mut self) {
         let greeting = self.newcomer.as_mut().and_then(Newcomer::greeting);
         let Some((greeting, others)) = greeting else { return };
+        let greeting = if self.consensus.term() == 0 { greeting } else { Greeting::Returning };
         for pid in others {
             self.send(pid, Content::Greeting(greeting.clone()));
         }
@@ -64,7 +65,7 @@ impl Engine {
     pub(super) fn meet(&mut self, from: Sender, greeting: Greeting) {
         if let Some(newcomer) = &mut self.newcomer {
             newcomer.receive(from, greeting);
-        } else if matches!(greeting, Greeting::Newcomer { .. }) {
+        } else if greeting != Greeting::Member {
             self.newcomers.insert(from.pid, (from.disk, Duration::ZERO));
             self.send(from.pid, Content::Greeting(Greeting::Member));
         }
@@ -83,8 +84,11 @@ impl Engine {
 
     /// Passes the message of a new or removed server on to the leader, which that server may not know.
     pub(super) fn introduce(&mut self, from: Sender, content: &Content) {
-        let is_lost =
-            matches!(content, Content::Greeting(Greeting::Newcomer { .. }) | Content::AmIRemoved);
+        let is_lost = matches!(
+            content,
+            Content::Greeting(Greeting::Newcomer { .. } | Greeting::Returning)
+                | Content::AmIRemoved
+        );
         let leader = self.consensus.leader().filter(|&leader| is_lost && leader != self.me.pid);
         if let Some(pid) = leader {
             let (to, passed) = (Receiver { pid, disk: None }, vec![self.me.pid]);
@@ -203,12 +207,22 @@ impl Engine {
         }
     }
 
-    fn disk_of(&self, pid: Pid) -> Option<DiskId> {
-        self.consensus.log().membership().members.get(&pid).map(|member| member.disk)
+    /// Returns the data folder that a packet is meant for. A follower answers the one that has addressed it: its
+    /// log may still have a former server with the same pid.
+    fn disk_of(&self, pid: Pid, content: &Content) -> Option<DiskId> {
+        let is_answer = !self.consensus.is_leader()
+            && !matches!(
+                content,
+                Content::Greeting(_)
+                    | Content::Consensus(Message { body: Body::VoteRequest(_), .. })
+            );
+        let member =
+            || self.consensus.log().membership().members.get(&pid).map(|member| member.disk);
+        self.callers.get(&pid).copied().filter(|_| is_answer).or_else(member)
     }
 
     fn packet(&self, to: Pid, content: Content) -> Packet {
-        let to = Receiver { pid: to, disk: self.disk_of(to) };
+        let to = Receiver { pid: to, disk: self.disk_of(to, &content) };
         Packet { cluster: self.cluster, from: self.me, to, passed: Vec::new(), content }
     }
 

@@ -97,6 +97,7 @@ impl<F: Files> Inspection<F> {
     /// the last batch without syncing it, so it is written again.
     pub(crate) fn open(self) -> Result<(Storage<F>, Upkeep<F>, Recovered), OpenError> {
         let Self { files, identity, log, .. } = &self;
+        self.make_room()?;
         let mut notes = identity.write(files)?;
         if let Some(name) = &self.new_name {
             files.replace(CLUSTER, name.as_bytes())?;
@@ -110,6 +111,18 @@ impl<F: Files> Inspection<F> {
         storage.tidy()?;
         let upkeep = Upkeep::new(files.clone(), notes, Arc::clone(&storage.shared));
         Ok((storage, upkeep, self.into_recovered()))
+    }
+
+    /// Deletes unfinished files and unused segments. They may have filled the disk.
+    fn make_room(&self) -> io::Result<()> {
+        let last = self.log.segments.last().filter(|_| self.log.damage.is_none());
+        for name in self.files.list()? {
+            let is_unused = last.is_some_and(|last| segment::number(&name) > Some(last.number));
+            if is_unused || name.ends_with(UNFINISHED) {
+                self.files.remove(&name)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn into_recovered(self) -> Recovered {
@@ -134,10 +147,6 @@ impl<F: Files> Storage<F> {
         let snapshot = log.header.snapshot;
         let (segment, segments, last) = match log.segments.last() {
             Some(last) if log.damage.is_none() => {
-                // The disk may need the space of unused segments.
-                for number in numbers.iter().filter(|number| **number > last.number) {
-                    files.remove(&segment::name(*number))?;
-                }
                 let last_entry = log.entries.last().map_or(snapshot, |entry| entry.at);
                 (write_again(&files, last.number, log.end)?, log.segments.clone(), last_entry)
             }
@@ -172,10 +181,7 @@ impl<F: Files> Storage<F> {
                 .is_some_and(|at| at.index > self.header.snapshot.index);
             if is_old && has_lost_entries || is_unusable {
                 self.files.rename(&name, &format!("{name}{DAMAGED}"))?;
-            } else if is_old
-                || name.ends_with(UNFINISHED)
-                || name.ends_with(DAMAGED) && !has_lost_entries
-            {
+            } else if is_old || name.ends_with(DAMAGED) && !has_lost_entries {
                 self.files.remove(&name)?;
             }
         }

@@ -91,17 +91,22 @@ impl<F: Files> IncomingSnapshot<F> {
         self.file.write_at(bytes, self.received)?;
         self.received = received;
         if received - self.synced >= SYNC_INTERVAL {
-            self.file.sync()?;
+            self.sync()?;
             self.synced = received;
         }
         Ok(())
+    }
+
+    /// Syncs the file, or removes it: after an error, the page cache has bytes that the disk never gets.
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync().inspect_err(|_| drop(self.files.remove(&incoming_name(self.at))))
     }
 
     /// Checks the whole file. Then it becomes the latest snapshot. If the file is damaged, it is
     /// removed, and the next transfer begins at its start.
     pub(crate) fn finish(self) -> io::Result<SnapshotHeader> {
         let incoming = incoming_name(self.at);
-        self.file.sync()?;
+        self.sync()?;
         let checked = check(&self.files, &incoming).and_then(|(header, _)| {
             let is_expected = header.at == self.at;
             let other = || io::Error::new(ErrorKind::InvalidData, "another snapshot has arrived");

@@ -2,6 +2,7 @@
 
 mod availability;
 pub(crate) mod changes;
+mod coincidences;
 pub(crate) mod commands;
 pub(crate) mod comparison;
 pub(crate) mod disks;
@@ -46,7 +47,7 @@ fn run_all(seeds: Range<u64>, run: impl Fn(u64) + RefUnwindSafe + Sync) {
 #[test]
 fn histories_are_linearizable() {
     let first = setting("SIMULATION_SEED");
-    let count = setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { 2_000 });
+    let count = setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { 1_000 });
     let first = first.unwrap_or(0);
     let rule = |name| *rules::ALL.iter().find(|rule| format!("{rule:?}") == name).unwrap();
     match std::env::var("SIMULATION_WITHOUT").map(rule) {

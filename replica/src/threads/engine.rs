@@ -151,6 +151,8 @@ impl EngineThread {
             self.engine.propose(command);
         }
         if let Some(group) = self.common.reads.take_group() {
+            // Without a leader, the groups would pile up. The answer to a later one covers those before it.
+            self.reads.truncate(TURN);
             self.reads.push_back((group, self.engine.begin_read()));
         }
         let now = Instant::now();

@@ -28,7 +28,7 @@ pub(super) fn write_log<F: Files>(
     links: &Links,
     common: &Common,
 ) {
-    let mut waiting = VecDeque::new();
+    let (mut waiting, mut is_full) = (VecDeque::new(), false);
     while let Ok(job) = jobs.recv() {
         waiting.push_back(job);
         loop {
@@ -38,12 +38,15 @@ pub(super) fn write_log<F: Files>(
                     for (to, packet) in packets {
                         links.send(to, &packet);
                     }
+                    is_full = false;
                     common.finish(done);
                     let _ = written.try_send(());
                 }
                 Ok(LogProgress::NoRoom(_)) if common.has_ended() => return,
                 Ok(LogProgress::NoRoom(error)) => {
-                    common.report(Event::DiskFull(error.to_string()));
+                    if !std::mem::replace(&mut is_full, true) {
+                        common.report(Event::DiskFull(error.to_string()));
+                    }
                     // The upkeep may have files to delete.
                     let _ = written.try_send(());
                     thread::sleep(NO_ROOM);

@@ -70,6 +70,9 @@ pub(crate) fn a_new_leader_sees_what_was_committed_before() {
     cluster.loses = |body| matches!(body, Body::Append { entries, .. } if !entries.is_empty());
     cluster.elect(2);
     assert_eq!(cluster.at(2).commit(), 1);
+    assert!(!reads(&mut cluster, 2));
+    cluster.loses = |_| false;
+    cluster.pass(SECOND);
     assert!(reads(&mut cluster, 2));
 }
 

@@ -164,7 +164,7 @@ fn a_backlog_does_not_fill_the_log_with_copies() {
     let before = cluster.committed(leader);
     // A majority cannot write.
     for server in [leader, follower] {
-        cluster.server(server).disk_delay = Duration::from_secs(10);
+        cluster.disk(server).limit_space(Some(0));
     }
     let mut tickets = Vec::new();
     while cluster.now() <= Duration::from_secs(11) {
@@ -174,7 +174,7 @@ fn a_backlog_does_not_fill_the_log_with_copies() {
         cluster.run(STEP);
     }
     for server in [leader, follower] {
-        cluster.server(server).disk_delay = Duration::from_micros(500);
+        cluster.disk(server).limit_space(None);
     }
     let mut wait_for = |count| {
         let answered = |cluster: &Cluster<Journal>| {
@@ -191,4 +191,18 @@ fn a_backlog_does_not_fill_the_log_with_copies() {
     assert!(time < Duration::from_secs(8), "{time:?}");
     let entries = cluster.committed(cluster.leader().unwrap()) - before;
     assert!(entries < tickets.len() as u64 + 20, "{entries} entries");
+}
+
+/// The successor that the leader names may not have the last entries yet.
+#[test]
+fn a_leader_that_removes_itself_under_load_is_replaced_quickly() {
+    for seed in 0..40 {
+        let mut cluster = Cluster::new(5, seed, Journal::default);
+        cluster.network.delay = Duration::from_millis(5);
+        let others = &cluster.pids()[1..];
+        longest_gap(&mut cluster, others, Duration::from_millis(200));
+        cluster.reconfigure(others[0], others.iter().copied());
+        let gap = longest_gap(&mut cluster, others, Duration::from_secs(1));
+        assert!(gap < Duration::from_millis(500), "{gap:?} with seed {seed}");
+    }
 }

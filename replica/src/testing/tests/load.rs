@@ -68,7 +68,7 @@ fn slow_snapshots_on_all_servers_cause_no_election() {
         cluster.server(server).snapshot_delay = seconds(20);
     }
     longest_gap(&mut cluster, &[ONE], seconds(8));
-    assert_eq!(problem(&cluster, ONE), Some(Problem::LogFull));
+    assert_eq!(problem(&cluster, ONE), Some(Problem::SnapshotOverdue));
     assert_eq!(cluster.status(ONE).unwrap().term, 1);
     assert!(cluster.running().all(|server| cluster.log_size(server) < 20_000));
 }

@@ -22,8 +22,8 @@ struct Trial {
     cluster: Journals,
     history: History,
     random: Rng,
-    /// The server that has lost its disk. It never takes part again.
-    wiped: Option<Pid>,
+    /// A server that never recovers. The others have to work without it.
+    victim: Option<Pid>,
 }
 
 pub(super) fn run(seed: u64) {
@@ -50,6 +50,9 @@ pub(super) fn run(seed: u64) {
         trial.history.note(&mut trial.cluster);
     }
     Faults::end(&mut trial.cluster);
+    if extras.is_empty() {
+        trial.disable_a_server();
+    }
     trial.recover();
     trial.check();
 }
@@ -72,7 +75,7 @@ impl Trial {
         let machine = move || Recorded::new(Journal::default(), &record);
         let mut cluster = Cluster::with_settings(servers, seed, settings, machine);
         cluster.network.delay = Duration::from_micros(100 << random.u8(..7));
-        Self { cluster, history: History::default(), random, wiped: None }
+        Self { cluster, history: History::default(), random, victim: None }
     }
 
     fn any_server(&mut self) -> Pid {
@@ -118,10 +121,25 @@ impl Trial {
 
     fn wipe_disk(&mut self) {
         let pid = self.any_server();
-        if self.wiped.is_none() && self.cluster.members().len() >= 3 {
-            self.wiped = Some(pid);
+        if self.victim.is_none() && self.cluster.members().len() >= 3 {
+            self.victim = Some(pid);
             self.cluster.wipe(pid);
             self.cluster.start(pid);
+        }
+    }
+
+    /// Kills a server for good, or lets its disk or its state machine hang for good.
+    fn disable_a_server(&mut self) {
+        if self.cluster.members().len() < 3 {
+            return;
+        }
+        let anyone = self.any_server();
+        let pid = self.cluster.leader().filter(|_| self.random.bool()).unwrap_or(anyone);
+        self.victim = Some(pid);
+        match self.random.u8(..3) {
+            0 => self.cluster.kill(pid),
+            1 => self.cluster.server(pid).disk_delay = 100 * RECOVERY,
+            _ => self.cluster.server(pid).apply_delay = 100 * RECOVERY,
         }
     }
 
@@ -137,7 +155,7 @@ impl Trial {
             }
             let target = self.cluster.open_target();
             let mut members = self.cluster.members();
-            members.retain(|pid| Some(*pid) != self.wiped);
+            members.retain(|pid| Some(*pid) != self.victim);
             // A server that was removed before it was wanted again has stopped.
             target.iter().flatten().chain(&members).for_each(|pid| self.cluster.start(*pid));
             if target.is_none() && asked != members {
