@@ -21,6 +21,7 @@ mod crashes;
 mod faults;
 mod message;
 mod network;
+mod pauses;
 mod plan;
 mod process;
 mod standing;

@@ -213,12 +213,13 @@ impl Connector {
     }
 
     /// Notes that this process did not run for `pause`, which does not count.
-    pub(crate) fn handle_pause(&mut self, pause: Duration) {
+    pub(crate) fn handle_pause(&mut self, pause: Duration, now: Duration) {
         let (State::Waiting { tried: since, .. }
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
         *since += pause;
-        self.refuses_since = self.refuses_since.map(|since| since + pause);
+        // The peer may have accepted connections during the pause, so the time starts again.
+        self.refuses_since = self.refuses_since.map(|_| now);
     }
 
     /// Closes the connection, as [`Outlet::close`] does.

@@ -1,6 +1,6 @@
 //! Ends a process, and checks what it leaves.
 
-use super::{END_SLACK, NEVER, Process};
+use super::{NEVER, Process};
 use crate::report::PeerReport;
 use crate::sim::audit::Audit;
 use crate::sim::message::Record;
@@ -16,7 +16,7 @@ impl Process {
         self.output.due = NEVER;
         self.take_stock(acknowledged, world);
         let gave_up = reports.iter().any(|report| !report.undelivered.is_empty());
-        let patient = self.lingered.is_some_and(|lingered| lingered + END_SLACK > LINGER);
+        let patient = self.lingered.is_some_and(|lingered| lingered >= LINGER);
         assert!(!gave_up || patient, "{} stops waiting after {:?}", self.id, self.lingered);
         for PeerReport { pid, undelivered } in &reports {
             let left: Vec<_> = undelivered.iter().map(Record::of).collect();

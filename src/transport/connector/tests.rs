@@ -223,14 +223,13 @@ fn pauses_of_this_process_do_not_count() {
     let mut bench = Bench::new(There::Peer, 7);
     bench.connect();
     let due = bench.connector.poll_timeout(at(0)).unwrap();
-    bench.connector.handle_pause(at(60_000));
+    bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
     (bench.now, bench.evidence) = (bench.now + at(60_000), bench.evidence + at(60_000));
     assert_eq!(bench.connector.poll_timeout(at(0)), Some(due + at(60_000)));
     bench.lose_peer(There::Nobody);
     bench.run(at(100));
-    let refuses_for = bench.connector.refuses_for(bench.now).unwrap();
-    bench.connector.handle_pause(at(60_000));
-    assert_eq!(bench.connector.refuses_for(bench.now + at(60_000)), Some(refuses_for));
+    bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
+    assert_eq!(bench.connector.refuses_for(bench.now + at(60_000)), Some(at(0)));
 }
 
 /// Otherwise the link would take frames for sent that no connection carries.

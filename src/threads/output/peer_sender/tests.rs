@@ -51,7 +51,7 @@ fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
 fn pauses_of_this_process_do_not_count_as_blocked_time() {
     let (mut peer, counters) = peer();
     peer.note_stall(true, at(10));
-    peer.handle_pause(at(60_000));
+    peer.handle_pause(at(60_000), at(60_000));
     peer.publish(at(60_030));
     assert_eq!(counters.snapshot(at(60_030)).peers[0].blocked, at(20));
 }
