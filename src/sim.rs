@@ -63,6 +63,7 @@ fn play_bulk(seed: u64) {
     let mut world = World::with_bulk(seed);
     world.rage();
     world.heal();
+    world.idle();
     world.chat();
     world.leave();
 }
