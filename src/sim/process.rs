@@ -338,6 +338,7 @@ impl Process {
     /// Checks the effects of a turn of the output thread.
     fn take_stock(&mut self, acknowledged: Vec<(Pid, Envelope)>, world: &mut Surroundings<'_>) {
         for (peer, envelope) in acknowledged {
+            world.network.traffic.acknowledged_bytes += envelope.msg.len() as u64;
             let by = self.feedback.speakers.get(&peer).copied().flatten();
             world.audit.acknowledge(peer, Record::of(&envelope), by);
             if message::is_answer(&envelope) {

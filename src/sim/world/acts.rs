@@ -221,12 +221,13 @@ impl World {
         let traffic = self.network.traffic;
         let lanes = u64::from(self.plan.servers * (self.plan.servers - 1));
         let often = match self.plan.windows {
-            // Large messages take many frames each.
-            _ if self.plan.is_bulk() => 40,
             Windows::Various => 20,
             Windows::Same(_) => 4,
         };
-        let most = 20 * lanes + often * pending as u64;
+        // Large messages take many frames each.
+        let bulk_bytes = if self.plan.is_bulk() { traffic.acknowledged_bytes } else { 0 };
+        let fragments = bulk_bytes / self.plan.frames.min as u64;
+        let most = 20 * lanes + often * pending as u64 + fragments;
         let others = traffic.others;
         assert!(others <= most, "{others} frames sent for {pending}:\n{}", self.describe());
         assert!(traffic.heartbeats <= most * 2, "{} heartbeats", traffic.heartbeats);
