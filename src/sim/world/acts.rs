@@ -183,17 +183,18 @@ impl World {
             self.run_until(self.now + HEARTBEAT, |_| false);
         }
         self.processes.iter_mut().for_each(|process| process.leave(&mut self.audit));
-        // A server that misses a peer waits for the whole linger time. A server whose application
-        // does not read waits until the others have ended and count as down. Then it waits for its
-        // own linger time. It probes its inbox less and less often, and each probe can let a frame in,
-        // so it may learn late that the others have left.
+        // A server that misses a peer waits for the whole linger time.
         let patience = if well { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
-        let patience = if unread { patience * 3 } else { patience };
-        let done = self.run_until(self.now + patience, Self::is_over);
-        // An application that does not read blocks the servers that still send to it. These have to
-        // be shut down.
-        let held_up = unread && self.processes.len() > 1;
-        assert!(done || held_up, "not ended:\n{}", self.describe());
+        if !unread {
+            return self.end_within(patience);
+        }
+        // An application that does not read blocks the outboxes of its peers. Their linger time
+        // starts only if the probes of the inbox let enough envelopes in, which has no deadline.
+        if self.run_until(self.now + patience * 3, |world| world.processes.len() <= 1) {
+            // The last server waits until its peers count as down. Then it waits for the linger
+            // time, which a probe can restart. The last frame of a peer is still in flight.
+            return self.end_within(EACH + PEER_TIMEOUT + LINGER * 2);
+        }
         let now = self.now;
         self.processes.iter_mut().for_each(|process| process.shut_down(false, now));
         let done = self.run_until(self.now + LINGER + PEER_TIMEOUT, Self::is_over);
