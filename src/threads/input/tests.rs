@@ -35,6 +35,31 @@ fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
 }
 
 #[test]
+fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
+    const GAPS: u64 = 2_000;
+    let mut bench = Bench::new(&Bounds::default());
+    for sequence in 1..=GAPS {
+        let header = Header { missed: 3, ..header(sequence) };
+        let frame = Ok(Frame { header, payload: batch(&["one"]) });
+        bench.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
+        bench.waits(0);
+        bench.inbox.try_recv().unwrap();
+        bench.feedback.try_iter().for_each(drop);
+    }
+    bench.put(GAPS + 1, Payload::GOODBYE);
+    bench.waits(0);
+    let mut events: Vec<_> = bench.events.try_iter().collect();
+    assert!(events.contains(&Event::Left(PEER)));
+    assert!(events.len() < GAPS as usize, "the channel is bounded");
+
+    bench.put(GAPS + 2, Payload::HEARTBEAT);
+    bench.waits(1);
+    events.extend(bench.events.try_iter());
+    let count = |event| if let Event::Missed { count, .. } = event { count } else { 0 };
+    assert_eq!(events.into_iter().map(count).sum::<u64>(), 3 * GAPS);
+}
+
+#[test]
 fn the_thread_waits_for_the_network_if_the_application_does_not_read() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
     bench.put(1, batch(&["one", "two", "three"]));

@@ -133,7 +133,7 @@ impl Bench {
             cluster: ClusterId::new(None),
             peers: Peers::new(vec![PeerReceiver::new(
                 link,
-                channel.standings(),
+                &channel,
                 Arc::clone(&questions),
                 counters.of(PEER).unwrap(),
             )]),
