@@ -69,14 +69,17 @@ fn unlisted_servers_and_other_clusters_are_rejected() {
     let servers = cluster.start_all();
     let url = |pid| cluster.config.url(pid).unwrap().to_owned();
     let unlisted = config([url(ONE), url(TWO), free_url()]);
-    let (three, _server_three) = start(&unlisted, THREE, |builder| builder);
+    let (three, server_three) = start(&unlisted, THREE, |builder| builder);
     three.outbox.send(Envelope::broadcast("let me in")).unwrap();
     await_rejection(&servers[0].1, Rejection::UnknownSender(THREE));
 
     let other = Config::builder().cluster("other").entry(ServerEntry::new(ONE, url(ONE)));
     let other = other.entry(ServerEntry::new(TWO, free_url())).build().unwrap();
-    let (two, _server_two) = start(&other, TWO, |builder| builder);
+    let (two, server_two) = start(&other, TWO, |builder| builder);
     two.outbox.send(Envelope::broadcast("let me in")).unwrap();
     await_rejection(&servers[0].1, Rejection::OtherCluster);
     assert_serving(&servers);
+    // A shutdown would wait for the linger time, since no server acknowledges their messages.
+    server_three.abort();
+    server_two.abort();
 }

@@ -55,8 +55,13 @@ fn send(mailbox: &Mailbox, to: Pid, msg: &'static str) {
 #[test]
 fn a_hundred_servers_greet_each_other() {
     let net = Net::new(100);
-    let start =
-        |pid: &Pid| net.start(*pid, |builder| builder.outbox_capacity(64).inbox_capacity(256));
+    // The short heartbeat of the other tests would cause 99,000 frames per second.
+    let heartbeat = Duration::from_secs(1);
+    let start = |pid: &Pid| {
+        net.start(*pid, |builder| {
+            builder.heartbeat(heartbeat).outbox_capacity(64).inbox_capacity(256)
+        })
+    };
     let servers: Vec<_> = net.config.pids().iter().map(start).collect();
     for (mailbox, _) in &servers {
         mailbox.outbox.send(Envelope::broadcast("hello")).unwrap();
@@ -191,7 +196,7 @@ fn reconfigure_adds_and_moves_servers() {
     let url = |pid| net.config.url(pid).unwrap();
     let alone = Config::builder().server(ONE, url(ONE)).build().unwrap();
     let (one, server_one) = start(&alone, ONE, |builder| builder.network(&net.network));
-    let (two, _server_two) = net.start(TWO, |builder| builder);
+    let (two, _server_two) = net.start(TWO, |builder| builder.linger(Duration::ZERO));
     server_one.reconfigure(&net.config).unwrap();
     send(&one, TWO, "welcome");
     assert_eq!(receive(&two).msg, "welcome");
