@@ -146,7 +146,7 @@ pub(crate) struct Engine {
     is_capturing: bool,
     /// The latest snapshot could not be sent, so the server needs a new one.
     is_snapshot_damaged: bool,
-    /// How long commands have waited for the next snapshot of this server.
+    /// How long a full log or a follower has waited for a snapshot of this server.
     snapshot_awaited: Duration,
     stalls: Stalls,
     /// When the server may take a snapshot again.

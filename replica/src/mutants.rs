@@ -22,6 +22,7 @@ fn scenario(rule: Rule) -> fn() {
         Rule::CandidateVotesFirst => elections::a_leader_that_forgets_its_term_does_not_lead_it_again,
         Rule::CountGrantsOnly => elections::two_candidates_do_not_get_the_same_vote,
         Rule::AskBeforeElection => elections::a_server_that_returns_does_not_unseat_the_leader,
+        Rule::PromiseOnlyWritableVotes => disks::a_hanging_disk_does_not_prevent_an_election,
         Rule::ProtectLeader => elections::a_server_that_misses_the_leader_does_not_unseat_it,
         Rule::CheckQuorum => elections::a_leader_without_a_majority_resigns,
         Rule::CheckDisk => elections::a_leader_whose_disk_hangs_resigns,

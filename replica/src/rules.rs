@@ -30,6 +30,8 @@ rules! {
     CountGrantsOnly,
     /// A candidate begins a new term only if it would win.
     AskBeforeElection,
+    /// A server whose disk hangs grants no preliminary vote.
+    PromiseOnlyWritableVotes,
     /// A server whose leader is alive grants no vote.
     ProtectLeader,
     /// A leader that does not hear a majority resigns.

@@ -63,8 +63,11 @@ impl Consensus {
         // A removed server may be needed until its removal is committed.
         let is_voter = self.log.membership().is_voter(self.me)
             || self.commit < changed && self.log.membership_at(changed - 1).is_voter(self.me);
-        let is_disk_slow = self.writes.stalled() >= self.settings.election;
-        is_voter && !is_disk_slow && self.can_vote
+        is_voter && !self.is_disk_slow() && self.can_vote
+    }
+
+    fn is_disk_slow(&self) -> bool {
+        self.writes.stalled() >= self.settings.election
     }
 
     /// Answers a candidate. The vote depends only on the term and the log, not on the membership: this
@@ -87,7 +90,9 @@ impl Consensus {
             last >= own
         };
         if ballot == Ballot::Preliminary {
-            let reply = VoteReply { ballot, term, is_granted: is_up_to_date };
+            // A server that cannot write its vote would let the candidate begin term after term in vain.
+            let can_write = !self.is_disk_slow() || Rule::PromiseOnlyWritableVotes.is_off();
+            let reply = VoteReply { ballot, term, is_granted: is_up_to_date && can_write };
             return self.send(candidate, Body::VoteReply(reply));
         }
         if term > self.state.term {

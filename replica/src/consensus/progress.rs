@@ -131,6 +131,10 @@ impl Progress {
     /// Returns whether the log no longer has the entries that the follower needs. Then it gets a
     /// snapshot.
     pub(super) fn begins_snapshot(&mut self, log: &Log) -> bool {
+        if self.mode == Mode::Snapshot && self.matched >= log.start().index {
+            // The follower has more entries than this leader knew.
+            (self.mode, self.next) = (Mode::Stream, self.matched + 1);
+        }
         if self.mode == Mode::Snapshot || log.term(self.next - 1).is_some() {
             return false;
         }
@@ -167,7 +171,11 @@ impl Progress {
     /// Returns the position that a heartbeat asks for.
     pub(super) fn heartbeat(&mut self, log: &Log, commit: u64) -> Position {
         self.told = commit;
-        let index = if self.mode == Mode::Probe { self.next - 1 } else { self.matched };
+        let index = match self.mode {
+            Mode::Probe => self.next - 1,
+            Mode::Stream => self.matched,
+            Mode::Snapshot => log.start().index,
+        };
         // All logs agree at the position 0.
         log.position(index).unwrap_or_default()
     }

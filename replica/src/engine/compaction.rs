@@ -6,6 +6,7 @@ use raft_cluster::Pid;
 
 use crate::engine::Engine;
 use crate::engine::jobs::{ApplyJob, LogJob};
+use crate::engine::report::STALLED;
 use crate::entry::{LogEntry, Position};
 use crate::rules::Rule;
 
@@ -15,6 +16,9 @@ const CAPTURE_RETRY: Duration = Duration::from_secs(5);
 /// How long the next snapshot waits for a follower that does not answer. Its transfer can continue after a
 /// shorter break.
 const BREAK: Duration = Duration::from_secs(30);
+
+/// How long a follower waits for the next snapshot while the cluster works without it.
+const LONGEST_CAPTURE: Duration = Duration::from_secs(60);
 
 impl Engine {
     /// Takes a snapshot if the log has grown enough.
@@ -69,35 +73,45 @@ impl Engine {
         self.consensus.log().size() > self.log_limit() && !Rule::BoundLog.is_off()
     }
 
-    /// Returns whether a snapshot is overdue. Uncommitted entries do not count: the next entry of the leader
+    /// Returns whether committed entries fill the log. Uncommitted entries do not count: the next entry of the leader
     /// may be the one that commits them.
     pub(super) fn is_behind(&self) -> bool {
         self.since_snapshot > self.log_limit()
     }
 
-    /// Lets time pass. If commands wait for its snapshot, a leader asks another follower each second to take
-    /// over. Otherwise its state machine or its disk would stop the whole cluster.
+    /// Lets time pass. A leader whose snapshot is overdue asks another follower each second to take over.
+    /// Otherwise its state machine or its disk would stop the others.
     pub(super) fn advance_compaction(&mut self, elapsed: Duration) {
         self.next_capture = self.next_capture.saturating_sub(elapsed);
-        let attempts = self.snapshot_awaited.as_secs();
-        let waits = self.do_commands_wait();
-        self.snapshot_awaited =
-            if waits { self.snapshot_awaited + elapsed } else { Duration::ZERO };
-        if self.snapshot_awaited.as_secs() > attempts && !Rule::HandOverFullLog.is_off() {
+        let seconds = self.snapshot_awaited.as_secs();
+        self.snapshot_awaited = if self.is_snapshot_awaited() {
+            self.snapshot_awaited + elapsed
+        } else {
+            Duration::ZERO
+        };
+        let is_due = self.snapshot_awaited.as_secs() > seconds && self.is_snapshot_overdue();
+        if is_due && !Rule::HandOverFullLog.is_off() {
             let followers: Vec<Pid> = self.consensus.progress().map(|(pid, _)| pid).collect();
-            let turn = usize::try_from(attempts).unwrap_or(0).checked_rem(followers.len());
-            if let Some(turn) = turn {
+            if let Some(turn) = usize::try_from(seconds).unwrap_or(0).checked_rem(followers.len()) {
                 self.consensus.transfer(followers[turn]);
             }
         }
     }
 
-    /// Returns whether commands wait for the next snapshot: for room in the log, or for a follower that needs it.
-    fn do_commands_wait(&self) -> bool {
-        let is_needed = (self.is_capturing || self.is_snapshot_damaged)
-            && self.is_commit_stalled()
-            && self.consensus.progress().any(|(_, peer)| peer.is_in_snapshot());
-        is_needed || self.is_log_full() && self.since_snapshot > self.snapshot_interval()
+    /// Returns whether a full log or a follower waits until this server has written or read a snapshot.
+    fn is_snapshot_awaited(&self) -> bool {
+        let is_for_follower =
+            (self.is_capturing || self.is_snapshot_damaged || self.transfers.is_reading())
+                && self
+                    .consensus
+                    .progress()
+                    .any(|(_, peer)| peer.is_in_snapshot() && peer.silence < BREAK);
+        is_for_follower || self.is_log_full() && self.since_snapshot > self.snapshot_interval()
+    }
+
+    pub(super) fn is_snapshot_overdue(&self) -> bool {
+        let do_commands_wait = self.is_log_full() || self.is_commit_stalled();
+        self.snapshot_awaited >= if do_commands_wait { STALLED } else { LONGEST_CAPTURE }
     }
 
     /// Returns how many bytes the log may have. After the latest moment for a snapshot, it has room for one more

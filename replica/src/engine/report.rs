@@ -10,7 +10,7 @@ use crate::membership::Membership;
 use crate::status::{PeerStatus, Problem, Role, Status};
 
 /// Work that has not moved for this time is a problem.
-const STALLED: Duration = Duration::from_secs(1);
+pub(super) const STALLED: Duration = Duration::from_secs(1);
 
 /// For how long each stage of a command has not moved although it has work.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl Engine {
                 Problem::StateMachineStalled
             })
         } else {
-            (self.snapshot_awaited >= STALLED).then_some(Problem::SnapshotOverdue)
+            self.is_snapshot_overdue().then_some(Problem::SnapshotOverdue)
         }
     }
 

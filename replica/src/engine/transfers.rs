@@ -28,6 +28,8 @@ pub(crate) struct Transfers {
     by_peer: BTreeMap<Pid, Transfer>,
     /// The followers that wait for an offer.
     requested: BTreeSet<Pid>,
+    /// How many chunks the disk has not returned yet.
+    reading: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -62,11 +64,14 @@ impl Engine {
             }
         }
         let chunks = self.transfers.next_chunks(self.limits.chunk);
+        self.transfers.reading += chunks.len();
         self.output.snapshots.extend(chunks.into_iter().map(SnapshotJob::Read));
     }
 
     pub(super) fn send_chunk(&mut self, request: ChunkRequest, data: Option<Bytes>) {
         let ChunkRequest { to, snapshot, offset, .. } = request;
+        self.transfers.reading -= 1;
+        self.snapshot_awaited = Duration::ZERO;
         match data {
             Some(data) => self.send(to, Content::Chunk { snapshot, offset, data }),
             None => self.abandon_transfer(to, snapshot),
@@ -89,6 +94,10 @@ impl Transfers {
     /// Notes that a follower needs a snapshot.
     pub(crate) fn request(&mut self, to: Pid) {
         self.requested.insert(to);
+    }
+
+    pub(crate) fn is_reading(&self) -> bool {
+        self.reading > 0
     }
 
     fn begin(&mut self, to: Pid, snapshot: Position, size: u64) {

@@ -185,7 +185,7 @@ impl<F: Files> Storage<F> {
                 self.files.remove(&name)?;
             }
         }
-        snapshot_file::remove_old(&self.files)
+        snapshot_file::remove_before(&self.files, self.header.snapshot)
     }
 }
 

@@ -52,7 +52,7 @@ pub(super) fn position(name: &str) -> Option<Position> {
 pub(super) fn publish(files: &impl Files, file: &str, at: Position) -> io::Result<()> {
     files.rename(file, &name(at))?;
     // The snapshot counts now. An old one that stays is removed with the next one.
-    let _ = remove_old(files);
+    let _ = remove_before(files, at);
     Ok(())
 }
 
@@ -71,9 +71,9 @@ pub(super) fn check(files: &impl Files, name: &str) -> io::Result<(SnapshotHeade
     Ok((header, reader.size))
 }
 
-/// Removes all snapshots but the latest.
-pub(super) fn remove_old(files: &impl Files) -> io::Result<()> {
-    let Some(latest) = latest(files)? else { return Ok(()) };
+/// Removes the snapshots before this one. A later file does not replace it: the server may not know that file,
+/// if renaming it has reported an error.
+pub(super) fn remove_before(files: &impl Files, latest: Position) -> io::Result<()> {
     for file in files.list()? {
         let at = position(file.strip_suffix(INCOMING).unwrap_or(&file));
         if at.is_some_and(|at| at.index <= latest.index) && file != name(latest) {

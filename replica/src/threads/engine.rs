@@ -116,13 +116,13 @@ impl EngineThread {
         while let Ok(done) = self.reports.try_recv() {
             match &done {
                 Done::Created { snapshot, .. } => {
-                    self.common.report(Event::Snapshot(snapshot.index))
+                    self.common.report(Event::Snapshot(snapshot.index));
                 }
                 Done::NotCreated(error) => {
-                    self.common.report(Event::SnapshotFailed(error.to_string()))
+                    self.common.report(Event::SnapshotFailed(error.to_string()));
                 }
                 Done::Installed(header) => {
-                    self.common.report(Event::SnapshotReceived(header.at.index))
+                    self.common.report(Event::SnapshotReceived(header.at.index));
                 }
                 _ => {}
             }

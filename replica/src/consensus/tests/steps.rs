@@ -109,6 +109,7 @@ impl Cluster {
     pub(super) fn settle(&mut self) {
         let numbers: Vec<u32> = self.servers.keys().map(|pid| pid.as_u32()).collect();
         for _ in 0..10_000 {
+            assert!(self.network.len() < 10_000, "the messages multiply");
             let mut is_quiet = self.network.is_empty();
             self.deliver_all();
             for &number in &numbers {

@@ -59,6 +59,8 @@ fn a_new_snapshot_replaces_older_ones_but_not_during_a_transfer() {
     assert_eq!(outgoing.read(0, usize::MAX).unwrap().len() as u64, size);
     // A late one does not replace a newer one.
     receive_snapshot(&snapshots, at(2, 55)).unwrap();
+    read_snapshot(&snapshots, at(2, 55)).unwrap();
+    Server::start(&disk).unwrap();
     let found = disk.names().into_iter().filter(|name| name.contains("snapshot"));
     assert_eq!(found.collect::<Vec<_>>(), ["000000000060-2.snapshot"]);
 }

@@ -3,7 +3,9 @@
 use raft_cluster::Pid;
 
 use super::availability::longest_gap;
-use super::scenarios::{ONE, THREE, TWO, journal, lose_last_batches, problem, seconds, write};
+use super::scenarios::{
+    ONE, THREE, TWO, isolate, journal, lose_last_batches, problem, seconds, write,
+};
 use super::snapshots::cluster;
 use crate::status::Problem;
 use crate::storage::Fault;
@@ -35,6 +37,23 @@ fn a_leader_with_a_full_disk_hands_over_and_returns_by_itself() {
     cluster.disk(ONE).limit_space(None);
     cluster.kill(THREE);
     write(&mut cluster, ONE, 2..3);
+}
+
+/// Only server 1 can win. Server 2 would vote for server 3, but cannot write that vote.
+#[test]
+pub(crate) fn a_hanging_disk_does_not_prevent_an_election() {
+    let mut cluster = cluster(3);
+    write(&mut cluster, ONE, 1..2);
+    cluster.run(seconds(1));
+    isolate(&mut cluster, ONE);
+    cluster.propose(ONE, 2_u64.to_le_bytes().to_vec());
+    cluster.server(TWO).disk_delay = seconds(3_600);
+    cluster.run(seconds(3));
+    cluster.kill(ONE);
+    cluster.repair();
+    cluster.start(ONE);
+    write(&mut cluster, THREE, 3..4);
+    assert!(cluster.status(ONE).unwrap().term < 6);
 }
 
 #[test]

@@ -15,8 +15,11 @@ use crate::testing::recorded::{Record, Recorded};
 use crate::testing::tests::history::{History, Journals};
 use crate::testing::tests::journal::Journal;
 
-/// How long the cluster may take to recover after the last fault.
-const RECOVERY: Duration = Duration::from_secs(30);
+/// How long the cluster may take to recover after the last fault. A hanging snapshot takes a minute to notice.
+const RECOVERY: Duration = Duration::from_secs(90);
+
+/// How often the operator looks for servers with an outdated configuration.
+const UPDATE: Duration = Duration::from_secs(5);
 
 struct Trial {
     cluster: Journals,
@@ -146,11 +149,11 @@ impl Trial {
     /// Waits until the last change has ended, and all members answer.
     fn recover(&mut self) {
         let end = self.cluster.now() + RECOVERY;
-        let mut next_update = self.cluster.now() + RECOVERY / 6;
+        let mut next_update = self.cluster.now() + UPDATE;
         let mut asked = Vec::new();
         while !self.has_lost_majority() {
             if self.cluster.now() >= next_update {
-                next_update += RECOVERY / 6;
+                next_update += UPDATE;
                 self.update_configurations();
             }
             let target = self.cluster.open_target();
