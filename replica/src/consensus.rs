@@ -41,7 +41,8 @@ pub(crate) struct Settings {
     pub election: Duration,
     /// The largest sum of the entries in a message, in bytes. A larger entry travels alone.
     pub append_bytes: usize,
-    /// How many bytes of entries a leader sends to a follower before the first acknowledgement.
+    /// How many bytes of entries a leader sends to a follower before the first acknowledgement. The transport
+    /// has room for 1 MiB. It may return more, and then the follower waits for the next heartbeat.
     pub in_flight_bytes: usize,
 }
 
@@ -51,7 +52,7 @@ impl Default for Settings {
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             append_bytes: 256 << 10,
-            in_flight_bytes: 4 << 20,
+            in_flight_bytes: 1 << 20,
         }
     }
 }

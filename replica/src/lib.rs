@@ -91,7 +91,8 @@
 //! of a member.** A server that forgot what it had acknowledged could cause
 //! the loss of commands. So the cluster refuses it: replace such a server by one with a new pid.
 //!
-//! The disk needs room for twice the size of the state, and 300 MB.
+//! The disk needs room for four times the size of a snapshot, and 300 MB. The log is also in memory. It usually
+//! takes up to 80 MB or a quarter of a snapshot. While a follower catches up, it can grow by one more snapshot.
 //!
 //! # The first start
 //!

@@ -87,6 +87,7 @@ struct Server {
 /// The times of the responses.
 struct Diary {
     last: Instant,
+    has_response: bool,
     longest_gap: Duration,
 }
 
@@ -103,7 +104,11 @@ pub fn run(role: &str) -> Result<()> {
     let server = Arc::new(Server {
         replica: Replica::start(&config, Pid::new(pid), folder, Journal::default())?,
         writer,
-        diary: Mutex::new(Diary { last: Instant::now(), longest_gap: Duration::ZERO }),
+        diary: Mutex::new(Diary {
+            last: Instant::now(),
+            has_response: false,
+            longest_gap: Duration::ZERO,
+        }),
         full_disks: AtomicU32::new(0),
         is_paused: AtomicBool::new(false),
     });
@@ -230,12 +235,13 @@ impl Diary {
     fn note(&mut self) {
         let now = Instant::now();
         self.longest_gap = self.longest_gap.max(now - self.last);
-        self.last = now;
+        (self.last, self.has_response) = (now, true);
     }
 
     /// Returns the longest gap, including the current one, and the current one. Begins again.
     fn close(&mut self) -> (Duration, Duration) {
-        let gap = self.last.elapsed();
+        // A server that has just started has not caught up yet.
+        let gap = if self.has_response { self.last.elapsed() } else { Duration::MAX };
         (std::mem::take(&mut self.longest_gap).max(gap), gap)
     }
 }

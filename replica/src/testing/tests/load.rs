@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::availability::longest_gap;
 use super::scenarios::{ONE, THREE, TWO, isolate, journal, problem, seconds, write};
 use super::snapshots::cluster;
+use crate::engine::Settings;
 use crate::status::Problem;
 use crate::testing::cluster::Cluster;
 use crate::testing::explore::small_log;
@@ -27,6 +28,7 @@ pub(crate) fn a_large_state_is_sent_once_and_disturbs_nobody() {
         load(&mut cluster, absence);
         cluster.start(THREE);
         while cluster.network.snapshot_bytes < STATE / 2 {
+            assert!(cluster.now() < seconds(120), "no snapshot is sent");
             load(&mut cluster, 1);
         }
         cluster.kill(THREE);
@@ -58,6 +60,25 @@ pub(crate) fn a_leader_whose_state_machine_hangs_hands_over() {
     let gap = longest_gap(&mut cluster, &[THREE], seconds(8));
     assert!(gap < seconds(4), "{gap:?}");
     assert!(cluster.log_size(ONE) < 20_000);
+}
+
+#[test]
+fn a_follower_catches_up_as_fast_as_the_network_allows() {
+    let entries_after_a_second = |settings| {
+        let mut cluster = Cluster::with_settings(3, 1, settings, Journal::default);
+        write(&mut cluster, THREE, 1..2);
+        cluster.kill(THREE);
+        (1..1_000).for_each(|_| _ = cluster.propose(ONE, vec![0; 16_000]));
+        cluster.run(seconds(1));
+        cluster.network.rate = Some(22_000_000);
+        cluster.start(THREE);
+        cluster.run(seconds(1));
+        journal(&cluster, THREE).len()
+    };
+    let mut settings = Settings::default();
+    assert_eq!(entries_after_a_second(settings.clone()), 1_000);
+    settings.consensus.in_flight_bytes *= 4;
+    assert!(entries_after_a_second(settings) < 1_000, "the transport returns what does not fit");
 }
 
 #[test]
