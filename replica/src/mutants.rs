@@ -9,7 +9,7 @@ use crate::rules::{ALL, Rule};
 use crate::sessions::tests as sessions;
 use crate::storage::tests::{crashes, damage, disk_errors, snapshots as files};
 use crate::testing::tests::{
-    changes, commands, comparison, disks, load, partitions, scenarios, snapshots,
+    changes, coincidences, commands, comparison, disks, load, partitions, scenarios, snapshots,
 };
 
 /// Returns a scenario that fails without a rule.
@@ -45,6 +45,7 @@ fn scenario(rule: Rule) -> fn() {
         Rule::ChangeOneByOne => membership::a_change_waits_for_the_one_before,
         Rule::ChangeOneVoter => membership::a_change_replaces_no_voter_in_one_step,
         Rule::LearnFirst => steps::a_new_server_learns_before_it_votes,
+        Rule::LearnerBreaksDeadlock => coincidences::a_replaced_promotion_does_not_prevent_an_election,
         Rule::KeepMajority => steps::no_step_leaves_a_cluster_without_an_answering_majority,
         Rule::RemoveUnreachableFirst => steps::a_dead_server_is_removed_before_its_successor_is_added,
         Rule::RemoveLeaderLast => steps::the_leader_is_removed_last,

@@ -73,6 +73,8 @@ rules! {
     ChangeOneVoter,
     /// A new server gets the log before it has a vote.
     LearnFirst,
+    /// A learner stands for election if a candidate needs its vote and has an older log.
+    LearnerBreaksDeadlock,
     /// After each change, a majority answers.
     KeepMajority,
     /// Unreachable servers are removed before new ones are added.

@@ -25,6 +25,9 @@ pub(super) struct Candidate {
 impl Consensus {
     /// Stands for election: first with a preliminary vote.
     pub(super) fn stand(&mut self) {
+        if !self.is_voter() {
+            return self.follow(self.state.term, None);
+        }
         let ballot =
             if Rule::AskBeforeElection.is_off() { Ballot::Binding } else { Ballot::Preliminary };
         self.campaign(ballot, false);
@@ -33,6 +36,15 @@ impl Consensus {
     /// Stands for election because the leader has asked for it.
     pub(super) fn stand_for_transfer(&mut self) {
         self.campaign(Ballot::Binding, true);
+    }
+
+    /// Lets a learner stand that has refused a candidate. The candidate counts it as a voter, by a promotion that
+    /// a later leader has replaced. Then no voter may be able to win. The learner resigns after its first commit.
+    fn stand_as_learner(&mut self) {
+        let is_learner = !self.is_voter() && matches!(self.role, Role::Follower(_));
+        if is_learner && !Rule::LearnerBreaksDeadlock.is_off() {
+            self.campaign(Ballot::Preliminary, false);
+        }
     }
 
     fn campaign(&mut self, ballot: Ballot, is_transfer: bool) {
@@ -59,11 +71,15 @@ impl Consensus {
     }
 
     fn can_lead(&self) -> bool {
+        let is_member = self.log.membership().members.contains_key(&self.me);
+        (is_member || self.is_voter()) && !self.is_disk_slow() && self.can_vote
+    }
+
+    fn is_voter(&self) -> bool {
         let changed = self.log.membership_index();
         // A removed server may be needed until its removal is committed.
-        let is_voter = self.log.membership().is_voter(self.me)
-            || self.commit < changed && self.log.membership_at(changed - 1).is_voter(self.me);
-        is_voter && !self.is_disk_slow() && self.can_vote
+        self.log.membership().is_voter(self.me)
+            || self.commit < changed && self.log.membership_at(changed - 1).is_voter(self.me)
     }
 
     fn is_disk_slow(&self) -> bool {
@@ -90,6 +106,9 @@ impl Consensus {
             last >= own
         };
         if ballot == Ballot::Preliminary {
+            if !is_up_to_date {
+                self.stand_as_learner();
+            }
             // A server that cannot write its vote would let the candidate begin term after term in vain.
             let can_write = !self.is_disk_slow() || Rule::PromiseOnlyWritableVotes.is_off();
             let reply = VoteReply { ballot, term, is_granted: is_up_to_date && can_write };

@@ -2,7 +2,7 @@
 
 mod availability;
 pub(crate) mod changes;
-mod coincidences;
+pub(crate) mod coincidences;
 pub(crate) mod commands;
 pub(crate) mod comparison;
 pub(crate) mod disks;

@@ -206,3 +206,33 @@ fn a_server_starts_although_its_unfinished_snapshot_fills_the_disk() {
     disk.limit_space(Some(disk.used_space()));
     Inspection::new(disk.start_process(), ONE, DiskId(1)).unwrap().open().unwrap();
 }
+
+/// Server 3 refuses the other voter. It needs the vote of server 4 itself, and that learner has the newest log.
+#[test]
+pub(crate) fn a_replaced_promotion_does_not_prevent_an_election() {
+    let mut cluster = Cluster::new(3, 1, Journal::default);
+    write(&mut cluster, THREE, 1..2);
+    cluster.transfer_leadership(ONE, Some(THREE));
+    cluster.add_server(FOUR, &[ONE, TWO, THREE, FOUR]);
+    cluster.server(FOUR).disk_delay = seconds(2);
+    cluster.reconfigure(THREE, [ONE, TWO, THREE, FOUR]);
+    cluster.run(Duration::from_millis(900));
+    // Only the leader, server 3, gets the promotion.
+    let is_promoted = |cluster: &Cluster<Journal>| cluster.status(THREE).unwrap().adding.is_empty();
+    assert!(!is_promoted(&cluster) && cluster.run_until(seconds(10), is_promoted));
+    [ONE, TWO, FOUR].into_iter().for_each(|pid| cluster.kill(pid));
+    cluster.run(seconds(1));
+    cluster.kill(THREE);
+    cluster.server(FOUR).disk_delay = Duration::from_micros(500);
+    [ONE, TWO, FOUR].into_iter().for_each(|pid| cluster.start(pid));
+    // Only the learner gets the first entry of the next leader.
+    assert!(cluster.run_until(seconds(10), |cluster| cluster.leader().is_some()));
+    let (leader, voter) = if cluster.leader() == Some(ONE) { (ONE, TWO) } else { (TWO, ONE) };
+    cluster.kill(voter);
+    cluster.run(seconds(1));
+    cluster.kill(leader);
+    cluster.start(voter);
+    cluster.start(THREE);
+    write(&mut cluster, THREE, 2..3);
+    assert_eq!(journal(&cluster, THREE), [1, 2]);
+}
