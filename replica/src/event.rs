@@ -32,7 +32,7 @@ pub enum Event {
     /// leader. Until then, it takes no part in elections. Check the disk.
     LostEntries(String),
     /// The state machine of another server has responded differently than that of this one. So `apply` is not
-    /// deterministic, or the two servers run different versions of it.
+    /// deterministic, or the two servers have different versions of it or different first states.
     ///
     /// Each server reports each other one once. [`Status::differing`](crate::Status::differing) says which of
     /// them is odd.
@@ -64,7 +64,7 @@ impl fmt::Display for Event {
                 write!(
                     f,
                     "`apply` is not deterministic: server {server} has responded differently than this \
-                     server to one of the entries {first} to {last}, or to several"
+                     server to at least one of the entries {first} to {last}"
                 )
             }
         }

@@ -144,8 +144,8 @@ fn disk_usage(folder: &Path) -> Samples {
     for file in files {
         // A file may have been deleted meanwhile.
         let size = file.metadata().map_or(0, |metadata| metadata.len());
-        let is_log = file.path().extension().is_some_and(|extension| extension == "log");
-        *(if is_log { &mut log } else { &mut snapshots }) += size;
+        let is_snapshot = file.file_name().to_string_lossy().contains(".snapshot");
+        *(if is_snapshot { &mut snapshots } else { &mut log }) += size;
     }
     [("log", log), ("snapshots", snapshots)]
         .map(|(content, size)| (vec![("content", content.to_owned())], size as f64))

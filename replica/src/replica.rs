@@ -51,7 +51,8 @@ impl<M: StateMachine> Replica<M> {
     /// Starts server `pid` of the cluster with the default options.
     ///
     /// `folder` holds the log and the snapshots. It is created if it is missing. Each server needs its
-    /// own. `machine` is the state before the first command, the same on all servers.
+    /// own. `machine` is the state before the first command. It is not replicated, so it must be the same on all
+    /// servers and at every start. To load existing data, propose it as commands.
     ///
     /// This does not wait for a majority. But a server with an empty data folder first asks the others
     /// whether they know it, for at most two seconds. A new cluster begins once all listed servers run.

@@ -30,7 +30,7 @@ pub struct Salvaged<M> {
 }
 
 /// Reads the state from the data folder of a server that does not run, after a majority of the servers was
-/// lost for good. Start a new cluster with this state: see `docs/operating-a-replica.md` in the repository.
+/// lost for good. Load this state into a new cluster: see `docs/operating-a-replica.md` in the repository.
 ///
 /// `machine` is the state before the first command. The result has all commands that this server had received,
 /// even if they were never answered. It lacks answered commands if this server had not received them.
@@ -52,7 +52,8 @@ pub struct Salvaged<M> {
 ///
 /// # Errors
 ///
-/// If the folder is empty, cannot be read, is in use, or belongs to another server.
+/// If the folder is empty, cannot be read, is in use, or belongs to another server. The log cannot be
+/// read without an intact file `identity`.
 pub fn salvage<M: StateMachine>(
     pid: Pid,
     folder: impl AsRef<Path>,
@@ -66,8 +67,8 @@ pub fn salvage<M: StateMachine>(
     let inspection = Inspection::new(files.clone(), pid, DiskId::default());
     let recovered = inspection.map_err(|source| error(source.into()))?.into_recovered();
     let Recovered { disk, start, snapshot, entries, has_lost_entries, .. } = recovered;
-    if start == 1 {
-        return Err(error("no server has used it".into()));
+    if snapshot.is_none() && entries.is_empty() {
+        return Err(error("it has no snapshot and no entries that can be read".into()));
     }
     let snapshot = snapshot.map(|(header, _)| header.at);
     let last = entries.last().map(|entry| entry.at).or(snapshot).unwrap_or_default();

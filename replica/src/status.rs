@@ -73,7 +73,8 @@ pub struct PeerStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Problem {
-    /// The cluster begins only when all listed servers run. These have not answered.
+    /// This server has no cluster yet, and these servers have not answered. Either they do not run, or their
+    /// cluster has not been asked to add this server.
     Missing(Vec<Pid>),
     /// These servers have another list of servers in their configuration.
     OtherConfiguration(Vec<Pid>),
@@ -138,8 +139,15 @@ impl fmt::Display for Status {
                 write!(f, ", waits for {} to run and catch up", list(&self.adding))?;
             }
         }
+        for peer in self.peers.iter().filter(|peer| peer.silence.as_secs() > 0) {
+            write!(f, "; server {} has not answered for {} s", peer.pid, peer.silence.as_secs())?;
+        }
         if !self.differing.is_empty() {
-            write!(f, "; `apply` is not deterministic: {} differs", list(&self.differing))?;
+            write!(
+                f,
+                "; `apply` is not deterministic: other responses at {}",
+                list(&self.differing)
+            )?;
         }
         Ok(())
     }
@@ -149,7 +157,8 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing(pids) => {
-                write!(f, "the cluster begins when all listed servers run; missing: {}", list(pids))
+                write!(f, "no answer from {}; a new cluster needs all listed servers, and a running one must add this \
+                     server with `reconfigure`", list(pids))
             }
             Self::OtherConfiguration(pids) => {
                 write!(f, "the configuration lists other servers than that of {}", list(pids))

@@ -92,7 +92,7 @@ pub(crate) struct Commands {
 pub(crate) enum Greeting {
     /// The sender has an empty data folder. Its configuration lists these servers.
     Newcomer { listed: Vec<Pid> },
-    /// The sender has no entries, but has belonged to a cluster. So nobody may found another one with it.
+    /// The sender has no entries, but has belonged to a cluster. So it does not count for a new one.
     Returning,
     /// Answers a newcomer or a server of another cluster: the sender has a cluster.
     Member,

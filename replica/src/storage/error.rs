@@ -22,7 +22,7 @@ pub(crate) enum OpenError {
     #[error("{} has format {version}, which this version of the library cannot read", path.display())]
     UnknownFormat { path: PathBuf, version: u32 },
     #[error("{0}. Replace this server: add it under a new pid, with an empty data folder")]
-    Damaged(#[from] Damage),
+    Damaged(Damage),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -33,6 +33,12 @@ pub(crate) enum OpenError {
 pub(crate) struct Damage {
     pub path: PathBuf,
     pub offset: u64,
+}
+
+impl From<Damage> for OpenError {
+    fn from(damage: Damage) -> Self {
+        Self::Damaged(damage)
+    }
 }
 
 impl From<Damage> for io::Error {

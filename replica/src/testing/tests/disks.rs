@@ -78,6 +78,8 @@ fn a_leader_whose_sync_fails_stops() {
     cluster.disk(ONE).inject(cluster.disk(ONE).changes() + 1, Fault::Error);
     assert!(longest_gap(&mut cluster, &[TWO], seconds(3)) < seconds(1));
     assert!(cluster.running().eq([TWO, THREE]));
+    let status = cluster.status(cluster.leader().unwrap()).unwrap().to_string();
+    assert!(status.ends_with("server 1 has not answered for 2 s"), "{status}");
 }
 
 #[test]
