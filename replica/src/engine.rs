@@ -113,6 +113,8 @@ pub(crate) struct Engine {
     cluster: Option<ClusterId>,
     /// `Some` as long as this server belongs to no cluster.
     newcomer: Option<Newcomer>,
+    /// This process has founded the cluster.
+    is_founder: bool,
     /// The servers that wait to be added to the cluster, and the time since each has said so.
     newcomers: BTreeMap<Pid, (DiskId, Duration)>,
     /// A change that the application has asked for.
@@ -190,6 +192,7 @@ impl Engine {
             cluster,
             newcomer: cluster.is_none().then(|| Newcomer::new(me, pids)),
             addresses,
+            is_founder: false,
             newcomers: BTreeMap::new(),
             reconfiguration: None,
             recovery: has_lost_entries.then(|| Recovery::new(start)),

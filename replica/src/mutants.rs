@@ -53,6 +53,7 @@ fn scenario(rule: Rule) -> fn() {
 
         Rule::FoundTogether => changes::a_cluster_begins_when_all_listed_servers_run,
         Rule::FoundOnce => membership::a_founder_that_forgets_its_cluster_has_told_nobody,
+        Rule::FoundSilently => changes::a_cluster_begins_although_its_founder_fails_during_a_slow_write,
         Rule::CheckDisks => membership::the_vote_of_an_empty_disk_does_not_count,
         Rule::RefuseOtherDisks => scenarios::a_wiped_server_is_refused_and_replaced_by_one_with_a_new_pid,
         Rule::NoVoteAfterLoss => scenarios::a_server_that_lost_entries_does_not_vote_them_away,

@@ -88,6 +88,8 @@ rules! {
     FoundTogether,
     /// The founder has the first entry on its disk before it sends it. Otherwise it could found two clusters.
     FoundOnce,
+    /// Until then, the founder does not mention the cluster in other messages either.
+    FoundSilently,
     /// Votes and acknowledgements of a server count only if they come from its known disk.
     CheckDisks,
     /// A server whose data folder was replaced by an empty one takes no part.

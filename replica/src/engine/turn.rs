@@ -106,7 +106,7 @@ impl Engine {
         let newcomer = self.newcomer.as_ref().filter(|_| self.consensus.term() == 0);
         let Some(members) = newcomer.and_then(|newcomer| newcomer.found(id)) else { return };
         let members = Membership { addresses: self.addresses.current().clone(), ..members };
-        (self.cluster, self.newcomer) = (Some(id), None);
+        (self.cluster, self.newcomer, self.is_founder) = (Some(id), None, true);
         self.consensus.found(members, self.clock.now());
     }
 
@@ -227,6 +227,12 @@ impl Engine {
     }
 
     pub(super) fn send(&mut self, to: Pid, content: Content) {
+        // The receiver would join a cluster that its founder can still forget.
+        let is_early =
+            self.is_founder && !self.consensus.has_on_disk(Position { term: 1, index: 1 });
+        if is_early && !Rule::FoundSilently.is_off() {
+            return;
+        }
         let packets = self.route(self.packet(to, content));
         self.output.packets.extend(packets);
     }

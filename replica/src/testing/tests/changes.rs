@@ -26,6 +26,18 @@ pub(crate) fn a_cluster_begins_although_its_founder_fails() {
 }
 
 #[test]
+pub(crate) fn a_cluster_begins_although_its_founder_fails_during_a_slow_write() {
+    let mut cluster = Cluster::new(3, 1, Journal::default);
+    cluster.server(ONE).disk_delay = seconds(20);
+    // Meanwhile the checksums are due.
+    cluster.run(seconds(6));
+    cluster.kill(ONE);
+    cluster.server(ONE).disk_delay = Duration::from_micros(500);
+    cluster.start(ONE);
+    write(&mut cluster, TWO, 1..2);
+}
+
+#[test]
 pub(crate) fn a_cluster_begins_when_all_listed_servers_run() {
     let mut cluster = Cluster::new(3, 1, Journal::default);
     cluster.kill(THREE);
