@@ -57,6 +57,7 @@ const LONGEST_WAIT: Duration = Duration::from_millis(100);
 pub(crate) struct Settings {
     pub consensus: consensus::Settings,
     pub log: LogLimits,
+    pub is_join_only: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -90,6 +91,8 @@ pub(crate) enum Exclusion {
         "the data folder belongs to another cluster than most servers in the configuration; check its path"
     )]
     OtherCluster,
+    #[error("the data folder is an old copy; replace the server by one with a new pid")]
+    SetBack,
 }
 
 /// What the caller has to do. Each list is in order.
@@ -121,6 +124,9 @@ pub(crate) struct Engine {
     reconfiguration: Option<Reconfiguration>,
     /// `Some` as long as the disk lacks entries that this server had acknowledged.
     recovery: Option<Recovery>,
+    /// For each server that has lost entries: its start, and the read that confirms this leader.
+    losses: BTreeMap<Pid, (u64, u64)>,
+    is_join_only: bool,
     /// How long this server has had no leader.
     loneliness: Duration,
     /// This server led in the last turn.
@@ -181,11 +187,14 @@ impl Engine {
         let pids = listed.keys().copied().collect();
         let addresses = Addresses::new(listed, membership, log.membership_index());
         let handed = log.start().index;
-        let id = SessionId { disk, start };
+        // An old copy of the folder repeats `start`, so the session also has a random part.
+        let mut proposals = Proposals::new(SessionId { disk, start: start << 32 | seed >> 32 });
+        if let Some((header, _)) = &snapshot {
+            proposals.install(&header.sessions);
+        }
         let mut output = Output::default();
         output.apply.extend(snapshot.iter().map(|(header, _)| ApplyJob::Restore(header.at)));
-        let mut consensus = Consensus::new((me.pid, start), settings.consensus, state, log, seed);
-        consensus.allow_votes(!has_lost_entries || Rule::NoVoteAfterLoss.is_off());
+        let consensus = Consensus::new((me.pid, start), settings.consensus, state, log, seed);
         Self {
             me,
             limits: settings.log,
@@ -196,13 +205,15 @@ impl Engine {
             newcomers: BTreeMap::new(),
             reconfiguration: None,
             recovery: has_lost_entries.then(|| Recovery::new(start)),
+            losses: BTreeMap::new(),
+            is_join_only: settings.is_join_only,
             loneliness: Duration::ZERO,
             has_led: false,
             exclusion: None,
             strangers: BTreeSet::new(),
             callers: BTreeMap::new(),
             consensus,
-            proposals: Proposals::new(id),
+            proposals,
             accepted: Accepted::default(),
             transfers: Transfers::default(),
             routes: Routes::default(),
@@ -247,6 +258,7 @@ impl Engine {
         // After a pause of the process, the messages that have arrived meanwhile come first.
         let elapsed = elapsed.min(2 * LONGEST_WAIT);
         if !self.is_installing {
+            self.consensus.allow_votes(self.can_vote());
             self.consensus.advance(elapsed);
         }
         self.advance_compaction(elapsed);
@@ -355,6 +367,7 @@ impl Engine {
                     _ => true,
                 };
                 if has_room && !self.is_installing {
+                    self.consensus.allow_votes(self.can_vote());
                     self.consensus.receive(from, message);
                 }
             }

@@ -31,6 +31,7 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub(crate) struct Proposals {
     session: SessionId,
+    is_superseded: bool,
     /// All commands up to this number are committed.
     committed: u64,
     /// The commands after `committed`.
@@ -53,6 +54,7 @@ impl Proposals {
     pub(crate) fn new(session: SessionId) -> Self {
         Self {
             session,
+            is_superseded: false,
             committed: 0,
             pending: VecDeque::new(),
             answered: 0,
@@ -62,6 +64,15 @@ impl Proposals {
             in_flight: 0,
             patience: PATIENCE,
         }
+    }
+
+    pub(crate) fn session(&self) -> SessionId {
+        self.session
+    }
+
+    /// Returns whether the cluster knows a later session of this data folder, and so skips this one.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.is_superseded
     }
 
     pub(crate) fn push(&mut self, command: Bytes) {
@@ -81,6 +92,8 @@ impl Proposals {
     pub(crate) fn note_committed(&mut self, entry: &LogEntry) {
         let Payload::Command(Command { session, number, .. }) = &entry.payload else { return };
         if *session != self.session {
+            self.is_superseded |=
+                session.disk == self.session.disk && session.start > self.session.start;
             return;
         }
         if *number == self.committed + 1 {
@@ -99,6 +112,8 @@ impl Proposals {
 
     /// Notes that a snapshot replaces the log.
     pub(crate) fn install(&mut self, sessions: &Sessions) {
+        let latest = sessions.sessions.get(&self.session.disk);
+        self.is_superseded |= latest.is_some_and(|latest| latest.start > self.session.start);
         self.commit(sessions.applied(self.session));
         self.leader = None;
     }

@@ -11,6 +11,7 @@ use crate::engine::Engine;
 use crate::engine::jobs::LogJob;
 use crate::engine::packet::Content;
 use crate::entry::Position;
+use crate::rules::Rule;
 
 /// How often a server tells the leader of its loss until the leader answers.
 const REPEAT: Duration = Duration::from_millis(300);
@@ -31,6 +32,23 @@ impl Recovery {
 }
 
 impl Engine {
+    /// Returns whether this server may vote and campaign. While it catches up, its log can list a
+    /// former server with the same pid.
+    pub(super) fn can_vote(&self) -> bool {
+        let (log, pid) = (self.consensus.log(), &self.me.pid);
+        let changed = log.membership_index();
+        let previous = (self.consensus.commit() < changed).then(|| log.membership_at(changed - 1));
+        let member = log.membership().members.get(pid).or_else(|| previous?.members.get(pid));
+        member.is_none_or(|member| member.disk == self.me.disk)
+            && (self.recovery.is_none() || Rule::NoVoteAfterLoss.is_off())
+    }
+
+    /// Returns whether this server may have lost its term. It could follow a deposed leader then.
+    pub(super) fn doubts_term(&self) -> bool {
+        let is_ahead = |last: Position| last.term > self.consensus.term();
+        self.recovery.as_ref().is_some_and(|recovery| recovery.answer.is_none_or(is_ahead))
+    }
+
     pub(super) fn advance_recovery(&mut self, elapsed: Duration) {
         if let Some(recovery) = &mut self.recovery {
             recovery.next_request = recovery.next_request.saturating_sub(elapsed);
@@ -49,7 +67,6 @@ impl Engine {
         }
         if answer.is_some_and(|last| self.consensus.has_on_disk(last)) {
             self.recovery = None;
-            self.consensus.allow_votes(true);
             self.output.log.push(LogJob::EndLoss);
             // The disk learns of this with the next batch.
             self.consensus.force_write();
@@ -59,7 +76,12 @@ impl Engine {
     /// Answers a server that has lost entries. The next heartbeat notices which ones, and the consensus sends
     /// them again.
     pub(super) fn answer_loss(&mut self, pid: Pid, start: u64) {
-        if self.consensus.is_leader() {
+        // The server acknowledges nothing yet, so a read confirms this leader without it.
+        let Some(&(_, read)) = self.losses.get(&pid).filter(|loss| loss.0 == start) else {
+            self.losses.insert(pid, (start, self.consensus.begin_read()));
+            return;
+        };
+        if self.consensus.is_leader() && self.consensus.answered_read().0 >= read {
             let last = self.consensus.log().last();
             self.send(pid, Content::Regain { start, last });
         }

@@ -12,7 +12,7 @@ use crate::engine::founding::Newcomer;
 use crate::engine::jobs::{ApplyJob, Done, LogJob, LogWrite, SnapshotJob};
 use crate::engine::packet::{Commands, Content, Greeting, Packet, Receiver};
 use crate::engine::{Engine, Exclusion, Output};
-use crate::entry::{LogEntry, Position, Timestamp};
+use crate::entry::{LogEntry, Position, SessionId, Timestamp};
 use crate::membership::{ClusterId, DiskId, Membership};
 use crate::rules::Rule;
 use crate::snapshot::SnapshotHeader;
@@ -44,6 +44,9 @@ impl Engine {
         self.pass_commands();
         self.replicate();
         self.hand_over_committed();
+        if self.proposals.is_superseded() {
+            self.exclusion = Some(Exclusion::SetBack);
+        }
         self.send_snapshots();
         self.capture();
         self.send_checksums();
@@ -51,11 +54,21 @@ impl Engine {
         std::mem::take(&mut self.output)
     }
 
+    /// Returns the session of this process.
+    pub(crate) fn session(&self) -> SessionId {
+        self.proposals.session()
+    }
+
+    fn can_bootstrap(&self) -> bool {
+        // A server that knows a term belongs to a cluster, though it has no entries.
+        self.consensus.term() == 0 && !self.is_join_only
+    }
+
     /// Greets the other servers, as long as this one has no cluster.
     fn greet(&mut self) {
         let greeting = self.newcomer.as_mut().and_then(Newcomer::greeting);
         let Some((greeting, others)) = greeting else { return };
-        let greeting = if self.consensus.term() == 0 { greeting } else { Greeting::Returning };
+        let greeting = if self.can_bootstrap() { greeting } else { Greeting::Returning };
         for pid in others {
             self.send(pid, Content::Greeting(greeting.clone()));
         }
@@ -102,8 +115,7 @@ impl Engine {
     /// Founds the cluster, if this server has to.
     fn found(&mut self) {
         let id = ClusterId(self.seed);
-        // A server that knows a term belongs to a cluster, though it has no entries.
-        let newcomer = self.newcomer.as_ref().filter(|_| self.consensus.term() == 0);
+        let newcomer = self.newcomer.as_ref().filter(|_| self.can_bootstrap());
         let Some(members) = newcomer.and_then(|newcomer| newcomer.found(id)) else { return };
         let members = Membership { addresses: self.addresses.current().clone(), ..members };
         (self.cluster, self.newcomer, self.is_founder) = (Some(id), None, true);
@@ -144,7 +156,14 @@ impl Engine {
 
     /// Does what the consensus asks for.
     pub(super) fn replicate(&mut self) {
-        let output = self.consensus.output();
+        let mut output = self.consensus.output();
+        if self.doubts_term() {
+            let is_harmless = |(_, message): &(Pid, Message)| {
+                !matches!(message.body, Body::Appended { .. } | Body::Diverged { .. })
+            };
+            output.messages.retain(is_harmless);
+            output.write.iter_mut().for_each(|write| write.then.retain(is_harmless));
+        }
         for (to, message) in output.messages {
             self.send(to, Content::Consensus(message));
         }

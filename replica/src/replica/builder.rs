@@ -11,7 +11,6 @@ use raft_cluster::{Config, Mailbox, Pid, SecretKey, Server};
 
 use crate::applier::Shared;
 use crate::engine::{Engine, Exclusion, Settings};
-use crate::entry::SessionId;
 use crate::event::Event;
 use crate::machine::StateMachine;
 use crate::membership::{Address, DiskId};
@@ -33,6 +32,7 @@ pub struct Builder<M> {
     folder: PathBuf,
     secret_key: Option<SecretKey>,
     timeout: Duration,
+    settings: Settings,
     machine: PhantomData<fn(M)>,
 }
 
@@ -44,6 +44,7 @@ impl<M: StateMachine> Builder<M> {
             folder: folder.to_owned(),
             secret_key: None,
             timeout: Duration::from_secs(10),
+            settings: Settings::default(),
             machine: PhantomData,
         }
     }
@@ -59,6 +60,13 @@ impl<M: StateMachine> Builder<M> {
     /// security section of `raft-cluster`.
     pub fn secret_key(mut self, key: SecretKey) -> Self {
         self.secret_key = Some(key);
+        self
+    }
+
+    /// Makes a server that never helps to bootstrap a cluster. Use it for servers that you add to a
+    /// running cluster. Otherwise they can bootstrap a second one with a member that lost its data.
+    pub fn join_only(mut self) -> Self {
+        self.settings.is_join_only = true;
         self
     }
 
@@ -89,10 +97,9 @@ impl<M: StateMachine> Builder<M> {
         let source =
             crate::prometheus::Source { monitor: server.monitor(), folder: self.folder.clone() };
         let damage = recovered.damage.clone();
-        let own = SessionId { disk: recovered.disk, start: recovered.start };
         let is_new = recovered.snapshot.is_none() && recovered.entries.is_empty();
         let listed = addresses(&self.config);
-        let engine = Engine::new(pid, recovered, listed, Settings::default(), random()?);
+        let engine = Engine::new(pid, recovered, listed, self.settings.clone(), random()?);
         let (inputs, input) = unbounded();
         let (report, reports) = unbounded();
         let (event, events) = bounded(1_024);
@@ -103,9 +110,9 @@ impl<M: StateMachine> Builder<M> {
         let (machine, common) = (Arc::new(Shared::new(machine)), Arc::new(common));
         let parts = Parts {
             pid,
+            own: engine.session(),
             engine,
             machine: Arc::clone(&machine),
-            own,
             storage,
             upkeep,
             mailbox,

@@ -125,5 +125,7 @@ fn read<F: Files>(files: &F, pid: Pid) -> Result<(DiskId, u64, Header), OpenErro
     }
     let (disk, start) = (DiskId(fields.get_u64_le()), fields.get_u64_le());
     let notes = NOTES.iter().filter_map(|&offset| Header::read(content.get(offset..)?, disk));
-    Ok((disk, start, notes.max_by_key(|note| note.number).unwrap_or_default()))
+    // Without a note, nothing shows whether the log is complete.
+    let note = notes.max_by_key(|note| note.number);
+    Ok((disk, start, note.ok_or(Damage { path, offset: NOTES[0] as u64 })?))
 }

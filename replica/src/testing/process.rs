@@ -12,7 +12,7 @@ use crate::applier::{Response, Shared};
 use crate::engine::jobs::{ApplyJob, Done, LogJob, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Engine, Settings};
-use crate::entry::{SessionId, Timestamp};
+use crate::entry::Timestamp;
 use crate::machine::StateMachine;
 use crate::membership::{Address, DiskId};
 use crate::storage::{Inspection, SimulatedFiles, Upkeep};
@@ -68,11 +68,13 @@ impl<M: StateMachine> Process<M> {
         let new_disk = DiskId(seed.rotate_left(32));
         let (storage, upkeep, recovered) = Inspection::new(files, pid, new_disk)?.open()?;
         let snapshots = storage.snapshots();
-        let own = SessionId { disk: recovered.disk, start: recovered.start };
+        let peers = listed.keys().copied().collect();
+        let engine = Engine::new(pid, recovered, listed, settings, seed);
+        let own = engine.session();
         let machine = Arc::new(Shared::new(machine));
         Ok(Self {
-            peers: listed.keys().copied().collect(),
-            engine: Engine::new(pid, recovered, listed, settings, seed),
+            peers,
+            engine,
             upkeep,
             log: LogWorker::new(storage, Arc::default()),
             apply: ApplyWorker::new(Arc::clone(&machine), own, snapshots.clone()),

@@ -1,5 +1,6 @@
 //! The proof of the guarantees: a history of random operations under random faults is linearizable.
 
+mod amnesia;
 mod availability;
 pub(crate) mod changes;
 pub(crate) mod coincidences;
@@ -9,8 +10,11 @@ pub(crate) mod disks;
 mod history;
 mod journal;
 pub(crate) mod load;
+mod notes;
 pub(crate) mod partitions;
+mod reused_pid;
 pub(crate) mod scenarios;
+mod second_cluster;
 pub(crate) mod snapshots;
 mod trial;
 

@@ -101,8 +101,12 @@ pub(super) fn handle_snapshots<F: Files>(
     for mut job in jobs.iter().take_while(|_| !common.has_ended()) {
         if let SnapshotJob::Create(header, snapshot) = job {
             let common = Arc::clone(common);
-            let snapshot =
-                Snapshot::new(move |file| snapshot.write_to(&mut UntilEnd { file, common }));
+            let snapshot = Snapshot::new(move |file| {
+                let mut file = UntilEnd { file, common, error: None };
+                snapshot.write_to(&mut file)?;
+                // A `BufWriter` in the closure ignores the error of its last write when it is dropped.
+                file.check()
+            });
             job = SnapshotJob::Create(header, snapshot);
         }
         if let Some(done) = worker.run(job) {
@@ -115,17 +119,63 @@ pub(super) fn handle_snapshots<F: Files>(
 struct UntilEnd<'a> {
     file: &'a mut dyn Write,
     common: Arc<Common>,
+    error: Option<io::ErrorKind>,
+}
+
+impl UntilEnd<'_> {
+    fn check(&self) -> io::Result<()> {
+        if self.common.has_ended() {
+            return Err(io::Error::other("the server has stopped"));
+        }
+        self.error.map_or(Ok(()), |kind| Err(kind.into()))
+    }
 }
 
 impl Write for UntilEnd<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.common.has_ended() {
-            return Err(io::Error::other("the server has stopped"));
-        }
-        self.file.write(bytes)
+        self.check()?;
+        self.file.write(bytes).inspect_err(|error| self.error = Some(error.kind()))
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crossbeam_channel::unbounded;
+    use raft_cluster::Pid;
+
+    use super::*;
+    use crate::entry::{Position, Timestamp};
+    use crate::membership::DiskId;
+    use crate::sessions::Sessions;
+    use crate::snapshot::SnapshotHeader;
+    use crate::storage::Inspection;
+    use crate::storage::simulated::SimulatedDisk;
+
+    #[test]
+    fn a_shutdown_publishes_no_truncated_snapshot() {
+        let (report, reports) = unbounded();
+        let common = Arc::new(Common::new(unbounded().0, report, unbounded().0));
+        let server = Arc::clone(&common);
+        let snapshot = Snapshot::new(move |file| {
+            server.end();
+            io::BufWriter::new(file).write_all(b"state")
+        });
+        let header = SnapshotHeader {
+            at: Position { term: 1, index: 1 },
+            time: Timestamp::default(),
+            membership: Arc::default(),
+            sessions: Sessions::default(),
+        };
+        let (sender, jobs) = unbounded();
+        sender.send(SnapshotJob::Create(header, snapshot)).unwrap();
+        drop(sender);
+        let files = SimulatedDisk::new(1_024).start_process();
+        let (storage, ..) = Inspection::new(files, Pid::new(1), DiskId(1)).unwrap().open().unwrap();
+        handle_snapshots(SnapshotWorker::new(storage.snapshots()), &jobs, &common);
+        assert!(matches!(reports.try_recv(), Ok(Done::NotCreated(_))));
     }
 }

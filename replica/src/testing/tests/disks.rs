@@ -8,7 +8,7 @@ use super::scenarios::{
 };
 use super::snapshots::cluster;
 use crate::status::Problem;
-use crate::storage::Fault;
+use crate::storage::{Fault, File, Files, SimulatedDisk};
 use crate::testing::cluster::Cluster;
 use crate::testing::tests::journal::Journal;
 
@@ -141,4 +141,32 @@ fn a_server_with_the_disk_of_another_cluster_stops() {
     assert!(cluster.running().eq([ONE, TWO]));
     write(&mut cluster, TWO, 2..3);
     assert_eq!(journal(&cluster, TWO), [1, 2]);
+}
+
+#[test]
+fn a_server_whose_disk_was_set_back_applies_new_commands_or_stops() {
+    for (seed, restarts) in (0..8).zip([1, 2].into_iter().cycle()) {
+        let mut cluster = Cluster::new(3, seed, Journal::default);
+        write(&mut cluster, THREE, 1..2);
+        cluster.kill(THREE);
+        let copy = SimulatedDisk::new(8 << 10);
+        let (from, to) = (cluster.disk(THREE).start_process(), copy.start_process());
+        for name in from.list().unwrap() {
+            to.replace(&name, &from.open(&name).unwrap().read_all().unwrap()).unwrap();
+        }
+        for id in 2..2 + restarts {
+            cluster.start(THREE);
+            write(&mut cluster, THREE, id..id + 1);
+            cluster.kill(THREE);
+        }
+        cluster.server(THREE).disk = copy;
+        cluster.start(THREE);
+        let ticket = cluster.propose(THREE, 99_u64.to_le_bytes().to_vec());
+        cluster.run(seconds(5));
+        if cluster.response(ticket).is_some() {
+            assert_eq!(journal(&cluster, ONE).last(), Some(&99), "seed {seed}");
+        } else {
+            assert!(cluster.running().eq([ONE, TWO]), "seed {seed}: {cluster:?}");
+        }
+    }
 }
