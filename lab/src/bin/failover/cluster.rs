@@ -1,10 +1,10 @@
 //! The servers, and what they report.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, mem, thread};
 
 use crossbeam_channel::{Receiver, unbounded};
 use lab::children::Process;
@@ -106,16 +106,20 @@ impl Cluster {
         config_of(members.map(|at| (self.pid(at), Network::url(at))))
     }
 
+    fn data_directory(&self, at: usize) -> PathBuf {
+        self.disks[at].folder().join("data")
+    }
+
     pub fn start_server(&mut self, at: usize) -> Result<()> {
         self.writers += 1;
         let (pid, writer, log) = (self.pid(at), self.writers, self.log);
-        let folder = self.disks[at].folder().join("data");
+        let folder = self.data_directory(at);
         let (config, pending) = (self.config(), self.pending);
         let role = Role { config, pid, folder, writer, pending };
         let (answer, answers) = unbounded();
         let history = Arc::clone(&self.history);
         let hear = move |news| match news {
-            News::Operation(operation) => history.lock().unwrap().add(operation),
+            News::Record(record) => history.lock().unwrap().record(record),
             News::Event(_) if !log.has_events => {}
             News::Event(event) => log.print(&format!("    server {pid}: {event}")),
             // After the last answer, nobody listens.
@@ -175,7 +179,9 @@ impl Cluster {
             }
             if began.elapsed() > BOUND {
                 let pid = self.pid(at);
-                return Err(format!("server {pid} does not notice the fault: {report:?}").into());
+                return Err(
+                    format!("server {pid} does not reach the expected state: {report:?}").into()
+                );
             }
             thread::sleep(Duration::from_millis(50));
         }
@@ -207,6 +213,13 @@ impl Cluster {
         self.reconfigure()
     }
 
+    /// Starts a killed server with its pid and without its data. Waits until it is a voter again.
+    pub fn start_wiped(&mut self, at: usize) -> Result<()> {
+        fs::remove_dir_all(self.data_directory(at))?;
+        self.start_server(at)?;
+        self.await_report(at, |report| report.is_voter)
+    }
+
     fn reconfigure(&mut self) -> Result<()> {
         let healthy = self.all().find(|at| !self.troubled.contains(at));
         let order = Order::Reconfigure(self.config());
@@ -216,34 +229,38 @@ impl Cluster {
         }
     }
 
-    /// Checks what is known so far.
-    pub fn check(&self) -> Result<()> {
-        Ok(self.history.lock().unwrap().check_positions()?)
+    /// Kills all servers, and returns everything that they have recorded.
+    pub fn into_history(self) -> History {
+        let history = Arc::clone(&self.history);
+        drop(self);
+        mem::take(&mut history.lock().unwrap())
     }
 
-    /// Ends the load, and checks all operations and the states of all servers. Returns what there was.
+    /// Ends the load, records and compares the final states, and checks the use of memory and disk.
     pub fn finish(&mut self) -> Result<String> {
         self.settle()?;
         self.all().try_for_each(|at| self.ask(at, Order::Pause).map(drop))?;
         let checksums = self.all().map(|at| match self.ask(at, Order::Read)? {
-            News::Checksum(checksum) => Ok(checksum),
+            News::State { sums, checksum } => {
+                // The checksums cover the other servers.
+                if at == 0 {
+                    self.history.lock().unwrap().record_final_state(sums);
+                }
+                Ok(checksum)
+            }
             news => Err(format!("an unexpected answer: {news:?}").into()),
         });
         let checksums = checksums.collect::<Result<Vec<_>>>()?;
         if checksums.iter().any(|checksum| *checksum != checksums[0]) {
             return Err(format!("the servers have different states: {checksums:?}").into());
         }
-        self.all().for_each(|at| self.kill(at));
-        let (writes, reads) = self.history.lock().unwrap().check()?;
         let Self { memory, disk, .. } = self;
         let needs =
             format!("at most {memory} MiB of memory and {disk} MiB of its disk for a server");
         if *memory > MEMORY || *disk > DISK {
             return Err(format!("{needs}; the limits are {MEMORY} and {DISK}").into());
         }
-        Ok(format!(
-            "{writes} writes and {reads} reads are linearizable, and all servers have the same state\n{needs}"
-        ))
+        Ok(format!("all servers have the same state\n{needs}"))
     }
 
     fn ask(&mut self, at: usize, order: Order) -> Result<News> {

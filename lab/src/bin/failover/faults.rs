@@ -30,6 +30,8 @@ pub enum Fault {
     FailDisk,
     /// Kill the process, empty the disk, and replace the server
     LoseDisk,
+    /// Kill the process, delete its data directory, and let it rejoin with the same pid
+    Wipe,
     /// Remove the server from the cluster, and replace it
     Remove,
     /// Kill all servers, and start them again
@@ -59,7 +61,7 @@ impl Fault {
         }
         match self {
             Self::None => {}
-            Self::Kill | Self::LoseDisk => cluster.kill(at),
+            Self::Kill | Self::LoseDisk | Self::Wipe => cluster.kill(at),
             Self::Suspend => cluster.signal(at, Signal::SIGSTOP)?,
             Self::Isolate => {
                 for other in cluster.all().filter(|other| *other != at) {
@@ -101,6 +103,7 @@ impl Fault {
         match self {
             Self::None | Self::Reset => {}
             Self::Kill => cluster.start_server(at)?,
+            Self::Wipe => cluster.start_wiped(at)?,
             Self::Suspend => cluster.signal(at, Signal::SIGCONT)?,
             Self::Isolate | Self::BreakLink => {
                 for other in cluster.all().filter(|other| *other != at) {

@@ -1,194 +1,284 @@
-//! The history of all operations, and the check that it is linearizable.
+//! The history of all operations, and the model by which Porcupine judges it.
 //!
-//! Each operation tells the length of the list and its last commands. So the order of all commands is known,
-//! and the check takes linear time. An operation without a response may have happened or not.
+//! A history is linearizable if that of each counter is (Herlihy and Wing, 1990, theorem 1).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use porcupine_rs::{Model, Operation, check_operations};
 use serde::{Deserialize, Serialize};
 
-use crate::journal::{End, Id};
+use crate::counters::{Add, Added, Key};
 
-/// A write or a read with its response.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Operation {
-    /// The command, if this is a write.
-    pub wrote: Option<Id>,
-    /// When the operation began and ended, in nanoseconds. All servers use the same clock.
-    pub begun: u64,
-    pub ended: u64,
-    pub seen: End,
+/// What a server reports. Times are nanoseconds of a clock that all servers share.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Record {
+    /// Precedes the proposal, because the process may be killed before the response.
+    Invoked {
+        add: Add,
+        begun: i64,
+    },
+    Answered {
+        add: Add,
+        response: Added,
+        ended: i64,
+    },
+    Read {
+        sums: BTreeMap<Key, u64>,
+        begun: i64,
+        ended: i64,
+    },
 }
 
 #[derive(Debug, Default)]
 pub struct History {
-    operations: Vec<Operation>,
-    /// The commands by their position in the list, as far as they are known.
-    commands: Vec<Option<Id>>,
-    /// The positions of the commands of each writer.
-    positions: BTreeMap<Id, u64>,
-    /// How the first wrong operation contradicts an earlier one.
-    contradiction: Option<String>,
+    counters: BTreeMap<Key, Vec<Operation<Counter>>>,
+    /// When the writes without a response began.
+    unanswered: BTreeMap<Add, i64>,
 }
 
 impl History {
-    pub fn add(&mut self, operation: Operation) {
-        if let Err(error) = self.place_seen(&operation) {
-            self.contradiction.get_or_insert(error);
-        }
-        self.operations.push(operation);
-    }
-
-    /// Notes the positions of the commands that an operation has seen.
-    fn place_seen(&mut self, operation: &Operation) -> Result<(), String> {
-        let End { length, last: [before, last] } = operation.seen;
-        if operation.wrote.is_some() && operation.wrote != last {
-            return Err(format!("{operation:?} has the response to another command"));
-        }
-        let seen = [(length.saturating_sub(1), before), (length, last)];
-        let mut seen = seen.into_iter().filter_map(|(position, id)| Some((position, id?)));
-        seen.try_for_each(|(position, id)| self.place(position, id))
-    }
-
-    /// Notes that a command has this position.
-    fn place(&mut self, position: u64, id: Id) -> Result<(), String> {
-        let at = usize::try_from(position).map_err(|error| error.to_string())?;
-        if self.commands.len() <= at {
-            self.commands.resize(at + 1, None);
-        }
-        match self.commands[at].replace(id) {
-            Some(other) if other != id => {
-                return Err(format!(
-                    "{other:?} was at position {position}, and {id:?} is there now"
-                ));
+    pub fn record(&mut self, record: Record) {
+        match record {
+            Record::Invoked { add, begun } => {
+                self.unanswered.insert(add, begun);
             }
-            _ => {}
-        }
-        match self.positions.insert(id, position) {
-            Some(other) if other != position => {
-                Err(format!("{id:?} is in the list twice, at {other} and {position}"))
+            Record::Answered { add, response, ended } => {
+                let begun = self.unanswered.remove(&add).expect("a server reports in order");
+                self.push(add.key, Step::Add(add, response), begun, ended);
             }
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that no operation contradicts an earlier one.
-    pub fn check_positions(&self) -> Result<(), String> {
-        self.contradiction.clone().map_or(Ok(()), Err)
-    }
-
-    /// Also checks that each operation has seen everything that had ended before it began, and that the
-    /// commands of each writer are in order. Returns how many writes and reads there are.
-    pub fn check(&self) -> Result<(usize, usize), String> {
-        self.check_positions()?;
-        let mut ended: Vec<(u64, u64)> = self
-            .operations
-            .iter()
-            .map(|operation| (operation.ended, operation.seen.length))
-            .collect();
-        ended.sort_unstable();
-        let mut longest = 0;
-        for (_, length) in &mut ended {
-            longest = longest.max(*length);
-            *length = longest;
-        }
-        for operation in &self.operations {
-            let earlier = ended.partition_point(|(ended, _)| *ended < operation.begun);
-            let known = earlier.checked_sub(1).map_or(0, |last| ended[last].1);
-            let least = known + u64::from(operation.wrote.is_some());
-            if operation.seen.length < least {
-                return Err(format!(
-                    "{operation:?} is stale: the list had {known} commands before"
-                ));
+            Record::Read { sums, begun, ended } => {
+                for (key, sum) in sums {
+                    self.push(key, Step::Read(sum), begun, ended);
+                }
             }
         }
-        let mut writers = self.positions.iter().zip(self.positions.iter().skip(1));
-        let is_reordered = |(one, next): &((&Id, &u64), (&Id, &u64))| {
-            one.0.writer == next.0.writer && one.1 > next.1
+    }
+
+    /// Records a read of all counters after all responses. It shows writes that were lost later.
+    pub fn record_final_state(&mut self, mut sums: BTreeMap<Key, u64>) {
+        for key in self.counters.keys() {
+            sums.entry(*key).or_default();
+        }
+        self.record(Record::Read { sums, begun: i64::MAX, ended: i64::MAX });
+    }
+
+    /// Returns a summary, or the operations on the first counter that is not linearizable.
+    pub fn check(mut self) -> Result<String, String> {
+        let unanswered = std::mem::take(&mut self.unanswered);
+        for (&add, &begun) in &unanswered {
+            let previous = Add { number: add.number - 1, ..add };
+            let after = unanswered.contains_key(&previous).then_some(previous);
+            // A write that never returns can take effect after all reads, which is the same as never.
+            self.push(add.key, Step::Unanswered { add, after }, begun, i64::MAX);
+        }
+        // Porcupine's own partitioning would start a thread for each counter.
+        for (key, operations) in &self.counters {
+            if !check_operations(operations) {
+                let lines: Vec<_> = operations.iter().map(describe).collect();
+                return Err(format!("{key:?} has these operations:\n{}", lines.join("\n")));
+            }
+        }
+        let operations: usize = self.counters.values().map(Vec::len).sum();
+        let (counters, unknown) = (self.counters.len(), unanswered.len());
+        Ok(format!("{operations} operations on {counters} counters, {unknown} of unknown outcome"))
+    }
+
+    fn push(&mut self, key: Key, op: Step, call_time: i64, return_time: i64) {
+        let operation = Operation { op, call_time, return_time, client_id: None, metadata: None };
+        self.counters.entry(key).or_default().push(operation);
+    }
+}
+
+fn describe(operation: &Operation<Counter>) -> String {
+    format!("{}..{} {:?}", operation.call_time, operation.return_time, operation.op)
+}
+
+/// The sequential specification of a counter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Counter {
+    sum: u64,
+    /// The writes without a response that have taken effect.
+    unanswered: BTreeSet<Add>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Add(Add, Added),
+    /// The writes of a process take effect in order. So Porcupine tries prefixes, not all subsets.
+    Unanswered {
+        add: Add,
+        after: Option<Add>,
+    },
+    Read(u64),
+}
+
+impl Model for Counter {
+    type State = Self;
+    type Op = Step;
+    type Metadata = ();
+
+    fn init() -> Self {
+        Self::default()
+    }
+
+    fn step(state: &Self, step: &Step) -> (bool, Self) {
+        let mut next = state.clone();
+        let is_legal = match *step {
+            Step::Add(add, response) => {
+                next.sum = add.add_to(state.sum);
+                response == Added { sum: next.sum, count: add.number }
+            }
+            Step::Unanswered { add, after } => {
+                next.sum = add.add_to(state.sum);
+                next.unanswered.insert(add);
+                after.is_none_or(|previous| state.unanswered.contains(&previous))
+            }
+            Step::Read(sum) => sum == state.sum,
         };
-        match writers.find(is_reordered) {
-            Some(((one, _), (next, _))) => Err(format!("{next:?} is in the list before {one:?}")),
-            None => {
-                let writes = self.operations.iter().filter(|one| one.wrote.is_some()).count();
-                Ok((writes, self.operations.len() - writes))
-            }
-        }
+        (is_legal, next)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::counters::Counters;
 
-    /// A command of writer 1. There is none with the number 0.
-    fn id(number: u32) -> Option<Id> {
-        (number > 0).then_some(Id { writer: 1, number })
+    const MILLISECOND: i64 = 1_000_000;
+
+    /// A service whose state a test can corrupt, and its history.
+    #[derive(Default)]
+    struct Service {
+        state: Counters,
+        history: History,
+        now: i64,
     }
 
-    fn write(number: u32, [begun, ended]: [u64; 2], length: u64, before: u32) -> Operation {
-        let seen = End { length, last: [id(before), id(number)] };
-        Operation { wrote: id(number), begun, ended, seen }
+    impl Service {
+        fn tick(&mut self) -> i64 {
+            self.now += 1;
+            self.now
+        }
+
+        fn invoke(&mut self, writer: u32, number: u32) -> Add {
+            let begun = self.tick();
+            let add = Add { key: Key::at(begun), writer, number };
+            self.history.record(Record::Invoked { add, begun });
+            add
+        }
+
+        fn answer(&mut self, add: Add) {
+            let (response, ended) = (self.state.add(add), self.tick());
+            self.history.record(Record::Answered { add, response, ended });
+        }
+
+        fn write(&mut self, writer: u32, number: u32) -> Add {
+            let add = self.invoke(writer, number);
+            self.answer(add);
+            add
+        }
+
+        fn read(&mut self, sums: BTreeMap<Key, u64>) {
+            let (begun, ended) = (self.tick(), self.tick());
+            self.history.record(Record::Read { sums, begun, ended });
+        }
     }
 
-    fn read([begun, ended]: [u64; 2], length: u64, last: [u32; 2]) -> Operation {
-        Operation { wrote: None, begun, ended, seen: End { length, last: last.map(id) } }
-    }
-
-    fn check(operations: &[Operation]) -> Result<(usize, usize), String> {
-        let mut history = History::default();
-        operations.iter().for_each(|operation| history.add(*operation));
-        history.check()
-    }
-
-    fn assert_finds(error: &str, operations: &[Operation]) {
-        let found = check(operations).expect_err("the history is wrong");
-        assert!(found.contains(error), "{found}");
-    }
-
-    #[test]
-    fn operations_at_the_same_time_may_have_any_order() {
-        // There is no response to command 2.
-        let history = [
-            write(1, [0, 9], 1, 0),
-            write(3, [1, 9], 3, 2),
-            read([1, 9], 0, [0, 0]),
-            read([1, 9], 3, [2, 3]),
-            read([10, 11], 3, [2, 3]),
-        ];
-        assert_eq!(check(&history), Ok((2, 3)));
-    }
-
-    #[test]
-    fn a_lost_write_is_found() {
-        assert_finds(
-            "Id { writer: 1, number: 1 } was at position 1",
-            &[write(1, [0, 1], 1, 0), write(2, [2, 3], 1, 0)],
-        );
-        assert_finds("is stale", &[write(1, [0, 1], 1, 0), read([2, 3], 0, [0, 0])]);
-    }
-
-    #[test]
-    fn a_doubled_write_is_found() {
-        assert_finds("twice, at 1 and 2", &[write(1, [0, 1], 1, 0), write(2, [2, 3], 3, 1)]);
+    fn is_linearizable(run: impl FnOnce(&mut Service)) -> bool {
+        let mut service = Service::default();
+        run(&mut service);
+        service.history.record_final_state(service.state.sums());
+        service.history.check().is_ok()
     }
 
     #[test]
-    fn a_stale_read_is_found() {
-        let writes = [write(1, [0, 1], 1, 0), write(2, [2, 3], 2, 1)];
-        assert_eq!(check(&[writes[0], writes[1], read([2, 5], 1, [0, 1])]), Ok((2, 1)));
-        assert_finds("is stale", &[writes[0], writes[1], read([4, 5], 1, [0, 1])]);
-        // Another read has seen the write before.
-        assert_finds("is stale", &[writes[0], read([2, 3], 2, [1, 2]), read([4, 5], 1, [0, 1])]);
+    fn an_unanswered_write_takes_effect_at_most_once() {
+        let verdicts = [0, 1, 2].map(|times| {
+            is_linearizable(|service| {
+                let add = service.invoke(1, 1);
+                service.write(2, 1);
+                for _ in 0..times {
+                    service.state.add(add);
+                }
+            })
+        });
+        assert_eq!(verdicts, [true, true, false]);
     }
 
     #[test]
-    fn a_reordered_write_is_found() {
-        assert_finds("in the list before", &[write(2, [0, 9], 1, 0), write(1, [0, 9], 2, 2)]);
+    fn a_lost_write_is_found_although_its_counter_is_never_used_again() {
+        assert!(!is_linearizable(|service| {
+            service.write(1, 1);
+            service.state = Counters::default();
+        }));
     }
 
     #[test]
-    fn the_response_to_another_command_is_found() {
-        let wrong = Operation { wrote: id(2), ..write(1, [0, 1], 1, 0) };
-        assert_finds("another command", &[wrong]);
+    fn a_doubled_write_does_not_pass_for_an_unanswered_one() {
+        assert!(!is_linearizable(|service| {
+            let add = service.write(1, 1);
+            service.invoke(1, 2);
+            service.state.add(add);
+        }));
+    }
+
+    #[test]
+    fn a_read_may_miss_a_write_only_until_the_response() {
+        let verdicts = [Service::invoke, Service::write].map(|write| {
+            is_linearizable(|service| {
+                service.write(1, 1);
+                let copy = service.state.clone();
+                service.now += 10 * MILLISECOND;
+                write(service, 1, 2);
+                service.read(copy.sample(Key::at(0)));
+            })
+        });
+        assert_eq!(verdicts, [true, false]);
+    }
+
+    #[test]
+    fn a_read_that_misses_what_an_earlier_read_saw_is_found() {
+        assert!(!is_linearizable(|service| {
+            let add = service.invoke(1, 1);
+            service.state.add(add);
+            service.read(service.state.sample(add.key));
+            service.read(Counters::default().sample(add.key));
+        }));
+    }
+
+    #[test]
+    fn only_writes_of_different_processes_may_overtake_each_other() {
+        let verdicts = [(2, 1), (1, 2)].map(|(writer, number)| {
+            is_linearizable(|service| {
+                let first = service.invoke(1, 1);
+                service.now += 10 * MILLISECOND;
+                service.write(writer, number);
+                service.answer(first);
+            })
+        });
+        assert_eq!(verdicts, [true, false]);
+    }
+
+    /// Five processes write at once. Every ten seconds, all are killed with 25 writes in flight.
+    #[test]
+    fn two_million_operations_with_crashes_are_accepted() {
+        assert!(is_linearizable(|service| {
+            for first in (0..200).step_by(5) {
+                let writers = [0, 1, 2, 3, 4].map(|offset| first + offset);
+                for number in 1..=5_000 {
+                    let adds = writers.map(|writer| service.invoke(writer, number));
+                    if number <= 4_995 {
+                        adds.into_iter().rev().for_each(|add| service.answer(add));
+                    } else {
+                        service.state.add(adds[4]);
+                    }
+                    for age in [20, 30] {
+                        service
+                            .read(service.state.sample(Key::at(service.now - age * MILLISECOND)));
+                    }
+                    service.now += 2 * MILLISECOND;
+                }
+            }
+        }));
     }
 }

@@ -7,10 +7,10 @@
 //! ```
 
 mod cluster;
+mod counters;
 mod disk;
 mod faults;
 mod history;
-mod journal;
 mod machine;
 mod network;
 mod server;
@@ -72,17 +72,35 @@ fn main() -> Result<()> {
     let folder = tempfile::tempdir_in(program.parent().ok_or("the program has no folder")?)?;
     let log = Log::new(args.verbose);
     let mut cluster = Cluster::start(folder.path(), args.servers, args.pending, log)?;
-    let (mut random, mut gaps) = (Rng::with_seed(seed), BTreeMap::new());
     let probe = Probe::start(folder.path())?;
-    let lasts = Duration::try_from_secs_f64(args.minutes * 60.0)?;
-    while log.elapsed() < lasts {
-        let (kind, gap) = round(&mut cluster, &probe, &args.faults, &mut random)?;
-        gaps.entry(kind).or_insert_with(Vec::new).push(gap);
-        cluster.check()?;
+    let outcome = soak(&mut cluster, &probe, &args, Rng::with_seed(seed));
+    match &outcome {
+        Ok(summary) => writeln!(io::stdout(), "{summary}")?,
+        Err(error) => writeln!(
+            io::stdout(),
+            "the run has failed, so the history may lack the final state: {error}"
+        )?,
     }
-    let result = cluster.finish()?;
-    writeln!(io::stdout(), "{}{result}", table(gaps))?;
-    Ok(())
+    // An overloaded machine can fail the run, but it cannot change this verdict.
+    match cluster.into_history().check() {
+        Ok(summary) => log.print(&format!("linearizable: {summary}")),
+        Err(violation) => {
+            log.print(&format!("NOT linearizable: {violation}"));
+            return Err("the history is not linearizable".into());
+        }
+    }
+    outcome.map(drop)
+}
+
+/// Injects faults until the time is over. Returns a summary of the pauses and the final states.
+fn soak(cluster: &mut Cluster, probe: &Probe, args: &Args, mut random: Rng) -> Result<String> {
+    let lasts = Duration::try_from_secs_f64(args.minutes * 60.0)?;
+    let mut gaps = BTreeMap::new();
+    while cluster.log.elapsed() < lasts {
+        let (kind, gap) = round(cluster, probe, &args.faults, &mut random)?;
+        gaps.entry(kind).or_insert_with(Vec::new).push(gap);
+    }
+    Ok(table(gaps) + &cluster.finish()?)
 }
 
 /// Lets one or two servers fail for a while. Returns what has happened, and the longest time without a

@@ -1,5 +1,6 @@
 //! A server in a process of its own. It writes and reads all the time.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::exit;
@@ -18,12 +19,15 @@ use raft_replica::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::history::Operation;
-use crate::journal::{Id, Journal, command};
+use crate::counters::{Add, Counters, Key};
+use crate::history::Record;
 
 /// The time between two writes, and between two reads.
 const BETWEEN_WRITES: Duration = Duration::from_millis(2);
 const BETWEEN_READS: Duration = Duration::from_millis(10);
+
+/// Each read includes a random counter of at most this age.
+const READ_AGE_NANOS: i64 = 1_000_000_000;
 
 /// How long a response may take.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -46,23 +50,24 @@ pub enum Order {
     Reconfigure(String),
     /// Write nothing more, and wait for all responses.
     Pause,
-    /// Return a checksum of the replicated state.
+    /// Return all counters, and a checksum of the replicated state.
     Read,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum News {
-    Operation(Operation),
+    Record(Record),
     Event(String),
     Report(Report),
     Reconfigured(std::result::Result<(), String>),
     Paused,
-    Checksum(u64),
+    State { sums: BTreeMap<Key, u64>, checksum: u64 },
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     pub leader: Option<u32>,
+    pub is_voter: bool,
     /// Why the server makes no progress.
     pub problem: Option<String>,
     /// The longest time without a response since the last report.
@@ -77,11 +82,13 @@ pub struct Report {
 
 /// What the threads of a server share.
 struct Server {
-    replica: Replica<Journal>,
+    replica: Replica<Counters>,
     writer: u32,
     diary: Mutex<Diary>,
     full_disks: AtomicU32,
     is_paused: AtomicBool,
+    /// This process has completed a linearizable read.
+    has_read: AtomicBool,
 }
 
 /// The times of the responses.
@@ -91,8 +98,8 @@ struct Diary {
     longest_gap: Duration,
 }
 
-/// A write without a response: its command, when it began, and the future response.
-type Begun = (Id, u64, Pending);
+/// A write, and its future response.
+type Begun = (Add, Pending);
 
 /// What a thread of a server does.
 type Task = Box<dyn FnOnce(&Server) -> Result<()> + Send>;
@@ -102,7 +109,7 @@ pub fn run(role: &str) -> Result<()> {
     let Role { config, pid, folder, writer, pending } = serde_json::from_str(role)?;
     let config: Config = config.parse()?;
     let server = Arc::new(Server {
-        replica: Replica::start(&config, Pid::new(pid), folder, Journal::default())?,
+        replica: Replica::start(&config, Pid::new(pid), folder, Counters::default())?,
         writer,
         diary: Mutex::new(Diary {
             last: Instant::now(),
@@ -111,6 +118,7 @@ pub fn run(role: &str) -> Result<()> {
         }),
         full_disks: AtomicU32::new(0),
         is_paused: AtomicBool::new(false),
+        has_read: AtomicBool::new(false),
     });
     let (begun, responses) = bounded(pending);
     let spawn = |run: Task| {
@@ -136,7 +144,9 @@ pub fn run(role: &str) -> Result<()> {
                 responding.take().map(thread::JoinHandle::join);
                 News::Paused
             }
-            Order::Read => News::Checksum(server.replica.read(Journal::checksum)?),
+            Order::Read => server
+                .replica
+                .read(|state| News::State { sums: state.sums(), checksum: state.checksum() })?,
         })?;
     }
     Ok(())
@@ -149,15 +159,17 @@ impl Server {
             if self.is_paused.load(Ordering::SeqCst) {
                 break;
             }
-            let id = Id { writer: self.writer, number };
+            let began = now()?;
+            let add = Add { key: Key::at(began), writer: self.writer, number };
             let largest = if number % 1_000 == 0 { 1 << 20 } else { 2 << 10 };
-            let (began, command) = (now()?, command(id, fastrand::usize(..largest)));
+            let command = add.encode(fastrand::usize(..largest))?;
+            tell(&News::Record(Record::Invoked { add, begun: began }))?;
             let pending = match self.replica.submit(command) {
                 Ok(pending) => pending,
                 Err(ProposeError::Stopped) => break,
                 Err(error) => return Err(error.into()),
             };
-            if begun.send((id, began, pending)).is_err() {
+            if begun.send((add, pending)).is_err() {
                 // The server has stopped.
                 break;
             }
@@ -167,15 +179,15 @@ impl Server {
     }
 
     fn respond(&self, responses: &Receiver<Begun>) -> Result<()> {
-        for (id, begun, pending) in responses {
+        for (add, pending) in responses {
             let response = match pending.wait(PATIENCE) {
                 Ok(response) => response,
                 Err(ProposeError::Stopped) => break,
-                Err(error) => return Err(format!("{id:?}: {error}").into()),
+                Err(error) => return Err(format!("{add:?}: {error}").into()),
             };
-            let (ended, seen) = (now()?, serde_json::from_slice(&response)?);
+            let (ended, response) = (now()?, serde_json::from_slice(&response)?);
             self.diary.lock().unwrap().note();
-            tell(&News::Operation(Operation { wrote: Some(id), begun, ended, seen }))?;
+            tell(&News::Record(Record::Answered { add, response, ended }))?;
         }
         Ok(())
     }
@@ -183,10 +195,12 @@ impl Server {
     fn read(&self) -> Result<()> {
         loop {
             let begun = now()?;
-            match self.replica.read(Journal::end) {
-                Ok(seen) => {
+            let key = Key::at(begun - fastrand::i64(0..READ_AGE_NANOS));
+            match self.replica.read(|state| state.sample(key)) {
+                Ok(sums) => {
                     let ended = now()?;
-                    tell(&News::Operation(Operation { wrote: None, begun, ended, seen }))?;
+                    self.has_read.store(true, Ordering::SeqCst);
+                    tell(&News::Record(Record::Read { sums, begun, ended }))?;
                 }
                 Err(ReadError::Stopped) => return Ok(()),
                 // The next read may find a leader.
@@ -211,12 +225,19 @@ impl Server {
         let (longest_gap, gap) = self.diary.lock().unwrap().close();
         Report {
             leader: status.leader.map(Pid::as_u32),
+            is_voter: self.is_voter(),
             problem: status.problem.map(|problem| problem.to_string()),
             longest_gap,
             gap,
             full_disks: self.full_disks.load(Ordering::SeqCst),
             memory: peak_memory().unwrap_or(0),
         }
+    }
+
+    /// Returns whether this process is a voter. Until a read shows that it has caught up, its status
+    /// can describe a former server with the same pid.
+    fn is_voter(&self) -> bool {
+        self.has_read.load(Ordering::SeqCst) && self.replica.status().adding.is_empty()
     }
 
     fn reconfigure(&self, config: &Config) -> std::result::Result<(), String> {
@@ -247,7 +268,7 @@ impl Diary {
 }
 
 /// Returns the time since the start of the machine, in nanoseconds.
-fn now() -> Result<u64> {
+fn now() -> Result<i64> {
     let time = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
-    Ok(u64::try_from(time.as_nanos())?)
+    Ok(i64::try_from(time.as_nanos())?)
 }

@@ -1,0 +1,119 @@
+//! The replicated state: counters, to which each write adds an amount of its own.
+//!
+//! All servers write to the same counter, and move to the next one every 10 ms. So the history of
+//! each counter is short enough for an exhaustive check.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, Read};
+
+use raft_replica::{Bytes, Entry, Snapshot, StateMachine};
+use serde::{Deserialize, Serialize};
+
+/// How long the servers write to one counter.
+const KEY_NANOS: i64 = 10_000_000;
+
+/// How many paddings the state keeps, so that a snapshot has a few MiB.
+const PADDINGS: usize = 4_096;
+
+/// Identifies a counter.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Key(i64);
+
+/// A write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Add {
+    pub key: Key,
+    /// The process that has proposed the write.
+    pub writer: u32,
+    /// Each writer numbers its writes from 1.
+    pub number: u32,
+}
+
+/// The response to a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Added {
+    pub sum: u64,
+    /// How many writes of the writer are applied. This shows their order across counters.
+    pub count: u32,
+}
+
+#[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
+pub struct Counters {
+    sums: BTreeMap<Key, u64>,
+    counts: BTreeMap<u32, u32>,
+    last_written: Key,
+    paddings: VecDeque<String>,
+}
+
+impl Key {
+    /// Returns the counter for writes that begin at this time.
+    pub fn at(nanos: i64) -> Self {
+        Self(nanos / KEY_NANOS)
+    }
+}
+
+impl Add {
+    /// Returns the sum after this write. The amount is a hash, so no other writes give that sum.
+    pub fn add_to(self, sum: u64) -> u64 {
+        sum.wrapping_add(hash(&self))
+    }
+
+    pub fn encode(self, padding_bytes: usize) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&(self, " ".repeat(padding_bytes)))
+    }
+}
+
+impl Counters {
+    pub fn add(&mut self, add: Add) -> Added {
+        let sum = self.sums.entry(add.key).or_default();
+        let count = self.counts.entry(add.writer).or_default();
+        *sum = add.add_to(*sum);
+        *count += 1;
+        self.last_written = add.key;
+        Added { sum: *sum, count: *count }
+    }
+
+    /// Returns one counter, and the two where a stale copy most likely lacks a write.
+    pub fn sample(&self, key: Key) -> BTreeMap<Key, u64> {
+        let keys = [key, self.last_written, Key(self.last_written.0 + 1)];
+        keys.map(|key| (key, self.sums.get(&key).copied().unwrap_or(0))).into()
+    }
+
+    pub fn sums(&self) -> BTreeMap<Key, u64> {
+        self.sums.clone()
+    }
+
+    pub fn checksum(&self) -> u64 {
+        hash(self)
+    }
+}
+
+impl StateMachine for Counters {
+    fn apply(&mut self, entry: &Entry) -> Bytes {
+        let (add, padding) = serde_json::from_slice(&entry.command).expect("the command is intact");
+        self.paddings.push_back(padding);
+        if self.paddings.len() > PADDINGS {
+            self.paddings.pop_front();
+        }
+        serde_json::to_vec(&self.add(add)).expect("numbers can be written").into()
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let state = self.clone();
+        Snapshot::new(move |file| Ok(serde_json::to_writer(file, &state)?))
+    }
+
+    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+        *self = serde_json::from_str(&io::read_to_string(file)?)?;
+        Ok(())
+    }
+}
+
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
