@@ -40,8 +40,8 @@ impl StateMachine for Counter {
 fn main() -> Result<(), Box<dyn Error>> {
     let pid: Pid = std::env::args().nth(1).ok_or("which server? Add 1, 2 or 3")?.parse()?;
     let config = Config::load(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/counter.json"))?;
-    let folder = std::env::temp_dir().join(format!("counter-{pid}"));
-    let replica = Replica::start(&config, pid, folder, Counter::default())?;
+    let directory = std::env::temp_dir().join(format!("counter-{pid}"));
+    let replica = Replica::start(&config, pid, directory, Counter::default())?;
     println!("Type a number to add it, or press Enter to see the sum.");
     for line in io::stdin().lines() {
         match line?.trim() {

@@ -1,86 +1,53 @@
 //! The Raft protocol, without I/O, clock and threads.
 //!
-//! The caller passes in messages, elapsed time and ended writes. Then it calls
-//! [`output`](Consensus::output), and does what that says. The rules follow Ongaro's thesis and
-//! etcd-io/raft. [`Rule`] names them.
+//! The caller passes in messages, elapsed time and completed writes. Then it calls
+//! [`poll_output`](Raft::poll_output), sends the messages and starts the write. The rules and their names follow
+//! Ongaro's thesis and etcd-io/raft.
+//!
+//! Each role is a type that works on the shared [`Node`]. [`Raft`] dispatches to the roles, and switches between them.
+//!
+//! The protocol is safe under any loss, reordering and duplication. It is efficient if `AppendEntries` messages arrive
+//! in order. All other messages may overtake them.
 
+mod candidate;
+mod config;
 mod election;
-mod following;
-mod handover;
-mod leading;
-pub(crate) mod log;
-pub(crate) mod message;
+mod follower;
+mod leader;
+mod log;
+mod message;
+mod node;
 mod progress;
 mod reads;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
+mod timer;
 mod writes;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use raft_cluster::Pid;
+use self::candidate::Candidate;
+pub(crate) use self::config::Config;
+use self::follower::Follower;
+use self::leader::Leader;
+pub(crate) use self::log::Log;
+pub(crate) use self::message::{Body, Message, VoteKind};
+use self::message::{MAX_NUMBER, MAX_TERM_STEP};
+use self::node::Node;
+pub(crate) use self::progress::Progress;
+use self::timer::ElectionTimer;
+pub(crate) use self::writes::Write;
+use crate::entry::{HardState, Payload, Timestamp};
+use crate::id::{LogId, MemberId};
+use crate::membership::Membership;
 
-use crate::consensus::election::Candidate;
-use crate::consensus::following::Follower;
-use crate::consensus::leading::Leader;
-use crate::consensus::log::Log;
-use crate::consensus::message::{Body, Message, Sender};
-pub(crate) use crate::consensus::progress::Progress;
-use crate::consensus::reads::Reads;
-use crate::consensus::writes::Writes;
-use crate::entry::{HardState, LogEntry, Position};
-use crate::rules::Rule;
-use crate::status;
-
+/// The part of one member in the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Settings {
-    /// How often a leader sends a heartbeat.
-    pub heartbeat: Duration,
-    /// A follower that hears no leader for this time stands for election. Each follower adds a random
-    /// time of up to the same length.
-    pub election: Duration,
-    /// The largest sum of the entries in a message, in bytes. A larger entry travels alone.
-    pub append_bytes: usize,
-    /// How many bytes of entries a leader sends to a follower before the first acknowledgement. The transport
-    /// has room for 1 MiB. It may return more, and then the follower waits for the next heartbeat.
-    pub in_flight_bytes: usize,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_millis(500),
-            append_bytes: 256 << 10,
-            in_flight_bytes: 1 << 20,
-        }
-    }
-}
-
-/// The part of one server in the protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Consensus {
-    me: Pid,
-    settings: Settings,
-    state: HardState,
-    log: Log,
-    /// All entries up to this index are committed.
-    commit: u64,
+pub(crate) struct Raft {
+    node: Node,
     role: Role,
-    leader: Option<Pid>,
-    reads: Reads,
-    writes: Writes,
-    /// The state has changed since the last write.
-    is_state_unwritten: bool,
-    /// The first entry that no write has.
-    unwritten: u64,
-    /// Messages that depend on the next write.
-    after_write: Vec<(Pid, Message)>,
-    output: Output,
-    /// The server takes part in elections.
-    can_vote: bool,
-    /// The state of the random generator.
-    seed: u64,
+    timer: ElectionTimer,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -90,271 +57,331 @@ enum Role {
     Leader(Leader),
 }
 
-/// What the caller has to do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+/// The work that the caller has to do.
+#[derive(Debug)]
 pub(crate) struct Output {
     /// Messages to send now.
-    pub messages: Vec<(Pid, Message)>,
+    pub messages: Vec<(MemberId, Message)>,
     pub write: Option<Write>,
-    /// Followers that need a snapshot. Call [`Consensus::snapshot_ended`] after each attempt.
-    pub snapshots: Vec<Pid>,
 }
 
-/// Changes to write to the disk. Writes must end in order. Afterwards call [`Consensus::written`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Write {
-    pub number: u64,
-    /// The new state, if it has changed.
-    pub state: Option<HardState>,
-    /// New entries. They replace everything from the index of the first one on.
-    pub entries: Vec<LogEntry>,
-    /// Messages to send when the write has ended.
-    pub then: Vec<(Pid, Message)>,
-}
+impl Raft {
+    /// Continues from the contents of the disk. `seed` must be random, and differ for each process.
+    pub(crate) fn new(id: MemberId, config: Config, state: HardState, log: Log, seed: u64) -> Self {
+        let timer = ElectionTimer::new(config.election_timeout, seed);
+        let node = Node::new(id, config, state, log, seed);
+        let mut raft = Self { node, role: Role::Follower(Follower::default()), timer };
+        // A snapshot can reach the disk before the term of its last entry.
+        raft.become_follower(raft.log().last().term);
+        raft
+    }
 
-impl Consensus {
-    /// Continues from what the disk has. `log` begins after the last snapshot.
-    /// `start` is the number of this start of the server, and `seed` is random.
-    pub(crate) fn new(
-        (me, start): (Pid, u64),
-        settings: Settings,
-        state: HardState,
-        log: Log,
-        seed: u64,
-    ) -> Self {
-        let mut consensus = Self {
-            me,
-            settings,
-            state,
-            commit: log.start().index,
-            role: Role::Follower(Follower::default()),
-            leader: None,
-            reads: Reads::new(start),
-            writes: Writes::new(log.last().index),
-            is_state_unwritten: false,
-            unwritten: log.last().index + 1,
-            after_write: Vec::new(),
-            output: Output::default(),
-            can_vote: true,
-            log,
-            seed,
-        };
-        // A snapshot can be on the disk before the term of its last entry.
-        consensus.follow(state.term.max(consensus.log.last().term), None);
-        consensus
+    /// Starts a cluster. This member leads the first term without an election, since no other one has a log.
+    pub(crate) fn bootstrap(&mut self, membership: Membership) {
+        debug_assert_eq!(self.log().last().index, 0);
+        self.node.state = HardState { term: self.term() + 1, vote: Some(self.id()) };
+        self.become_leader(Payload::Membership(membership.into()));
+    }
+
+    pub(crate) fn id(&self) -> MemberId {
+        self.node.id
     }
 
     pub(crate) fn term(&self) -> u64 {
-        self.state.term
+        self.node.state.term
     }
 
-    pub(crate) fn leader(&self) -> Option<Pid> {
-        self.leader
+    pub(crate) fn leader(&self) -> Option<MemberId> {
+        match &self.role {
+            Role::Follower(follower) => follower.leader(),
+            Role::Candidate(_) => None,
+            Role::Leader(_) => Some(self.id()),
+        }
     }
 
     pub(crate) fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    pub(crate) fn role(&self) -> status::Role {
-        match self.role {
-            Role::Follower(_) => status::Role::Follower,
-            Role::Candidate(_) => status::Role::Candidate,
-            Role::Leader(_) => status::Role::Leader,
-        }
+    pub(crate) fn is_candidate(&self) -> bool {
+        matches!(self.role, Role::Candidate(_))
     }
 
     pub(crate) fn log(&self) -> &Log {
-        &self.log
+        &self.node.log
     }
 
     pub(crate) fn commit(&self) -> u64 {
-        self.commit
+        self.node.commit
     }
 
-    /// Handles a message. It may be late, repeated or out of order.
-    pub(crate) fn receive(&mut self, from: Sender, message: Message) {
+    /// Returns the index of the last entry on this member's disk.
+    pub(crate) fn durable(&self) -> u64 {
+        self.node.writes.durable()
+    }
+
+    /// Returns how long no write has completed although one is in flight.
+    pub(crate) fn disk_stalled_for(&self) -> Duration {
+        self.node.writes.stalled_for()
+    }
+
+    /// Returns the last membership that is known to be committed. Only the last one of a log can be uncommitted.
+    pub(crate) fn committed_membership(&self) -> &Arc<Membership> {
+        let before_last = self.log().membership_index().saturating_sub(1);
+        self.log().membership_at(self.commit().max(before_last))
+    }
+
+    /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        let has_reached_leader = match &self.role {
+            Role::Follower(follower) => (1..=self.commit()).contains(&follower.leader_commit()),
+            Role::Candidate(_) => false,
+            Role::Leader(_) => true,
+        };
+        has_reached_leader && self.node.has_committed_in_term()
+    }
+
+    /// Handles a message. It may be late, repeated or out of order. An invalid message is dropped.
+    pub(crate) fn handle_message(&mut self, from: MemberId, message: Message) {
+        if !self.admits(from, &message) {
+            return;
+        }
         let Message { term, body } = message;
-        if let Body::VoteRequest(request) = body {
-            return self.answer_candidate(from.pid, request);
-        }
-        // A follower may not know yet that the leader has become a member.
-        let is_from_leader = matches!(body, Body::Append { .. } | Body::StandNow);
-        if !is_from_leader && !self.is_member(from) {
-            return;
-        }
-        if term > self.state.term {
-            let is_candidate = matches!(self.role, Role::Candidate(_));
-            self.follow(term, None);
-            if is_candidate {
-                self.stand_within(self.settings.election / 4);
-            }
-        }
-        if is_from_leader && term < self.state.term {
-            if !Rule::AnswerFormerLeaders.is_off() {
-                self.send(from.pid, Body::Outdated);
+        if term > self.term() + MAX_TERM_STEP {
+            // No message may use up the terms. But a member that is really so far behind must catch up.
+            if self.leader().is_none() {
+                self.become_follower(self.term() + MAX_TERM_STEP);
             }
             return;
+        }
+        if term > self.term() && !matches!(body, Body::RequestVote { .. }) {
+            self.become_follower(term);
         }
         match body {
-            Body::ReadRequest { id } => self.answer_read(from.pid, id),
-            Body::ReadReply { id, index } => self.reads.answer(id, index),
-            Body::TransferRequest { to_pid } => self.begin_handover(to_pid),
-            Body::VoteReply(reply) => self.count_vote(from.pid, reply),
-            _ if term < self.state.term => {}
-            Body::Append { round, previous, entries, commit } => {
-                self.hear_leader(from.pid);
-                self.append(from.pid, (round, commit), previous, entries);
+            Body::RequestVote { kind, last } => self.handle_request_vote(from, term, kind, last),
+            Body::RequestVoteResponse { kind, term, is_granted } if term == self.term() => {
+                if is_granted {
+                    self.handle_vote(from, kind);
+                } else {
+                    self.handle_refusal();
+                }
             }
-            Body::StandNow => self.stand_for_transfer(),
-            answer => self.note_answer(from.pid, &answer),
+            Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
+            _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
+            _ if term < self.term() => {}
+            _ => self.with_leader(|leader, node| leader.handle_message(node, from, &body)),
         }
     }
 
-    /// Lets time pass. After a pause of the process, pass a short time: the messages that have
-    /// arrived meanwhile come first.
-    pub(crate) fn advance(&mut self, elapsed: Duration) {
-        self.writes.advance(elapsed);
-        self.reads.advance(elapsed);
-        match &mut self.role {
-            Role::Follower(follower) => {
-                follower.silence += elapsed;
-                follower.patience = follower.patience.saturating_sub(elapsed);
-                if follower.patience.is_zero() {
-                    self.stand();
-                }
-            }
-            Role::Candidate(candidate) => {
-                candidate.patience = candidate.patience.saturating_sub(elapsed);
-                if candidate.patience.is_zero() {
-                    self.stand();
-                }
-            }
-            Role::Leader(_) => self.advance_leader(elapsed),
+    /// Lets time pass. Call this at the start of each turn, and at least once per heartbeat interval.
+    pub(crate) fn tick(&mut self, elapsed: Duration) {
+        self.node.writes.tick(elapsed);
+        self.node.reads.tick(elapsed, self.node.config.election_timeout);
+        if let Role::Follower(follower) = &mut self.role {
+            follower.tick(elapsed);
+        }
+        if self.is_leader() {
+            self.with_leader(|leader, node| leader.tick(node, elapsed));
+        } else if self.timer.tick(elapsed) {
+            self.handle_election_timeout();
         }
     }
 
-    /// Returns when [`advance`](Self::advance) has something to do.
-    pub(crate) fn next_timeout(&self) -> Duration {
+    /// Notes that all writes up to this number are durable.
+    pub(crate) fn handle_written(&mut self, number: u64) {
+        let was_state_durable = self.node.is_state_durable();
+        self.node.writes.complete(number);
+        if !was_state_durable {
+            // The time for the disk does not count against the election.
+            self.timer.reset();
+            self.tally_votes();
+        }
+        self.with_leader(Leader::advance_commit);
+    }
+
+    /// Notes that the transport reports a peer as down. Its followers campaign without waiting for the timeout.
+    pub(crate) fn handle_peer_down(&mut self, id: MemberId) {
         match &self.role {
-            Role::Follower(follower) => follower.patience,
-            Role::Candidate(candidate) => candidate.patience,
-            // A founder sends nothing before its first write has ended.
-            Role::Leader(_) if self.writes.durable() == 0 => self.settings.heartbeat,
-            Role::Leader(leader) => leader.next_heartbeat,
-        }
-    }
-
-    /// Notes that all writes up to this number have ended.
-    pub(crate) fn written(&mut self, number: u64) {
-        self.writes.end(number);
-        match &self.role {
-            Role::Follower(_) => {}
-            Role::Candidate(_) => self.count_own_vote(),
-            Role::Leader(_) => self.commit_counted(),
-        }
-    }
-
-    /// Notes that the transport has reported a server as down, or returned a message to it.
-    pub(crate) fn disconnected(&mut self, pid: Pid) {
-        match &mut self.role {
-            Role::Leader(leader) => {
-                if let Some(peer) = leader.peers.get_mut(&pid) {
-                    peer.note_loss(leader.round + 1);
-                }
+            Role::Follower(follower) if follower.leader() == Some(id) => {
+                self.become_follower(self.term());
+                self.timer.shorten();
             }
-            Role::Follower(_) if self.leader == Some(pid) => {
-                self.leader = None;
-                self.stand_within(self.settings.election / 4);
+            _ => self.handle_loss(id),
+        }
+    }
+
+    /// Notes that the transport has returned a packet for a peer.
+    pub(crate) fn handle_loss(&mut self, id: MemberId) {
+        self.with_leader(|leader, _| leader.handle_loss(id));
+    }
+
+    /// Returns when [`tick`](Self::tick) has something to do.
+    pub(crate) fn poll_timeout(&self) -> Duration {
+        if self.is_bootstrapping() {
+            return self.node.config.heartbeat_interval();
+        }
+        self.as_leader().map_or(self.timer.remaining(), Leader::poll_timeout)
+    }
+
+    /// Returns the work that has arisen since the last call.
+    pub(crate) fn poll_output(&mut self) -> Output {
+        if let Some(leader) = self.leader().filter(|_| !self.is_bootstrapping()) {
+            if let Some(id) = self.node.reads.poll_request() {
+                self.send_to_leader(leader, Body::ReadIndex { id });
             }
-            _ => {}
+            self.with_leader(Leader::send_messages);
+        }
+        let write = self.node.writes.poll(self.node.state, &self.node.log);
+        Output { messages: self.node.take_messages(), write }
+    }
+
+    /// Returns whether this member leads, and is not about to step down.
+    pub(crate) fn accepts_proposals(&self) -> bool {
+        self.as_leader().is_some_and(|leader| leader.accepts_proposals(&self.node))
+    }
+
+    /// Appends an entry, and returns its index. The member must [accept proposals](Self::accepts_proposals).
+    pub(crate) fn propose(&mut self, payload: Payload, now: Timestamp) -> u64 {
+        debug_assert!(self.is_leader() && !matches!(payload, Payload::Membership(_)));
+        self.node.append(payload, now)
+    }
+
+    /// Returns whether this leader has committed the last change (Ongaro's thesis, §4.1) and an entry of its own.
+    /// Without the latter, a change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
+    pub(crate) fn can_change_membership(&self) -> bool {
+        self.accepts_proposals() && self.node.is_membership_settled()
+    }
+
+    /// Appends a membership, and returns its index. Refuses to change several voters, or to remove the last one.
+    pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<u64> {
+        let is_valid =
+            self.log().membership().is_single_change_to(&next) && next.voters().next().is_some();
+        if !is_valid || !self.can_change_membership() {
+            return None;
+        }
+        let index = self.node.append(Payload::Membership(next.into()), now);
+        self.with_leader(|leader, node| leader.track_members(node));
+        Some(index)
+    }
+
+    /// Begins a linearizable read, and returns its number. The first one is 1.
+    pub(crate) fn read_index(&mut self) -> u64 {
+        self.node.reads.begin()
+    }
+
+    /// Returns the number of the last confirmed read, and the index that it and all earlier reads must see.
+    pub(crate) fn confirmed_read(&self) -> (u64, u64) {
+        self.node.reads.confirmed()
+    }
+
+    /// Asks the leader to transfer its leadership. If the transfer times out, the leader continues.
+    pub(crate) fn transfer_leadership(&mut self, to: MemberId) {
+        if let Some(leader) = self.leader() {
+            self.send_to_leader(leader, Body::TransferLeader { to });
         }
     }
 
-    /// Returns what has to be done since the last call.
-    pub(crate) fn output(&mut self) -> Output {
-        self.request_read();
-        self.replicate();
-        let mut output = std::mem::take(&mut self.output);
-        let state = std::mem::take(&mut self.is_state_unwritten).then_some(self.state);
-        let last = self.log.last().index;
-        if state.is_some() || self.unwritten <= last || !self.after_write.is_empty() {
-            let entries = self.log.from(self.unwritten).cloned().collect();
-            let then = std::mem::take(&mut self.after_write);
-            let number = self.writes.begin(last);
-            output.write = Some(Write { number, state, entries, then });
-            self.unwritten = last + 1;
+    /// Returns the voter that should lead when this leader stops.
+    pub(crate) fn successor(&self) -> Option<MemberId> {
+        self.as_leader()?.successor(&self.node)
+    }
+
+    /// Returns the progress of each follower, if this member leads.
+    pub(crate) fn progress(&self) -> impl Iterator<Item = (MemberId, &Progress)> {
+        self.as_leader().into_iter().flat_map(Leader::progress)
+    }
+
+    /// Notes that a follower has installed a snapshot up to an index.
+    pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: u64) {
+        self.with_leader(|leader, node| leader.handle_snapshot_sent(id, index.min(node.commit)));
+    }
+
+    /// Returns whether the last entry of a snapshot is valid, and missing from the log.
+    pub(crate) fn needs_snapshot(&self, last: LogId) -> bool {
+        let is_valid = last.index <= MAX_NUMBER && last.term <= self.term() + MAX_TERM_STEP;
+        is_valid && last.index > self.commit() && !self.log().matches(last)
+    }
+
+    /// Replaces the log by the empty one after a durable snapshot (Ongaro's thesis, §5.1).
+    ///
+    /// A log that has the snapshot's last entry stays, since this member may have acknowledged later entries.
+    pub(crate) fn install_snapshot(&mut self, log: Log) {
+        let last = log.start();
+        if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
+            self.become_follower(last.term);
         }
-        output
+        if !self.log().matches(last) {
+            self.node.writes.restore(last.index);
+            self.node.log = log;
+        }
+        self.node.commit_to(last.index);
     }
 
-    /// Forgets entries that a snapshot has, as long as the log is larger than `keep` bytes. The others
-    /// help followers that are slightly behind.
-    pub(crate) fn compact(&mut self, to: u64, keep: usize) {
-        self.log.compact(to.min(self.commit), keep);
+    /// Drops entries that a snapshot has, while the log is larger than `keep_bytes`. The rest serves slow followers.
+    pub(crate) fn compact(&mut self, to: u64, keep_bytes: usize) {
+        let to = to.min(self.commit()).min(self.node.writes.submitted());
+        self.node.log.compact(to, keep_bytes);
     }
 
-    /// Returns whether the log lacks the last entry of a snapshot.
-    pub(crate) fn needs(&self, snapshot: Position) -> bool {
-        snapshot.index > self.commit && self.log.term(snapshot.index) != Some(snapshot.term)
+    /// Returns whether a crash would make this member forget the cluster that it has started. It must stay silent,
+    /// or it could lead the first term twice.
+    fn is_bootstrapping(&self) -> bool {
+        self.is_leader() && self.durable() == 0
     }
 
-    /// Replaces the log by an empty one after a snapshot that this server [needs](Self::needs). The disk
-    /// must have both already.
-    pub(crate) fn install(&mut self, log: Log) {
-        self.commit = log.start().index;
-        self.unwritten = self.commit + 1;
-        self.writes.reset(self.commit);
-        self.log = log;
-        self.step_down(self.log.start().term);
+    fn admits(&self, from: MemberId, message: &Message) -> bool {
+        // This log may lack the entry that added a leader or a candidate (Ongaro's thesis, §4.1).
+        let may_send = message.body.is_from_leader()
+            || matches!(message.body, Body::RequestVote { .. })
+            || self.log().membership().members.contains_key(&from);
+        may_send && from != self.id() && message.is_valid() && !self.is_bootstrapping()
     }
 
-    /// Becomes a follower in this term or a later one.
-    pub(crate) fn step_down(&mut self, term: u64) {
-        let term = self.state.term.max(term);
-        self.follow(term, self.leader.filter(|_| term == self.state.term && !self.is_leader()));
+    fn handle_leader_message(&mut self, from: MemberId, term: u64, body: Body) {
+        if term < self.term() {
+            return self.node.send(from, Body::StaleTerm);
+        }
+        match self.leader() {
+            // A term has only one leader.
+            Some(leader) if leader != from => return,
+            Some(_) => {}
+            None => {
+                self.role = Role::Follower(Follower::of(from));
+                self.node.reads.retry();
+            }
+        }
+        self.timer.handle_leader();
+        if body == Body::TimeoutNow {
+            self.campaign(VoteKind::Transfer);
+        } else if let Role::Follower(follower) = &mut self.role {
+            follower.handle_message(&mut self.node, from, body);
+        }
     }
 
-    /// Sets whether this server takes part in elections. It must not while it lacks entries that it has
-    /// acknowledged.
-    pub(crate) fn allow_votes(&mut self, can_vote: bool) {
-        self.can_vote = can_vote;
+    fn send_to_leader(&mut self, to: MemberId, body: Body) {
+        if to == self.id() {
+            self.with_leader(|leader, node| leader.handle_message(node, to, &body));
+        } else {
+            self.node.send(to, body);
+        }
     }
 
-    /// Asks for a write, although nothing has changed.
-    pub(crate) fn force_write(&mut self) {
-        self.is_state_unwritten = true;
+    fn as_leader(&self) -> Option<&Leader> {
+        if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
     }
 
-    /// Returns whether the log on the disk has an entry.
-    pub(crate) fn has_on_disk(&self, at: Position) -> bool {
-        let is_same = at.index <= self.commit || self.log.term(at.index) == Some(at.term);
-        is_same && at.index <= self.writes.durable()
-    }
-
-    /// Returns how long no write has ended although one is under way.
-    pub(crate) fn disk_stalled(&self) -> Duration {
-        self.writes.stalled()
-    }
-
-    fn is_member(&self, sender: Sender) -> bool {
-        let member = self.log.membership().members.get(&sender.pid);
-        member.is_some_and(|member| member.disk == sender.disk || Rule::CheckDisks.is_off())
-    }
-
-    fn send(&mut self, to: Pid, body: Body) {
-        self.output.messages.push((to, Message { term: self.state.term, body }));
-    }
-
-    /// Sends a message after the next write.
-    fn send_after_write(&mut self, to: Pid, body: Body) {
-        self.after_write.push((to, Message { term: self.state.term, body }));
-    }
-
-    /// Returns a random time below a limit.
-    fn random(&mut self, limit: Duration) -> Duration {
-        let mut random = fastrand::Rng::with_seed(self.seed);
-        self.seed = random.u64(..);
-        limit.mul_f64(random.f64())
+    /// Runs an action if this member is an established leader. Steps down if it can no longer lead afterwards.
+    fn with_leader(&mut self, action: impl FnOnce(&mut Leader, &mut Node)) {
+        if self.is_bootstrapping() {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        action(leader, &mut self.node);
+        if leader.must_step_down(&self.node) {
+            if let Some(successor) = self.successor() {
+                self.node.send(successor, Body::TimeoutNow);
+            }
+            self.become_follower(self.term());
+        }
     }
 }

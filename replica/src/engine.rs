@@ -1,400 +1,363 @@
 //! Everything that a server decides, without I/O, clock and threads.
 //!
-//! The caller passes in packets, commands, elapsed time and finished jobs. Then it calls
-//! [`output`](Engine::output), sends the packets, and passes the jobs on.
+//! A *turn* begins with [`tick`](Engine::tick), continues with any number of inputs, and ends with
+//! [`poll_output`](Engine::poll_output). The engine passes each input to the part that decides about it.
 
-mod accepted;
-mod addresses;
-pub(crate) mod changes;
+mod apply_queue;
+mod calls;
 mod clock;
-mod compaction;
-mod comparison;
-mod founding;
-mod installation;
-pub(crate) mod jobs;
+mod context;
+mod divergence;
+mod health;
+mod lifecycle;
+mod membership;
+pub(crate) mod output;
 pub(crate) mod packet;
 mod proposals;
-mod recovery;
-mod report;
-pub(crate) mod routes;
+mod routing;
+mod settings;
+mod snapshots;
 #[cfg(test)]
-mod tests;
-pub(crate) mod transfers;
-mod turn;
+pub(crate) mod tests;
+mod timer;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::consensus::message::{Body, Message, Sender};
-use crate::consensus::{self, Consensus};
-use crate::engine::accepted::Accepted;
-use crate::engine::addresses::Addresses;
-use crate::engine::changes::Reconfiguration;
-use crate::engine::clock::Clock;
-use crate::engine::comparison::Comparison;
-use crate::engine::founding::Newcomer;
-use crate::engine::jobs::{ApplyJob, LogJob, SnapshotJob};
-use crate::engine::packet::{Content, Packet};
-use crate::engine::proposals::Proposals;
-use crate::engine::recovery::Recovery;
-use crate::engine::report::Stalls;
-use crate::engine::routes::Routes;
-use crate::engine::transfers::Transfers;
-use crate::engine::turn::{empty_log, log_after};
-use crate::entry::{Position, SessionId, Timestamp};
-use crate::membership::{Address, ClusterId, DiskId};
-use crate::rules::Rule;
+use self::apply_queue::ApplyQueue;
+use self::calls::Calls;
+pub(crate) use self::calls::{Call, CallError, CallId};
+use self::clock::Clock;
+use self::context::Context;
+use self::divergence::Divergence;
+use self::health::Health;
+use self::lifecycle::Lifecycle;
+pub(crate) use self::lifecycle::Stop;
+pub(crate) use self::membership::Link;
+use self::membership::Members;
+pub(crate) use self::membership::target::Refusal;
+use self::output::{ApplyJob, LogJob, Output, Report};
+use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit};
+use self::proposals::{Admission, Proposer};
+use self::routing::{Neighbor, Router};
+pub(crate) use self::settings::{Settings, Setup};
+use self::snapshots::Snapshots;
+use self::timer::Timer;
+use crate::consensus::{Body, Log, Message, Raft};
+use crate::entry::{OpenSession, Timestamp};
+use crate::event::Event;
+use crate::id::{MemberId, SessionId};
+use crate::machine::StoredSnapshot;
+use crate::status::Status;
 use crate::storage::Recovered;
 
-/// The engine has a turn at least this often.
-const LONGEST_WAIT: Duration = Duration::from_millis(100);
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Settings {
-    pub consensus: consensus::Settings,
-    pub log: LogLimits,
-    pub is_join_only: bool,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct LogLimits {
-    /// A server takes a snapshot after this many bytes of entries. If its last snapshot was larger than
-    /// four times as much, it waits for a quarter of that size.
-    pub snapshot_after: usize,
-    /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly
-    /// behind.
-    pub keep: usize,
-    /// How many bytes of a snapshot travel in one message.
-    pub chunk: u64,
-}
-
-impl Default for LogLimits {
-    fn default() -> Self {
-        Self { snapshot_after: 64 << 20, keep: 16 << 20, chunk: 256 << 10 }
-    }
-}
-
-/// Why a server does not belong to its cluster any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Exclusion {
-    #[error(
-        "the cluster knows this server with another data folder; replace it by one with a new pid"
-    )]
-    Replaced,
-    #[error("the server was removed from the cluster")]
-    Removed,
-    #[error(
-        "the data folder belongs to another cluster than most servers in the configuration; check its path"
-    )]
-    OtherCluster,
-    #[error("the data folder is an old copy; replace the server by one with a new pid")]
-    SetBack,
-}
-
-/// What the caller has to do. Each list is in order.
-#[derive(Debug, Default)]
-pub(crate) struct Output {
-    pub packets: Vec<(Pid, Packet)>,
-    pub log: Vec<LogJob>,
-    pub apply: Vec<ApplyJob>,
-    pub snapshots: Vec<SnapshotJob>,
-    /// Where the servers are found, if that has changed.
-    pub addresses: Option<BTreeMap<Pid, Address>>,
-    /// Servers that have responded differently than this one, and the entries.
-    pub differences: Vec<(Pid, RangeInclusive<u64>)>,
-}
+/// For how many election timeouts an evicted server waits until its disk has the mark.
+const MAX_RETIREMENT: u32 = 20;
 
 #[derive(Debug)]
 pub(crate) struct Engine {
-    me: Sender,
-    limits: LogLimits,
-    /// The cluster that this server belongs to.
-    cluster: Option<ClusterId>,
-    /// `Some` as long as this server belongs to no cluster.
-    newcomer: Option<Newcomer>,
-    /// This process has founded the cluster.
-    is_founder: bool,
-    /// The servers that wait to be added to the cluster, and the time since each has said so.
-    newcomers: BTreeMap<Pid, (DiskId, Duration)>,
-    /// A change that the application has asked for.
-    reconfiguration: Option<Reconfiguration>,
-    /// `Some` as long as the disk lacks entries that this server had acknowledged.
-    recovery: Option<Recovery>,
-    /// For each server that has lost entries: its start, and the read that confirms this leader.
-    losses: BTreeMap<Pid, (u64, u64)>,
-    is_join_only: bool,
-    /// How long this server has had no leader.
-    loneliness: Duration,
-    /// This server led in the last turn.
-    has_led: bool,
-    /// Why this server does not belong to the cluster any more.
-    exclusion: Option<Exclusion>,
-    addresses: Addresses,
-    /// The servers that belong to other clusters.
-    strangers: BTreeSet<Pid>,
-    /// The data folders of the leaders and candidates that have addressed this server.
-    callers: BTreeMap<Pid, DiskId>,
-    consensus: Consensus,
-    proposals: Proposals,
-    accepted: Accepted,
-    transfers: Transfers,
-    routes: Routes,
-    comparison: Comparison,
-    /// All entries up to this index were passed to the state machine.
-    handed: u64,
-    applied: u64,
-    /// The latest snapshot and its size in bytes.
-    snapshot: Option<(Position, u64)>,
-    /// The bytes of the entries since the last snapshot.
-    since_snapshot: usize,
-    is_capturing: bool,
-    /// The latest snapshot could not be sent, so the server needs a new one.
-    is_snapshot_damaged: bool,
-    /// How long a full log or a follower has waited for a snapshot of this server.
-    snapshot_awaited: Duration,
-    stalls: Stalls,
-    /// When the server may take a snapshot again.
-    next_capture: Duration,
-    /// A snapshot from the leader replaces the log. Until then, the consensus must not change.
-    is_installing: bool,
-    clock: Clock,
-    seed: u64,
-    output: Output,
+    settings: Settings,
+    lifecycle: Lifecycle,
+    cx: Context,
+    members: Members,
+    snapshots: Snapshots,
+    proposer: Proposer,
+    admission: Admission,
+    calls: Calls,
+    divergence: Divergence,
+    health: Health,
+    /// The leader that the last event has named.
+    reported_leader: Option<Pid>,
 }
 
 impl Engine {
-    /// `listed` are the servers in the configuration. `seed` is random.
+    /// Continues from the content of a data directory. The first output has the peers for the transport.
     pub(crate) fn new(
-        pid: Pid,
+        mut setup: Setup,
         recovered: Recovered,
-        listed: BTreeMap<Pid, Address>,
-        settings: Settings,
-        seed: u64,
+        snapshot: Option<StoredSnapshot>,
     ) -> Self {
-        let Recovered { disk, start, state, snapshot, entries, has_lost_entries, .. } = recovered;
-        let me = Sender { pid, disk };
-        let begin = snapshot.as_ref().map_or_else(empty_log, |(header, _)| log_after(header));
-        let log = entries.into_iter().fold(begin, |mut log, entry| {
-            log.push(entry);
-            log
-        });
-        let membership = log.membership();
-        let cluster = (!membership.members.is_empty()).then_some(membership.cluster);
-        let pids = listed.keys().copied().collect();
-        let addresses = Addresses::new(listed, membership, log.membership_index());
-        let handed = log.start().index;
-        // An old copy of the folder repeats `start`, so the session also has a random part.
-        let mut proposals = Proposals::new(SessionId { disk, start: start << 32 | seed >> 32 });
-        if let Some((header, _)) = &snapshot {
-            proposals.install(&header.sessions);
-        }
-        let mut output = Output::default();
-        output.apply.extend(snapshot.iter().map(|(header, _)| ApplyJob::Restore(header.at)));
-        let consensus = Consensus::new((me.pid, start), settings.consensus, state, log, seed);
+        let Recovered { member, cluster, state, entries, damage, .. } = recovered;
+        setup.is_join_only |= recovered.is_join_only;
+        let (settings, mut random) = (setup.settings.clone(), Rng::with_seed(setup.seed));
+        let mut log = snapshot.as_ref().map_or_else(Log::default, StoredSnapshot::empty_log);
+        entries.into_iter().for_each(|entry| log.push(entry));
+        let lacks_key = setup.key.is_none()
+            && log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
+        let mut cx = Context {
+            raft: Raft::new(member, settings.raft.clone(), state, log, random.u64(..)),
+            clock: Clock::new(settings.peer_timeout()),
+            router: Router::new(PeerIdentity { pid: setup.pid, member }, cluster, settings.clone()),
+            applying: ApplyQueue::default(),
+            output: Output::default(),
+        };
+        cx.router.handle_membership(cx.raft.log().membership());
+        cx.output.apply.extend(snapshot.map(|snapshot| cx.applying.restore(snapshot)));
+        cx.output.events.extend(damage.map(|damage| Event::Damaged(damage.to_string())));
+        let session = SessionId { member, nonce: random.u64(..) };
+        let open = OpenSession { session, replaces: None, key: setup.key.clone() };
         Self {
-            me,
-            limits: settings.log,
-            cluster,
-            newcomer: cluster.is_none().then(|| Newcomer::new(me, pids)),
-            addresses,
-            is_founder: false,
-            newcomers: BTreeMap::new(),
-            reconfiguration: None,
-            recovery: has_lost_entries.then(|| Recovery::new(start)),
-            losses: BTreeMap::new(),
-            is_join_only: settings.is_join_only,
-            loneliness: Duration::ZERO,
-            has_led: false,
-            exclusion: None,
-            strangers: BTreeSet::new(),
-            callers: BTreeMap::new(),
-            consensus,
-            proposals,
-            accepted: Accepted::default(),
-            transfers: Transfers::default(),
-            routes: Routes::default(),
-            comparison: Comparison::default(),
-            handed,
-            applied: 0,
-            snapshot: snapshot.map(|(header, size)| (header.at, size)),
-            since_snapshot: 0,
-            is_capturing: false,
-            is_snapshot_damaged: false,
-            snapshot_awaited: Duration::ZERO,
-            stalls: Stalls::default(),
-            next_capture: Duration::ZERO,
-            is_installing: false,
-            clock: Clock::default(),
-            seed,
-            output,
+            lifecycle: if lacks_key {
+                Lifecycle::Stopped(Stop::KeysRequired)
+            } else {
+                Lifecycle::Running
+            },
+            members: Members::new(&setup, &cx.raft, random),
+            snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
+            proposer: Proposer::new(open, settings.clone()),
+            admission: Admission::default(),
+            calls: Calls::new(settings.heartbeat_interval()),
+            divergence: Divergence::default(),
+            health: Health::new(settings.clone()),
+            reported_leader: None,
+            cx,
+            settings,
         }
     }
 
-    /// Proposes a command. Its number is one more than that of the command before.
+    pub(crate) fn raft(&self) -> &Raft {
+        &self.cx.raft
+    }
+
+    pub(crate) fn session(&self) -> SessionId {
+        self.proposer.session()
+    }
+
+    /// Returns why the engine has stopped. It needs no further turn then.
+    pub(crate) fn stopped(&self) -> Option<Stop> {
+        if let Lifecycle::Stopped(stop) = self.lifecycle { Some(stop) } else { None }
+    }
+
+    /// Begins a turn. The wall clock may jump.
+    pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
+        let cx = &mut self.cx;
+        cx.clock.tick(elapsed, cx.raft.log().last_time());
+        cx.clock.observe(cx.raft.id(), wall_clock);
+        self.calls.tick(elapsed);
+        // After a pause of the process, the packets that have arrived meanwhile come before any timeout.
+        let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
+        cx.raft.tick(elapsed);
+        cx.router.tick(elapsed, wall_clock);
+        self.lifecycle.tick(elapsed);
+        self.members.tick(elapsed);
+        self.snapshots.tick(elapsed);
+        self.proposer.tick(elapsed);
+        self.divergence.tick(elapsed);
+        self.health.tick(elapsed, cx, &self.snapshots, self.proposer.pending());
+    }
+
+    /// Proposes the next command of this process.
     pub(crate) fn propose(&mut self, command: Bytes) {
-        self.proposals.push(command);
+        self.proposer.push(command);
     }
 
-    pub(crate) fn consensus(&self) -> &Consensus {
-        &self.consensus
+    /// Begins a linearizable read. Returns its number for [`Output::ready_reads`].
+    pub(crate) fn read(&mut self) -> u64 {
+        self.cx.raft.read_index()
     }
 
-    /// Begins a read, and returns its number. [`Consensus::answered_read`] has the answer later.
-    pub(crate) fn begin_read(&mut self) -> u64 {
-        self.consensus.begin_read()
+    /// Begins a call. Its result is in [`Output::replies`], unless the engine stops before.
+    pub(crate) fn call(&mut self, call: Call, timeout: Duration) -> CallId {
+        self.calls.begin(call, timeout, self.cx.raft.read_index())
     }
 
-    pub(crate) fn transfer_leadership(&mut self, to: Pid) {
-        self.consensus.transfer(to);
-    }
-
-    /// Lets time pass: see [`Consensus::advance`]. `now` is the wall clock. It may jump.
-    pub(crate) fn advance(&mut self, elapsed: Duration, now: Timestamp) {
-        self.clock.advance(elapsed, now, self.consensus.log().last_time());
-        // After a pause of the process, the messages that have arrived meanwhile come first.
-        let elapsed = elapsed.min(2 * LONGEST_WAIT);
-        if !self.is_installing {
-            self.consensus.allow_votes(self.can_vote());
-            self.consensus.advance(elapsed);
-        }
-        self.advance_compaction(elapsed);
-        self.advance_stalls(elapsed);
-        self.proposals.advance(elapsed);
-        self.routes.advance(elapsed);
-        self.comparison.advance(elapsed);
-        for pid in self.transfers.advance(elapsed) {
-            self.consensus.snapshot_ended(pid, None);
-        }
-        self.loneliness += elapsed;
-        self.advance_changes(elapsed);
-        self.advance_recovery(elapsed);
-        if let Some(newcomer) = &mut self.newcomer {
-            newcomer.advance(elapsed);
-        }
-    }
-
-    /// Notes that this server and a peer hear each other.
-    pub(crate) fn connected(&mut self, pid: Pid) {
-        self.routes.connect(pid);
-    }
-
-    /// Notes that a peer is down, or that the two servers do not hear each other.
-    pub(crate) fn disconnected(&mut self, pid: Pid) {
-        self.routes.disconnect(pid);
-        if self.routes.reaches(pid) {
-            return self.returned(pid);
-        }
-        self.consensus.disconnected(pid);
-        if self.transfers.end(pid) {
-            self.consensus.snapshot_ended(pid, None);
-        }
-    }
-
-    /// Notes that a packet to a peer was returned.
-    pub(crate) fn returned(&mut self, pid: Pid) {
-        if self.consensus.is_leader() {
-            self.consensus.disconnected(pid);
-            self.transfers.note_lost(pid);
-        } else if self.consensus.leader() == Some(pid) {
-            self.proposals.note_lost();
-        }
-    }
-
-    /// Returns when [`advance`](Self::advance) has something to do.
-    pub(crate) fn next_timeout(&self) -> Duration {
-        if self.is_installing {
-            return LONGEST_WAIT;
-        }
-        self.consensus.next_timeout().min(LONGEST_WAIT)
-    }
-
-    /// Returns the server that should lead when this leader stops.
-    pub(crate) fn successor(&self) -> Option<Pid> {
-        self.consensus.successor()
-    }
-
-    /// Handles a packet that has come from `neighbor`. It may be late, repeated or out of order.
-    pub(crate) fn receive(&mut self, neighbor: Pid, packet: Packet) {
-        self.routes.learn(&packet, neighbor);
-        if packet.to.pid != self.me.pid {
-            return self.forward(packet);
-        }
-        let Packet { cluster, from, to, content, .. } = packet;
-        if cluster.zip(self.cluster).is_some_and(|(other, own)| other != own) {
-            return self.meet_stranger(from.pid, &content);
-        }
-        self.strangers.remove(&from.pid);
-        if to.disk.is_some_and(|disk| disk != self.me.disk) && !Rule::RefuseOtherDisks.is_off() {
-            // A sender that is behind can still know a former server with this pid.
-            let is_from_leader = matches!(content, Content::Consensus(Message { term, body: Body::Append { .. } })
-                if term >= self.consensus.term());
-            if self.cluster.is_none() || is_from_leader && self.consensus.leader().is_none() {
-                self.exclusion = Some(Exclusion::Replaced);
+    /// Stops the engine. A leader first transfers its leadership.
+    pub(crate) fn shutdown(&mut self) {
+        if self.lifecycle == Lifecycle::Running {
+            self.lifecycle =
+                Lifecycle::Transferring(Timer::after(self.settings.election_timeouts(1)));
+            match self.cx.raft.successor() {
+                Some(successor) => self.cx.raft.transfer_leadership(successor),
+                None => self.lifecycle.end_waiting(),
             }
-            return;
         }
-        if neighbor == from.pid {
-            self.introduce(from, &content);
-        }
-        if let Content::Greeting(greeting) = content {
-            return self.meet(from, greeting);
-        }
-        if self.cluster.is_none() {
-            if cluster.is_none() || to.disk.is_none() {
-                return;
-            }
-            // The cluster knows this very data folder, so this server is a member.
-            (self.cluster, self.newcomer) = (cluster, None);
-        }
-        self.receive_content(from, content);
     }
 
-    fn receive_content(&mut self, from: Sender, content: Content) {
+    pub(crate) fn handle_link(&mut self, pid: Pid, link: Link) {
+        self.members.handle_link(pid, link, &mut self.cx);
+    }
+
+    /// Notes that the transport has dropped a packet to a peer.
+    pub(crate) fn handle_undeliverable(&mut self, pid: Pid) {
+        self.cx.router.members_at(pid).for_each(|member| self.cx.raft.handle_loss(member));
+    }
+
+    /// Handles the bytes of a packet that a peer has delivered. They may be anything.
+    pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
+        let keys = self.members.addresses().keys(pid).filter(|_| self.lifecycle.takes_part());
+        // A malformed packet counts as lost.
+        let (Some(keys), Ok(packet)) = (keys, Packet::decode(bytes)) else { return };
+        if let Some(packet) = self.cx.router.admit(Neighbor { pid, keys }, packet, &self.cx.raft) {
+            self.dispatch(packet);
+        }
+    }
+
+    fn dispatch(&mut self, Packet { cluster, from, clock, content, .. }: Packet) {
+        let cx = &mut self.cx;
         match content {
-            Content::Greeting(_) => {}
-            Content::Consensus(message) => {
-                if let Body::Append { .. } | Body::VoteRequest(_) = message.body {
-                    self.callers.insert(from.pid, from.disk);
-                }
-                let has_room = match &message.body {
-                    // The leader sends the entries again when this server has room.
-                    Body::Append { entries, .. } => entries.is_empty() || !self.is_behind(),
-                    Body::StandNow => !self.is_log_full(),
-                    _ => true,
-                };
-                if has_room && !self.is_installing {
-                    self.consensus.allow_votes(self.can_vote());
-                    self.consensus.receive(from, message);
+            Content::Raft(message) => {
+                cx.clock.observe(from.member, clock);
+                self.handle_message(from.member, message);
+            }
+            Content::Proposal(proposal) => {
+                if let Some(response) = self.handle_proposal(proposal) {
+                    self.cx.router.respond(from, Content::Retransmit(response));
                 }
             }
-            Content::Commands(commands) => {
-                if self.consensus.accepts_commands() && !self.is_log_full() {
-                    self.append(commands);
-                }
+            Content::Retransmit(request) => self.proposer.handle_retransmit(request),
+            Content::InstallSnapshot(chunk, data) => {
+                self.snapshots.handle_chunk(from.member, chunk, data.0, cx)
             }
-            Content::Target(request) => self.take_target(request),
-            Content::AmIRemoved => self.answer_loneliness(from),
-            Content::Removed { index } => self.note_removal(index),
-            Content::Lost { start } => self.answer_loss(from.pid, start),
-            Content::Regain { start, last } => self.take_answer(start, last),
-            Content::Checksums { latest } => self.compare(from.pid, &latest),
-            Content::Offer { snapshot, size } => self.answer_offer(from.pid, snapshot, size),
-            Content::Chunk { snapshot, offset, data } => {
-                if !self.is_restoring() {
-                    let from = from.pid;
-                    self.output.snapshots.push(SnapshotJob::Add { from, snapshot, offset, data });
-                }
+            Content::InstallSnapshotResponse(chunk, result) => {
+                self.snapshots.handle_response(from.member, chunk, result, &mut cx.raft);
             }
-            Content::Rejected { snapshot } => self.abandon_transfer(from.pid, snapshot),
-            Content::Received { snapshot, offset } => {
-                if self.transfers.confirm(from.pid, snapshot, offset) {
-                    self.consensus.snapshot_ended(from.pid, Some(snapshot.index));
-                }
+            Content::Checksums(checksums) => {
+                cx.output.events.extend(self.divergence.handle_checksums(from, &checksums))
             }
+            Content::SetTarget(request) => membership::handle_set_target(request, cx),
+            Content::JoinRequest(request) => {
+                self.members.handle_join_request((from, cluster), &request, cx)
+            }
+            Content::JoinResponse(response) => {
+                self.members.handle_join_response(from, response, cx)
+            }
+            Content::Evict(eviction) => self.retire(eviction),
+        }
+    }
+
+    fn handle_message(&mut self, from: MemberId, message: Message) {
+        let has_room = match message.body {
+            Body::AppendEntries { .. } => self.snapshots.compaction().accepts_entries(),
+            Body::TimeoutNow => !self.snapshots.compaction().blocks(self.raft().log()),
+            _ => true,
+        };
+        if has_room {
+            self.cx.raft.handle_message(from, message);
+        }
+    }
+
+    fn handle_proposal(&mut self, proposal: Proposal) -> Option<Retransmit> {
+        let now = self.accepts_proposals().then(|| self.cx.entry_time())?;
+        self.admission.handle_proposal(proposal, &mut self.cx.raft, &self.cx.applying, now)
+    }
+
+    pub(crate) fn handle_report(&mut self, report: Report) {
+        match report {
+            Report::Written { number, .. } => {
+                self.cx.raft.handle_written(number);
+                self.health.handle_written();
+            }
+            Report::WriteDelayed(error) => {
+                self.cx.output.events.extend(self.health.handle_write_error(&error))
+            }
+            Report::Retired => self.lifecycle.end_waiting(),
+            Report::Applied(applied) => {
+                self.cx.applying.handle_applied(applied.index);
+                self.proposer.handle_answered(applied.answered);
+                self.divergence.handle_applied(applied.checksums);
+            }
+            Report::Snapshot(report) if self.lifecycle.takes_part() => {
+                self.snapshots.handle_report(report, &mut self.cx)
+            }
+            Report::Snapshot(_) => {}
+        }
+    }
+
+    /// Ends a turn.
+    pub(crate) fn poll_output(&mut self) -> Output {
+        if self.lifecycle.takes_part() {
+            self.apply_committed();
+            self.calls.poll(&mut self.cx);
+            self.members.poll(&mut self.cx);
+            self.send_proposals();
+            if let Some(successor) = self.health.poll_successor(&self.cx.raft) {
+                self.cx.raft.transfer_leadership(successor);
+            }
+            self.cx.flush_raft();
+            self.snapshots.poll(&mut self.cx);
+            self.send_checksums();
+            self.check_lifecycle();
+        }
+        let cx = &mut self.cx;
+        if std::mem::replace(&mut self.reported_leader, cx.leader()) != self.reported_leader {
+            cx.output.events.push(Event::Leader(self.reported_leader));
+        }
+        cx.output.ready_reads = cx.applying.poll_reads(cx.raft.confirmed_read());
+        cx.output.packets = cx.router.poll_packets();
+        std::mem::take(&mut cx.output)
+    }
+
+    /// Returns the latest time for the next turn.
+    pub(crate) fn poll_timeout(&self) -> Duration {
+        let longest = self.settings.heartbeat_interval();
+        if self.lifecycle.takes_part() { longest.min(self.raft().poll_timeout()) } else { longest }
+    }
+
+    fn apply_committed(&mut self) {
+        if let Some(entries) = self.cx.applying.poll_entries(&self.cx.raft) {
+            self.snapshots.handle_committed(&entries);
+            self.cx.output.apply.push(ApplyJob::Apply(entries));
+        }
+        self.proposer.handle_committed(self.cx.applying.sessions());
+    }
+
+    fn send_proposals(&mut self) {
+        let Some(leader) = self.raft().leader() else { return };
+        while !self.raft().is_leader() || self.accepts_proposals() {
+            let Some(proposal) = self.proposer.poll_proposal(self.cx.raft.term()) else { return };
+            if !self.raft().is_leader() {
+                self.cx.router.send(leader, Content::Proposal(proposal));
+            } else if let Some(request) = self.handle_proposal(proposal) {
+                self.proposer.handle_retransmit(request);
+            }
+        }
+    }
+
+    fn send_checksums(&mut self) {
+        let Some(checksums) = self.divergence.poll_checksums() else { return };
+        for &member in self.cx.raft.log().membership().members.keys() {
+            self.cx.router.send(member, Content::Checksums(checksums.clone()));
+        }
+    }
+
+    fn check_lifecycle(&mut self) {
+        if self.raft().committed_membership().removed.contains(&self.raft().id()) {
+            self.retire(Eviction::Removed);
+        } else if self.proposer.has_ended() {
+            // The responses would belong to the commands of the other process.
+            self.cx.output.apply.clear();
+            self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
+        } else if !self.raft().is_leader() {
+            self.lifecycle.end_waiting();
+        }
+    }
+
+    fn retire(&mut self, eviction: Eviction) {
+        let timer = Timer::after(self.settings.election_timeouts(MAX_RETIREMENT));
+        self.lifecycle = Lifecycle::Retiring(eviction, timer);
+        self.cx.output.log.push(LogJob::Retire);
+    }
+
+    fn accepts_proposals(&self) -> bool {
+        self.raft().accepts_proposals()
+            && !self.snapshots.compaction().is_log_full(self.raft().log())
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let Self { cx, members, health, .. } = self;
+        let membership = cx.raft.log().membership();
+        let problem = health.own_problem(cx).or_else(|| members.problem());
+        Status {
+            snapshot: self.snapshots.compaction().latest().map_or(0, |latest| latest.last.index),
+            pending: self.proposer.pending(),
+            waiting: members.waiting(&cx.raft),
+            config_mismatches: members.addresses().mismatches(),
+            diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
+            problem: problem.or_else(|| health.cluster_problem(cx)),
+            ..cx.status()
         }
     }
 }

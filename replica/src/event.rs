@@ -22,21 +22,32 @@ pub enum Event {
     Snapshot(u64),
     /// This server was far behind, and has got a snapshot up to this index from the leader.
     SnapshotReceived(u64),
-    /// A snapshot could not be written. The server tries again in five seconds. Meanwhile its log grows up to
+    /// A snapshot could not be written, sent or received. The server tries again. Meanwhile its log grows up to
     /// its limit.
     SnapshotFailed(String),
     /// The disk has no room for further entries. The server continues once it has room again. Until then,
     /// it neither leads nor acknowledges commands.
     DiskFull(String),
-    /// The disk has lost entries that this server had acknowledged. The server gets them back from the
-    /// leader. Until then, it takes no part in elections. Check the disk.
-    LostEntries(String),
+    /// The log cannot be written for another reason that may pass, such as too many open files. The server keeps
+    /// trying.
+    WriteFailed(String),
+    /// The data directory was damaged. The server has started as a new member with an empty log, and rejoins by
+    /// itself. It keeps the old files until it is a voter again. Check the disk.
+    Damaged(String),
+    /// This server cannot connect to another one, since the transport rejects its url or key. Correct it with
+    /// [`reconfigure`](crate::Replica::reconfigure).
+    UnusableAddress {
+        /// The other server.
+        server: Pid,
+        /// The error of the transport.
+        cause: String,
+    },
     /// The state machine of another server has responded differently than that of this one. So `apply` is not
     /// deterministic, or the two servers have different versions of it or different first states.
     ///
-    /// Each server reports each other one once. [`Status::differing`](crate::Status::differing) says which of
-    /// them is odd.
-    Difference {
+    /// Each server reports each other one once. [`Status::diverged`](crate::Status::diverged) says which of
+    /// them has diverged.
+    Divergence {
         /// The other server.
         server: Pid,
         /// The response to at least one of these entries differs.
@@ -54,12 +65,14 @@ impl fmt::Display for Event {
             Self::SnapshotReceived(index) => {
                 write!(f, "the leader has sent a snapshot with all entries up to {index}")
             }
-            Self::SnapshotFailed(cause) => write!(f, "cannot write a snapshot: {cause}"),
+            Self::SnapshotFailed(cause) => write!(f, "cannot write or read a snapshot: {cause}"),
             Self::DiskFull(cause) => write!(f, "the disk is full: {cause}"),
-            Self::LostEntries(cause) => {
-                write!(f, "the disk has lost entries, and the leader sends them again: {cause}")
+            Self::WriteFailed(cause) => write!(f, "cannot write the log: {cause}"),
+            Self::Damaged(cause) => write!(f, "{cause}; the server rejoins as a new member"),
+            Self::UnusableAddress { server, cause } => {
+                write!(f, "cannot connect to server {server}: {cause}")
             }
-            Self::Difference { server, entries } => {
+            Self::Divergence { server, entries } => {
                 let (first, last) = (entries.start(), entries.end());
                 write!(
                     f,

@@ -35,11 +35,11 @@
 //! }
 //!
 //! # let temporary = tempfile::tempdir()?;
-//! # let folder = temporary.path().join("data");
+//! # let directory = temporary.path().join("data");
 //! # let url = format!("ipc://{}", temporary.path().join("socket").display());
 //! # let text = format!(r#"{{"object": {{"total": 1, "Servers": [{{"mypid": 1, "url": "{url}"}}]}}}}"#);
 //! let config: Config = text.parse()?;                          // or Config::load("config.json")
-//! let replica = Replica::start(&config, Pid::new(1), folder, Counter::default())?;
+//! let replica = Replica::start(&config, Pid::new(1), directory, Counter::default())?;
 //! let response = replica.propose(vec![1])?;                    // on any server
 //! assert_eq!(response, "1");
 //! let count = replica.read(|counter| counter.0)?;              // on any server
@@ -81,15 +81,18 @@
 //! [`Entry::time`] instead of the clock, and [`Entry::seed`] for random numbers. The module
 //! `raft_replica::testing`, which the feature `testing` adds, finds such mistakes: it runs the state
 //! machine on simulated servers that fail at random. In production, the servers compare what they respond,
-//! and [`Status::differing`] names a server that differs.
+//! and [`Status::diverged`] names a server that differs.
 //!
 //! A state machine must not call its own replica. That would wait forever, so it panics.
 //!
-//! # The data folder
+//! # The data directory
 //!
-//! Each server keeps its log and its snapshots in a folder. **Never delete, copy or restore the folder
-//! of a member.** A server that forgot what it had acknowledged could cause
-//! the loss of commands. So the cluster refuses it: replace such a server by one with a new pid.
+//! Each server keeps its log and its snapshots in a directory. If that is empty or damaged at the start, the
+//! server rejoins as a new member, and gets the state from the leader. The other voters must be a majority until
+//! it has caught up.
+//!
+//! **Never copy a data directory, and never restore one**, not even by a snapshot of a virtual machine. The
+//! cluster cannot always recognize an old directory, and could lose answered commands. Delete it instead.
 //!
 //! The disk needs room for four times the size of a snapshot, and 300 MB. The log is also in memory. It usually
 //! takes up to 80 MB or a quarter of a snapshot. While a follower catches up, it can grow by one more snapshot.
@@ -97,13 +100,17 @@
 //! # The first start
 //!
 //! A new cluster begins once all servers in the configuration run. Until then, `propose` waits. After
-//! that, a majority is enough.
+//! that, a majority is enough. Add servers with [`Replica::reconfigure`], and start them with
+//! [`Builder::join_only`].
 //!
 //! # Monitoring
 //!
 //! [`Replica::status`] returns who leads and how far each server is. If nothing moves, it says why.
 //! [`Replica::events`] reports changes of the leader. The module `raft_replica::prometheus`, which the feature
 //! `prometheus` adds, serves metrics over HTTP.
+//!
+//! A server stops by itself if its disk or its state machine fails, or if the cluster evicts it. The channel of
+//! events then ends. Let the process exit, and let a supervisor restart it.
 //!
 //! # Platforms
 //!
@@ -135,45 +142,32 @@
     )
 )]
 
-mod applier;
-mod calls;
-mod checksum;
-mod codec;
 mod consensus;
+mod encoding;
 mod engine;
 mod entry;
 mod event;
-mod histogram;
+mod id;
 mod machine;
 mod membership;
-#[cfg(test)]
-mod mutants;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;
 mod replica;
-mod rules;
-mod salvage;
-mod sessions;
-mod snapshot;
+mod runtime;
 mod status;
 mod storage;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod threads;
-mod wire;
-mod workers;
 
 pub use bytes::Bytes;
-pub use entry::Entry;
 pub use event::Event;
-pub use machine::{Snapshot, StateMachine};
+pub use machine::{Entry, Snapshot, StateMachine};
 pub use raft_cluster::{Config, Pid, SecretKey};
 pub use replica::{
-    Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, StartError,
-    TransferError,
+    Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, Salvaged,
+    StartError, TransferError, salvage,
 };
-pub use salvage::{Salvaged, salvage};
-pub use status::{PeerStatus, Problem, Role, Status};
+pub use status::{MemberStatus, PeerStatus, Problem, Role, Status, Waiting};
 
 /// Tests the example in the README.
 #[cfg(doctest)]

@@ -1,11 +1,23 @@
-//! The trait that users implement.
+//! The trait that users implement, and the code that applies entries to it.
 
-use std::fmt;
-use std::io::{self, Read, Write};
+mod applier;
+mod checksum;
+mod responses;
+mod sessions;
+mod shared;
+mod snapshot;
+
+use std::io::{self, Read};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::entry::Entry;
+pub(crate) use applier::{Applied, Applier, MachineError, Outcome};
+pub(crate) use checksum::{Checksum, Checksums};
+pub(crate) use sessions::Sessions;
+pub(crate) use shared::{SharedMachine, Unreadable, assert_outside};
+pub use snapshot::Snapshot;
+pub(crate) use snapshot::{CapturedSnapshot, StoredSnapshot};
 
 /// The state of a service, and how commands change it.
 ///
@@ -44,7 +56,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// between servers, so a response must not depend on it.
     ///
     /// The servers compare checksums of their responses every few seconds, and report an
-    /// [`Event::Difference`](crate::Event::Difference). They do not compare the states. So a difference is
+    /// [`Event::Divergence`](crate::Event::Divergence). They do not compare the states. So a difference is
     /// found when a response shows it: return what the command has changed, rather than nothing.
     ///
     /// A new version of the service must apply old commands as before, since a server applies the end of
@@ -69,26 +81,22 @@ pub trait StateMachine: Send + Sync + 'static {
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()>;
 }
 
-/// A captured state that can be written to a file. [`StateMachine::snapshot`] returns it.
-pub struct Snapshot {
-    write: Box<WriteState>,
-}
-
-type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
-
-impl Snapshot {
-    /// Returns a snapshot that this closure writes. The writer is buffered.
-    pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
-        Self { write: Box::new(write) }
-    }
-
-    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<()> {
-        (self.write)(file)
-    }
-}
-
-impl fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshot").finish_non_exhaustive()
-    }
+/// A committed command, as [`StateMachine::apply`] receives it.
+///
+/// All fields are the same on all servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The position in the log. It grows with each entry, but not always by one.
+    pub index: u64,
+    /// The command, as it was proposed.
+    ///
+    /// It shares a buffer with other commands. To keep a small part for long, copy it.
+    pub command: Bytes,
+    /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
+    ///
+    /// It never goes back, and it advances with the leader's monotonic clock. It jumps forward only to a time that
+    /// the clocks of a majority have reached. So a wrong clock on a minority of the servers does not affect it.
+    pub time: SystemTime,
+    /// A random number. Use it to seed a random generator.
+    pub seed: u64,
 }

@@ -1,155 +1,180 @@
 //! The members of a cluster, as its log has them.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 
-use raft_cluster::{Config, Pid};
+use raft_cluster::{Config, Pid, PublicKey};
+use serde::{Deserialize, Serialize};
 
-/// A random number that identifies a cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct ClusterId(pub u64);
+use crate::id::{ClusterId, MemberId};
 
-/// A random number that identifies a data folder. A server that lost its folder gets another one, so
-/// it cannot vote in the name of the server that had acknowledged entries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct DiskId(pub u64);
-
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
-/// The members of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+/// The members of a cluster, and the servers that it shall consist of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub cluster: ClusterId,
-    pub members: BTreeMap<Pid, Member>,
-    /// Where the members and the servers of the target are found.
-    pub addresses: BTreeMap<Pid, Address>,
-    pub target: Target,
+    /// Grows by one with each change.
+    pub version: u64,
+    /// No two members have the same pid.
+    pub members: BTreeMap<MemberId, Member>,
+    /// The servers of the last `reconfigure`. The leader makes them the members, step by step.
+    pub target: Servers,
+    /// Servers of earlier targets. They stay reachable until their removal is committed.
+    pub leaving: Servers,
+    /// Former members. They are never added again.
+    pub removed: BTreeSet<MemberId>,
+    /// Former keys. They are never accepted again.
+    pub revoked: BTreeSet<Key>,
 }
 
-/// Where a server is found, and how it proves its identity.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Address {
-    pub url: String,
-    pub public_keys: Vec<String>,
-}
-
-impl Address {
-    /// Returns what a configuration says about a server.
-    pub(crate) fn of(config: &Config, pid: Pid) -> Self {
-        let public_keys = config.public_keys(pid).iter().map(ToString::to_string).collect();
-        Self { url: config.url(pid).unwrap_or_default().to_owned(), public_keys }
-    }
-
-    /// Returns whether a server with this address must have replaced the one with the other.
-    pub(crate) fn replaces(&self, other: &Self) -> bool {
-        self.url == other.url || self.public_keys.iter().any(|key| other.public_keys.contains(key))
-    }
-}
-
-/// The servers that the cluster shall consist of. The leader works towards it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Target {
-    /// A random number. The target of the founder has 0.
-    pub id: u64,
-    /// The pids, in order.
-    pub servers: Vec<Pid>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Member {
-    pub disk: DiskId,
-    pub kind: MemberKind,
+    /// The address of the member in the transport.
+    pub pid: Pid,
+    pub suffrage: Suffrage,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum MemberKind {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Suffrage {
     /// Counts for elections and commits.
     Voter,
-    /// Receives the log, and does not count.
+    /// Receives the log, and counts for no quorum.
     Learner,
 }
 
+/// A list of servers, as a configuration file has it.
+pub(crate) type Servers = BTreeMap<Pid, Address>;
+
+/// The url of a server, and the keys that it may use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Address {
+    pub url: String,
+    pub keys: BTreeSet<Key>,
+}
+
+/// A public key, as the configuration file writes it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Key(pub String);
+
+impl From<&PublicKey> for Key {
+    fn from(key: &PublicKey) -> Self {
+        Self(key.to_string())
+    }
+}
+
+/// Returns the servers that a configuration lists.
+pub(crate) fn servers_of(config: &Config) -> Servers {
+    let server = |&pid: &Pid| {
+        let keys = config.public_keys(pid).iter().map(Key::from).collect();
+        Some((pid, Address { url: config.url(pid)?.to_owned(), keys }))
+    };
+    config.pids().iter().filter_map(server).collect()
+}
+
 impl Membership {
-    /// Returns the pids of the voters.
-    pub(crate) fn voters(&self) -> impl Iterator<Item = Pid> + Clone + '_ {
-        let voters = self.members.iter().filter(|(_, member)| member.kind == MemberKind::Voter);
-        voters.map(|(pid, _)| *pid)
+    pub(crate) fn voters(&self) -> impl Iterator<Item = MemberId> + Clone + '_ {
+        let voters = self.members.iter().filter(|(_, member)| member.suffrage == Suffrage::Voter);
+        voters.map(|(id, _)| *id)
     }
 
-    pub(crate) fn is_voter(&self, pid: Pid) -> bool {
-        self.members.get(&pid).is_some_and(|member| member.kind == MemberKind::Voter)
-    }
-
-    /// Returns how many voters are a majority.
-    pub(crate) fn majority(&self) -> usize {
-        self.voters().count() / 2 + 1
-    }
-
-    /// Returns the greatest value that a majority of the voters has reached.
-    pub(crate) fn reached_by_majority(&self, value: impl Fn(Pid) -> u64) -> u64 {
-        let mut values: Vec<u64> = self.voters().map(value).collect();
-        values.sort_unstable_by(|a, b| b.cmp(a));
-        values.get(self.majority() - 1).copied().unwrap_or(0)
+    pub(crate) fn is_voter(&self, id: MemberId) -> bool {
+        self.members.get(&id).is_some_and(|member| member.suffrage == Suffrage::Voter)
     }
 
     /// Returns whether a majority of the voters satisfies the condition.
-    pub(crate) fn has_majority(&self, condition: impl Fn(Pid) -> bool) -> bool {
-        self.voters().filter(|&pid| condition(pid)).count() >= self.majority()
+    pub(crate) fn has_quorum(&self, condition: impl Fn(MemberId) -> bool) -> bool {
+        2 * self.voters().filter(|&id| condition(id)).count() > self.voters().count()
     }
 
-    /// Returns whether `next` adds or removes at most one voter. Then each majority of one shares a
-    /// server with each majority of the other.
-    pub(crate) fn is_one_step_to(&self, next: &Self) -> bool {
-        let added = next.voters().filter(|&pid| !self.is_voter(pid)).count();
-        let removed = self.voters().filter(|&pid| !next.is_voter(pid)).count();
+    /// Returns the greatest value that a majority of the voters has reached.
+    pub(crate) fn quorum_value(&self, value: impl Fn(MemberId) -> u64) -> u64 {
+        let mut values: Vec<u64> = self.voters().map(value).collect();
+        values.sort_unstable_by(|a, b| b.cmp(a));
+        values.get(values.len() / 2).copied().unwrap_or(0)
+    }
+
+    /// Returns whether `next` adds or removes at most one voter. Then any two quorums of the two memberships
+    /// overlap (Ongaro's thesis, §4.1).
+    pub(crate) fn is_single_change_to(&self, next: &Self) -> bool {
+        let added = next.voters().filter(|&id| !self.is_voter(id)).count();
+        let removed = self.voters().filter(|&id| !next.is_voter(id)).count();
         added + removed <= 1
+    }
+
+    /// Returns the member with this pid.
+    pub(crate) fn member_at(&self, pid: Pid) -> Option<MemberId> {
+        self.members.iter().find(|(_, member)| member.pid == pid).map(|(id, _)| *id)
+    }
+
+    /// Returns the pids of some members, in order.
+    pub(crate) fn pids(&self, ids: impl IntoIterator<Item = MemberId>) -> Vec<Pid> {
+        let members = ids.into_iter().filter_map(|id| self.members.get(&id));
+        let mut pids: Vec<Pid> = members.map(|member| member.pid).collect();
+        pids.sort_unstable();
+        pids
+    }
+
+    /// Returns the servers of the target, and then the leaving ones.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (Pid, &Address)> {
+        self.target.iter().chain(&self.leaving).map(|(pid, address)| (*pid, address))
+    }
+
+    pub(crate) fn address(&self, pid: Pid) -> Option<&Address> {
+        self.target.get(&pid).or_else(|| self.leaving.get(&pid))
+    }
+
+    /// Returns the server that may use a key.
+    pub(crate) fn owner(&self, key: &Key) -> Option<Pid> {
+        self.addresses().find(|(_, address)| address.keys.contains(key)).map(|(pid, _)| pid)
+    }
+
+    /// Returns whether the members are the servers of the target.
+    pub(crate) fn has_reached_target(&self) -> bool {
+        let is_as_listed = |member: &Member| {
+            member.suffrage == Suffrage::Voter && self.target.contains_key(&member.pid)
+        };
+        self.members.len() == self.target.len() && self.members.values().all(is_as_listed)
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn voters(pids: &[u32]) -> Membership {
-        let member = Member { disk: DiskId(1), kind: MemberKind::Voter };
-        let members = pids.iter().map(|&pid| (Pid::new(pid), member)).collect();
-        Membership { cluster: ClusterId(1), members, ..Membership::default() }
+    /// Returns servers without keys. The url of each one is its pid.
+    pub(crate) fn servers(pids: &[u32]) -> Servers {
+        let address = |pid: u32| Address { url: pid.to_string(), ..Address::default() };
+        pids.iter().map(|&pid| (Pid::new(pid), address(pid))).collect()
+    }
+
+    /// Returns a membership that has reached its target. The id of each voter is its pid.
+    pub(crate) fn voters(pids: &[u32]) -> Membership {
+        let member = |pid| Member { pid: Pid::new(pid), suffrage: Suffrage::Voter };
+        let members = pids.iter().map(|&pid| (MemberId(pid.into()), member(pid))).collect();
+        Membership { members, target: servers(pids), ..Membership::default() }
     }
 
     #[test]
-    fn a_majority_is_more_than_half_of_the_voters() {
-        let majorities = [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)];
-        for (servers, majority) in majorities {
-            assert_eq!(voters(&(1..=servers).collect::<Vec<_>>()).majority(), majority);
+    fn a_quorum_is_more_than_half_of_the_voters() {
+        for (count, quorum) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)] {
+            let membership = voters(&(1..=count).collect::<Vec<_>>());
+            assert!(membership.has_quorum(|id| id.0 <= quorum));
+            assert!(!membership.has_quorum(|id| id.0 < quorum));
+            assert_eq!(membership.quorum_value(|id| 100 - id.0), 100 - quorum);
         }
     }
 
     #[test]
-    fn a_value_is_reached_when_a_majority_has_it() {
-        let five = voters(&[1, 2, 3, 4, 5]);
-        let values = [0, 9, 2, 7, 4, 5];
-        assert_eq!(five.reached_by_majority(|pid| values[pid.as_u32() as usize]), 5);
-    }
-
-    #[test]
     fn learners_do_not_count() {
-        let mut membership = voters(&[1, 2, 3]);
-        membership
-            .members
-            .insert(Pid::new(4), Member { disk: DiskId(4), kind: MemberKind::Learner });
-        assert_eq!(membership.majority(), 2);
-        assert!(!membership.has_majority(|pid| pid == Pid::new(1) || pid == Pid::new(4)));
+        let mut membership = voters(&[1, 2, 3, 4]);
+        membership.members.get_mut(&MemberId(4)).unwrap().suffrage = Suffrage::Learner;
+        assert!(membership.has_quorum(|id| id.0 <= 2));
+        assert!(!membership.has_quorum(|id| id.0 >= 3));
     }
 
     #[test]
-    fn one_step_changes_one_voter() {
+    fn a_single_change_replaces_no_voter() {
         let three = voters(&[1, 2, 3]);
-        assert!(three.is_one_step_to(&voters(&[1, 2, 3, 4])));
-        assert!(three.is_one_step_to(&voters(&[1, 2])));
-        assert!(!three.is_one_step_to(&voters(&[1, 2, 4])), "replaces a voter in one step");
+        assert!(three.is_single_change_to(&voters(&[1, 2, 3, 4])));
+        assert!(three.is_single_change_to(&voters(&[1, 2])));
+        assert!(!three.is_single_change_to(&voters(&[1, 2, 4])));
     }
 }

@@ -21,18 +21,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs, io};
 
-use raft_cluster::Monitor;
 use raft_cluster::prometheus::prometheus_client::collector;
 use raft_cluster::prometheus::prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use raft_cluster::prometheus::prometheus_client::metrics::MetricType;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
-use crate::histogram::Histogram;
 use crate::machine::StateMachine;
 use crate::replica::Replica;
+use crate::runtime::Shared;
+use crate::runtime::histogram::Histogram;
 use crate::status::{Role, Status};
-use crate::threads::Common;
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
 /// the returned [`Endpoint`] is dropped.
@@ -54,31 +53,23 @@ pub fn serve<M: StateMachine>(
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two
 /// would export the same series.
 pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
-    let Source { monitor, folder } = replica.source.clone();
-    let common = Arc::clone(&replica.common);
+    let (monitor, directory) = replica.metrics.clone();
+    let shared = Arc::clone(&replica.shared);
     registry.register_collector(Box::new(raft_cluster::prometheus::Collector::new(monitor)));
-    registry.register_collector(Box::new(Collector { common, folder }));
-}
-
-/// Where the numbers come from that only the metrics need.
-#[derive(Clone, Debug)]
-pub(crate) struct Source {
-    pub monitor: Monitor,
-    /// The data folder.
-    pub folder: PathBuf,
+    registry.register_collector(Box::new(Collector { shared, directory }));
 }
 
 #[derive(Debug)]
 struct Collector {
-    common: Arc<Common>,
-    folder: PathBuf,
+    shared: Arc<Shared>,
+    directory: PathBuf,
 }
 
 type Samples = Vec<(Vec<(&'static str, String)>, f64)>;
 
 impl collector::Collector for Collector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        for (name, help, samples) in gauges(&self.common.status(), disk_usage(&self.folder)) {
+        for (name, help, samples) in gauges(&self.shared.status(), disk_usage(&self.directory)) {
             let name = format!("raft_replica_{name}");
             let mut metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
             for (labels, value) in samples {
@@ -86,11 +77,15 @@ impl collector::Collector for Collector {
             }
         }
         let times: [(_, _, &Histogram); 2] = [
-            ("sync_seconds", "Time to write a batch of the log to the disk.", &self.common.syncs),
+            (
+                "sync_seconds",
+                "Time to write a batch of the log to the disk.",
+                &self.shared.sync_times,
+            ),
             (
                 "response_seconds",
                 "Time from a proposal to its response.",
-                self.common.submissions.times(),
+                &self.shared.response_times,
             ),
         ];
         for (name, help, histogram) in times {
@@ -112,7 +107,7 @@ fn gauges(status: &Status, disk: Samples) -> [(&'static str, &'static str, Sampl
     };
     let peers = status.peers.iter();
     let durable = peers.map(|peer| (vec![("peer", peer.pid.to_string())], peer.durable as f64));
-    let differing = status.differing.iter().map(|pid| (vec![("server", pid.to_string())], 1.0));
+    let diverged = status.diverged.iter().map(|pid| (vec![("server", pid.to_string())], 1.0));
     let leader = status.leader.map_or(0, |pid| u64::from(pid.as_u32()));
     [
         ("role", "1 for the role of the server, 0 for the others.", ROLES.map(role).into()),
@@ -124,13 +119,14 @@ fn gauges(status: &Status, disk: Samples) -> [(&'static str, &'static str, Sampl
         ("peer_durable_index", "The last entry on the disk of a peer.", durable.collect()),
         ("pending_commands", "Commands that are not committed.", one(status.pending as u64)),
         ("problem", "1 if the server makes no progress.", one(status.problem.is_some().into())),
-        ("differing", "1 for a server that responds differently.", differing.collect()),
-        ("disk_bytes", "Size of the files in the data folder.", disk),
+        ("diverged", "1 for a server that responds differently.", diverged.collect()),
+        ("disk_bytes", "Size of the files in the data directory.", disk),
     ]
 }
 
-const ROLES: [(Role, &str); 5] = [
-    (Role::Newcomer, "newcomer"),
+const ROLES: [(Role, &str); 6] = [
+    (Role::Joining, "joining"),
+    (Role::Learner, "learner"),
     (Role::Follower, "follower"),
     (Role::Candidate, "candidate"),
     (Role::Leader, "leader"),
@@ -138,14 +134,17 @@ const ROLES: [(Role, &str); 5] = [
 ];
 
 /// Returns how many bytes the log and the snapshots take.
-fn disk_usage(folder: &Path) -> Samples {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+fn disk_usage(directory: &Path) -> Samples {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
     let (mut log, mut snapshots) = (0, 0);
     for file in files {
         // A file may have been deleted meanwhile.
         let size = file.metadata().map_or(0, |metadata| metadata.len());
-        let is_snapshot = file.file_name().to_string_lossy().contains(".snapshot");
-        *(if is_snapshot { &mut snapshots } else { &mut log }) += size;
+        match file.path().extension().and_then(|extension| extension.to_str()) {
+            Some("log") => log += size,
+            Some("snapshot" | "new" | "incoming") => snapshots += size,
+            _ => {}
+        }
     }
     [("log", log), ("snapshots", snapshots)]
         .map(|(content, size)| (vec![("content", content.to_owned())], size as f64))

@@ -2,27 +2,27 @@
 
 mod builder;
 mod error;
+mod salvage;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
+use crossbeam_channel::Receiver;
+use parking_lot::Mutex;
 use raft_cluster::{Config, Pid};
 
-use crate::applier::{Shared, assert_outside};
-use crate::calls::{self, ReadProblem, Refusal};
-use crate::engine::changes;
+pub use self::builder::Builder;
+pub use self::error::{ProposeError, ReadError, ReconfigureError, StartError, TransferError};
+pub use self::salvage::{Salvaged, salvage};
+use crate::engine::Call;
 use crate::event::Event;
-use crate::machine::StateMachine;
-pub use crate::replica::builder::Builder;
-use crate::replica::builder::addresses;
-pub use crate::replica::error::{
-    ProposeError, ReadError, ReconfigureError, StartError, TransferError,
-};
-use crate::status::{Role, Status};
-use crate::threads::{Common, Input, Threads};
+use crate::machine::{Outcome, SharedMachine, StateMachine, Unreadable, assert_outside};
+use crate::membership::servers_of;
+use crate::runtime::{Rejection, Shared, Slot, Threads};
+use crate::status::Status;
 
 /// The largest command in bytes.
 pub(crate) const MAX_COMMAND: usize = 8 << 20;
@@ -36,27 +36,26 @@ pub(crate) const MAX_COMMAND: usize = 8 << 20;
 #[derive(Debug)]
 #[must_use = "a replica stops when its handle is dropped"]
 pub struct Replica<M: StateMachine> {
-    machine: Arc<Shared<M>>,
-    pub(crate) common: Arc<Common>,
+    machine: Arc<SharedMachine<M>>,
+    pub(crate) shared: Arc<Shared>,
     threads: Mutex<Option<Threads>>,
     events: Receiver<Event>,
     /// The configuration with which the server has started.
     config: Config,
     timeout: Duration,
     #[cfg(feature = "prometheus")]
-    pub(crate) source: crate::prometheus::Source,
+    pub(crate) metrics: (raft_cluster::Monitor, std::path::PathBuf),
 }
 
 impl<M: StateMachine> Replica<M> {
     /// Starts server `pid` of the cluster with the default options.
     ///
-    /// `folder` holds the log and the snapshots. It is created if it is missing. Each server needs its
+    /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its
     /// own. `machine` is the state before the first command. It is not replicated, so it must be the same on all
     /// servers and at every start. To load existing data, propose it as commands.
     ///
-    /// This does not wait for a majority. But a server with an empty data folder first asks the others
-    /// whether they know it, for at most two seconds. A new cluster begins once all listed servers run.
-    /// After that, a majority is enough.
+    /// This does not wait for the other servers. A new cluster begins once all listed servers run. After that, a
+    /// majority is enough. If the directory of a member is empty or damaged, the server rejoins by itself.
     ///
     /// # Errors
     ///
@@ -64,15 +63,15 @@ impl<M: StateMachine> Replica<M> {
     pub fn start(
         config: &Config,
         pid: Pid,
-        folder: impl AsRef<Path>,
+        directory: impl AsRef<Path>,
         machine: M,
     ) -> Result<Self, StartError> {
-        Self::builder(config, pid, folder).start(machine)
+        Self::builder(config, pid, directory).start(machine)
     }
 
     /// Returns a builder, which sets the options of a server and starts it.
-    pub fn builder(config: &Config, pid: Pid, folder: impl AsRef<Path>) -> Builder<M> {
-        Builder::new(config, pid, folder.as_ref())
+    pub fn builder(config: &Config, pid: Pid, directory: impl AsRef<Path>) -> Builder<M> {
+        Builder::new(config, pid, directory.as_ref())
     }
 
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
@@ -120,13 +119,11 @@ impl<M: StateMachine> Replica<M> {
         if command.len() > MAX_COMMAND {
             return Err(ProposeError::TooLarge { size: command.len(), limit: MAX_COMMAND });
         }
-        let (pending, must_wake) =
-            self.common.submissions.submit(command).map_err(|refusal| match refusal {
-                Refusal::Busy => ProposeError::Busy,
-                Refusal::Ended => ProposeError::Stopped,
-            })?;
-        self.wake(must_wake);
-        Ok(Pending(pending))
+        match self.shared.commands.submit(command, &self.shared.engine) {
+            Ok(slot) => Ok(Pending(slot)),
+            Err(Rejection::Busy) => Err(ProposeError::Busy),
+            Err(Rejection::Stopped) => Err(ProposeError::Stopped),
+        }
     }
 
     /// Reads the state. The closure sees every command that was answered before this call, on any server.
@@ -136,7 +133,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If no leader answers within the timeout of the [builder](Builder::timeout), or if the server has
+    /// If the [timeout](Builder::timeout) passes without a leader or while `apply` hangs, or if the server has
     /// stopped.
     ///
     /// # Panics
@@ -144,52 +141,51 @@ impl<M: StateMachine> Replica<M> {
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
         assert_outside();
-        let (group, must_wake) = self.common.reads.begin();
-        self.wake(must_wake);
-        self.common.reads.wait(group, self.timeout).map_err(|problem| match problem {
-            ReadProblem::TimedOut => ReadError::TimedOut,
-            ReadProblem::Ended => ReadError::Stopped,
-        })?;
-        Ok(self.machine.read(read))
+        let begun = Instant::now();
+        match self.shared.reads.submit(&self.shared.engine).wait(self.timeout) {
+            Poll::Ready(Some(())) => {}
+            Poll::Ready(None) => return Err(ReadError::Stopped),
+            Poll::Pending => return Err(ReadError::TimedOut),
+        }
+        let left = self.timeout.saturating_sub(begun.elapsed());
+        self.machine.read(left, read).map_err(|cause| match cause {
+            Unreadable::Locked => ReadError::TimedOut,
+            Unreadable::Poisoned => ReadError::Stopped,
+        })
     }
 
     /// Reads the copy of this server at once. It can be behind, by about a heartbeat or by as long as the
-    /// server is cut off. After a start, it has the first state until the server has read its data folder and
+    /// server is cut off. After a start, it has the first state until the server has read its data directory and
     /// heard the leader. The call blocks while the state machine applies commands or restores a snapshot.
     ///
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
+    /// Also panics after `apply` or `restore` has failed halfway, as a poisoned lock does.
+    #[expect(clippy::expect_used, reason = "a half-changed state must not be read")]
     pub fn read_local<R>(&self, read: impl FnOnce(&M) -> R) -> R {
-        self.machine.read(read)
+        self.machine
+            .read(Duration::MAX, read)
+            .expect("the state machine has failed; see the status")
     }
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
     ///
     /// # Errors
     ///
-    /// If the server does not lead within a second. The old leader then continues.
+    /// If the server does not lead within the [timeout](Builder::timeout). The old leader then continues.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
-        const PATIENCE: Duration = Duration::from_secs(1);
-        const POLL: Duration = Duration::from_millis(10);
         assert_outside();
-        let _ = self.common.inputs.send(Input::TransferLeadership(to));
-        for _ in 0..PATIENCE.as_millis() / POLL.as_millis() {
-            let status = self.status();
-            match status.leader {
-                Some(leader) if leader == to => return Ok(()),
-                _ if status.role == Role::Stopped => return Err(TransferError::Stopped),
-                _ => std::thread::sleep(POLL),
-            }
-        }
-        Err(TransferError::TimedOut { to })
+        let result = self.shared.call(Call::TransferLeadership(to), self.timeout);
+        result.ok_or(TransferError::Stopped)?.map_err(|_| TransferError::TimedOut { to })
     }
 
     /// Makes the cluster consist of the servers in this configuration. Works on every server, while the
     /// cluster works.
     ///
     /// The servers change one after the other. New ones first get the whole state. Start each of them with
-    /// an empty data folder and the new configuration, before or after this call.
+    /// the new configuration and [`join_only`](Builder::join_only), before or after this call. It returns `Ok`
+    /// when the members are as listed. Keys that the configuration no longer has are revoked for good.
     ///
     /// At least one server must stay. To replace all of them, call this twice.
     ///
@@ -206,30 +202,15 @@ impl<M: StateMachine> Replica<M> {
         if config.cluster() != self.config.cluster() || has_keys(config) != has_keys(&self.config) {
             return Err(ReconfigureError::OtherCluster);
         }
-        // If this server does not know the last change yet, it would take that for a competing one.
-        self.read(|_| ()).map_err(|error| match error {
-            ReadError::TimedOut => ReconfigureError::TimedOut,
-            ReadError::Stopped => ReconfigureError::Stopped,
-        })?;
-        let (reply, result) = bounded(1);
-        let _ = self.common.inputs.send(Input::Reconfigure(addresses(config), reply));
-        match result.recv_timeout(self.timeout) {
-            Ok(Ok(())) => Ok(()),
-            Err(RecvTimeoutError::Timeout) => Err(ReconfigureError::TimedOut),
-            Err(RecvTimeoutError::Disconnected) if self.common.has_ended() => {
-                Err(ReconfigureError::Stopped)
-            }
-            Ok(Err(changes::Refusal::NobodyStays)) => Err(ReconfigureError::NobodyStays),
-            Ok(Err(changes::Refusal::Replaced)) | Err(RecvTimeoutError::Disconnected) => {
-                Err(ReconfigureError::Replaced)
-            }
-        }
+        assert_outside();
+        let result = self.shared.call(Call::Reconfigure(servers_of(config)), self.timeout);
+        Ok(result.ok_or(ReconfigureError::Stopped)??)
     }
 
     /// Returns the state of this server. Its `Display` says in words why the cluster makes no progress.
     pub fn status(&self) -> Status {
         assert_outside();
-        self.common.status()
+        self.shared.status()
     }
 
     /// Returns the channel of events, such as changes of the leader. It ends when the server stops, also
@@ -247,38 +228,17 @@ impl<M: StateMachine> Replica<M> {
         &self.events
     }
 
-    /// Stops the server, and waits until it has ended. A leader hands over first, for at most half a
-    /// second. Later calls fail with `Stopped`.
+    /// Stops the server, and waits until it has ended. A leader first transfers its leadership, for at
+    /// most one election timeout. Later calls fail with `Stopped`.
     ///
-    /// If the disk or the state machine hangs, this returns after three seconds, and the report says so. The
-    /// data folder stays locked until the blocked thread ends.
+    /// If the disk or the state machine hangs, this returns three seconds later, and the report says so. The
+    /// data directory stays locked until the blocked thread ends.
     ///
     /// Dropping the replica does the same.
     pub fn shutdown(&self) -> Report {
         assert_outside();
-        self.stop();
-        Report { failure: self.common.failure.get().map(ToString::to_string) }
-    }
-
-    fn stop(&self) {
-        let _ = self.common.inputs.send(Input::Stop);
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Err(failure)) = threads.take().map(Threads::join) {
-            self.common.fail(failure);
-        }
-    }
-
-    fn wake(&self, must_wake: bool) {
-        if must_wake {
-            // If the engine has ended, so have all calls.
-            let _ = self.common.inputs.send(Input::Wake);
-        }
-    }
-}
-
-impl<M: StateMachine> Drop for Replica<M> {
-    fn drop(&mut self) {
-        self.stop();
+        *self.threads.lock() = None;
+        Report { failure: self.shared.failure().map(ToString::to_string) }
     }
 }
 
@@ -293,7 +253,7 @@ pub struct Report {
 /// A proposed command. Dropping it cancels nothing.
 #[derive(Debug)]
 #[must_use = "the response is lost if this is dropped"]
-pub struct Pending(calls::Pending);
+pub struct Pending(Arc<Slot<Outcome>>);
 
 impl Pending {
     /// Blocks until this server has applied the command, and returns the response.
@@ -305,9 +265,10 @@ impl Pending {
     pub fn wait(self, timeout: Duration) -> Result<Bytes, ProposeError> {
         assert_outside();
         match self.0.wait(timeout) {
-            Ok(Some(response)) => Ok(response),
-            Ok(None) => Err(ProposeError::Stopped),
-            Err(pending) => Err(ProposeError::TimedOut(Self(pending))),
+            Poll::Ready(Some(Outcome::Response(response))) => Ok(response),
+            Poll::Ready(Some(Outcome::ResponseLost)) => Err(ProposeError::ResponseLost),
+            Poll::Ready(None) => Err(ProposeError::Stopped),
+            Poll::Pending => Err(ProposeError::TimedOut(self)),
         }
     }
 }

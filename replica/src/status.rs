@@ -27,14 +27,21 @@ pub struct Status {
     pub pending: usize,
     /// The other servers. Only a leader knows them; on other servers, the list is empty.
     pub peers: Vec<PeerStatus>,
-    /// The servers that a change of the members adds at the moment. They must run.
-    pub adding: Vec<Pid>,
+    /// The committed members, in the order of their pids.
+    pub members: Vec<MemberStatus>,
+    /// The servers that the cluster shall consist of.
+    pub target: Vec<Pid>,
+    /// What the next step of a membership change waits for, or `None` if no change is under way.
+    pub waiting: Option<Waiting>,
+    /// The servers that this process's configuration describes differently than the cluster's log: with another url,
+    /// with other keys, or not at all.
+    pub config_mismatches: Vec<Pid>,
     /// The servers whose state machine has responded differently than those of the others, since this process
-    /// has started: see [`Event::Difference`](crate::Event::Difference).
+    /// has started: see [`Event::Divergence`](crate::Event::Divergence).
     ///
     /// If this server differs from a majority, it is in the list itself. With two servers, each one lists the
     /// other.
-    pub differing: Vec<Pid>,
+    pub diverged: Vec<Pid>,
     /// Why this server makes no progress.
     pub problem: Option<Problem>,
 }
@@ -44,15 +51,41 @@ pub struct Status {
 #[non_exhaustive]
 pub enum Role {
     /// Belongs to no cluster yet.
-    Newcomer,
+    Joining,
+    /// Receives the log, and has no vote.
+    Learner,
     /// Applies what the leader has committed.
     Follower,
-    /// Stands for election.
+    /// Campaigns for the leadership.
     Candidate,
     /// Orders the commands.
     Leader,
     /// Has stopped. All calls fail.
     Stopped,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// The server.
+    pub pid: Pid,
+    /// Whether it counts for a majority. A new member is a learner until it has caught up.
+    pub voter: bool,
+}
+
+/// What the next step of a membership change waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Waiting {
+    /// These servers must start, and ask to join.
+    ToJoin(Vec<Pid>),
+    /// These learners must catch up with the leader.
+    ToCatchUp(Vec<Pid>),
+    /// The leader must remove these servers. If this lasts, its own status says why.
+    ToLeave(Vec<Pid>),
+    /// The step would leave no working majority, since these servers do not write the leader's entries.
+    ForQuorum(Vec<Pid>),
 }
 
 /// What a leader knows of another server.
@@ -64,9 +97,9 @@ pub struct PeerStatus {
     /// The server has all entries up to this index on its disk.
     pub durable: u64,
     /// How long the server has not answered.
-    pub silence: Duration,
+    pub since_last_contact: Duration,
     /// The server gets a snapshot, since the log no longer has the entries that it needs.
-    pub gets_snapshot: bool,
+    pub needs_snapshot: bool,
 }
 
 /// Why a server makes no progress.
@@ -79,9 +112,16 @@ pub enum Problem {
     /// These servers have another list of servers in their configuration.
     OtherConfiguration(Vec<Pid>),
     /// This server waits until the leader adds it to the cluster.
-    NotMember,
+    Joining,
+    /// The cluster does not list this server. Add it with [`reconfigure`](crate::Replica::reconfigure).
+    NotListed,
+    /// This server cannot join, since the cluster has no leader. The other voters must be a majority without it.
+    NoLeaderToJoin,
+    /// No listed server has a cluster, and some must not bootstrap one. They are
+    /// [join-only](crate::Builder::join_only), or their data directories were damaged.
+    NoClusterToJoin,
     /// These servers belong to another cluster.
-    OtherCluster(Vec<Pid>),
+    ForeignCluster(Vec<Pid>),
     /// There is no leader, and this server does not reach these servers, not even through others. Without
     /// them there is no majority.
     Unreachable(Vec<Pid>),
@@ -92,10 +132,10 @@ pub enum Problem {
     NoMajority(Vec<Pid>),
     /// This leader sends no new commits. Its own status says why: it may first send a snapshot.
     LeaderStalled(Pid),
-    /// The disk of this server is full or hangs.
+    /// The disk of this server is very slow, or hangs.
     DiskStalled,
-    /// The disk has lost entries. The server does not vote until a leader has sent them again.
-    LostEntries,
+    /// The log cannot be written for this reason, such as a full disk. The server keeps trying.
+    WriteFailed(String),
     /// The state machine restores a snapshot.
     Restoring,
     /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
@@ -107,10 +147,9 @@ pub enum Problem {
 }
 
 impl Status {
-    /// Returns the state of a server that has stopped for this reason.
-    pub(crate) fn stopped(reason: String) -> Self {
+    pub(crate) fn new(role: Role) -> Self {
         Self {
-            role: Role::Stopped,
+            role,
             leader: None,
             term: 0,
             committed: 0,
@@ -118,9 +157,12 @@ impl Status {
             snapshot: 0,
             pending: 0,
             peers: Vec::new(),
-            adding: Vec::new(),
-            differing: Vec::new(),
-            problem: Some(Problem::Stopped(reason)),
+            members: Vec::new(),
+            target: Vec::new(),
+            waiting: None,
+            config_mismatches: Vec::new(),
+            diverged: Vec::new(),
+            problem: None,
         }
     }
 }
@@ -135,21 +177,44 @@ impl fmt::Display for Status {
         }
         if self.problem.is_none() {
             write!(f, ", {} entries committed, {} applied", self.committed, self.applied)?;
-            if !self.adding.is_empty() {
-                write!(f, ", waits for {} to run and catch up", list(&self.adding))?;
-            }
         }
-        for peer in self.peers.iter().filter(|peer| peer.silence.as_secs() > 0) {
-            write!(f, "; server {} has not answered for {} s", peer.pid, peer.silence.as_secs())?;
+        if let Some(waiting) = &self.waiting {
+            write!(f, "; the membership change {waiting}")?;
         }
-        if !self.differing.is_empty() {
+        if !self.config_mismatches.is_empty() {
+            let servers = list(&self.config_mismatches);
+            write!(
+                f,
+                "; the configuration file at the start differs from the cluster's for {servers}"
+            )?;
+        }
+        for peer in self.peers.iter().filter(|peer| peer.since_last_contact.as_secs() > 0) {
+            write!(
+                f,
+                "; server {} has not answered for {} s",
+                peer.pid,
+                peer.since_last_contact.as_secs()
+            )?;
+        }
+        if !self.diverged.is_empty() {
             write!(
                 f,
                 "; `apply` is not deterministic: other responses at {}",
-                list(&self.differing)
+                list(&self.diverged)
             )?;
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for Waiting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ToJoin(pids) => write!(f, "waits for {} to start and join", list(pids)),
+            Self::ToCatchUp(pids) => write!(f, "waits for {} to catch up", list(pids)),
+            Self::ToLeave(pids) => write!(f, "waits for the removal of {}", list(pids)),
+            Self::ForQuorum(pids) => write!(f, "needs {} to keep a majority", list(pids)),
+        }
     }
 }
 
@@ -163,11 +228,16 @@ impl fmt::Display for Problem {
             Self::OtherConfiguration(pids) => {
                 write!(f, "the configuration lists other servers than that of {}", list(pids))
             }
-            Self::NotMember => {
-                f.write_str("waits until the leader adds this server to the cluster")
-            }
-            Self::OtherCluster(pids) => {
-                write!(f, "the data folder belongs to another cluster than that of {}", list(pids))
+            Self::Joining => f.write_str("waits until the leader adds this server to the cluster"),
+            Self::NotListed => f.write_str("the cluster does not list this server; add it with `reconfigure`"),
+            Self::NoLeaderToJoin => f.write_str(
+                "cannot join: the cluster has no leader; a majority of its voters must run with their data",
+            ),
+            Self::NoClusterToJoin => f.write_str(
+                "cannot join: no listed server has a cluster, and join-only or damaged servers bootstrap none",
+            ),
+            Self::ForeignCluster(pids) => {
+                write!(f, "the data directory belongs to another cluster than that of {}", list(pids))
             }
             Self::Unreachable(pids) => {
                 write!(f, "no leader: this server has no connection with {}; check them, the network, and that the configuration lists all members", list(pids))
@@ -181,10 +251,8 @@ impl fmt::Display for Problem {
             Self::LeaderStalled(pid) => {
                 write!(f, "waits for entries or a snapshot from server {pid}; if this lasts, see its status")
             }
-            Self::DiskStalled => f.write_str("the disk is full or hangs; free some space, or check it"),
-            Self::LostEntries => f.write_str(
-                "the disk has lost entries; this server does not vote until a leader has sent them again",
-            ),
+            Self::DiskStalled => f.write_str("the disk is very slow, or hangs; check it"),
+            Self::WriteFailed(cause) => write!(f, "cannot write the log, and keeps trying: {cause}"),
             Self::Restoring => f.write_str("the state machine restores a snapshot"),
             Self::StateMachineStalled => f.write_str(
                 "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",

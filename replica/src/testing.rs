@@ -44,6 +44,7 @@
 //! [`explore`] does this for many seeds, with random commands and faults.
 
 #![allow(clippy::panic, clippy::expect_used, reason = "a test that goes wrong must panic")]
+#![cfg_attr(not(test), allow(dead_code, reason = "the tests of this library use more of it"))]
 
 mod agenda;
 mod cluster;
@@ -52,6 +53,7 @@ mod faults;
 mod network;
 mod process;
 mod recorded;
+mod server;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -33,6 +33,9 @@ pub(crate) struct Connector {
     state: State,
     /// How long the peer may confirm nothing before its connection is replaced.
     patience: Duration,
+    /// How long it took to make the connection. The peer may need as long for its own one, and can
+    /// confirm nothing before.
+    setup_time: Duration,
     reconnect_grace: Duration,
     /// How many attempts and connections in a row did not reach the peer.
     failures: u32,
@@ -69,6 +72,7 @@ impl Connector {
             patience: patience.max(outlet.repair_time()),
             outlet,
             state: State::Waiting { tried: now, until: now },
+            setup_time: Duration::ZERO,
             reconnect_grace: limits.reconnect_grace,
             failures: 0,
             silent: 0,
@@ -109,7 +113,11 @@ impl Connector {
         }
         let event = self.outlet.poll(now)?;
         match (event, self.state) {
-            (ConnectionEvent::Made, _) => {
+            (ConnectionEvent::Made, state) => {
+                if let State::Trying { since } = state {
+                    let longest = self.patience * (1 << DOUBLINGS);
+                    self.setup_time = now.saturating_sub(since).min(longest);
+                }
                 self.refuses_since = None;
                 self.state = State::Connected { since: now };
             }
@@ -167,7 +175,7 @@ impl Connector {
 
     /// Returns when to replace a connection if `evidence` remains the last sign that it works.
     fn silent_at(&self, since: Duration, evidence: Duration) -> Duration {
-        evidence.max(since) + self.patience * (1 << self.silent.min(DOUBLINGS))
+        evidence.max(since + self.setup_time) + self.patience * (1 << self.silent.min(DOUBLINGS))
     }
 
     /// Returns how long the peer has refused connections since it closed a working one.

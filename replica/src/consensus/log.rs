@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::entry::{LogEntry, Payload, Position, Timestamp};
+use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::id::LogId;
 use crate::membership::Membership;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Log {
     /// The entry before the first one in memory.
-    start: Position,
+    start: LogId,
     start_time: Timestamp,
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
@@ -19,14 +20,20 @@ pub(crate) struct Log {
     memberships: Vec<(u64, Arc<Membership>)>,
 }
 
+impl Default for Log {
+    fn default() -> Self {
+        Self::after(LogId::default(), Timestamp::default(), Arc::default())
+    }
+}
+
 impl Log {
     /// Returns a log without entries that continues after a snapshot.
-    pub(crate) fn after(start: Position, time: Timestamp, membership: Arc<Membership>) -> Self {
+    pub(crate) fn after(start: LogId, time: Timestamp, membership: Arc<Membership>) -> Self {
         let memberships = vec![(start.index, membership)];
         Self { start, start_time: time, entries: VecDeque::new(), size: 0, memberships }
     }
 
-    pub(crate) fn start(&self) -> Position {
+    pub(crate) fn start(&self) -> LogId {
         self.start
     }
 
@@ -41,8 +48,8 @@ impl Log {
         count.saturating_mul(self.size / self.entries.len().max(1))
     }
 
-    pub(crate) fn last(&self) -> Position {
-        self.entries.back().map_or(self.start, |entry| entry.at)
+    pub(crate) fn last(&self) -> LogId {
+        self.entries.back().map_or(self.start, |entry| entry.id)
     }
 
     pub(crate) fn last_time(&self) -> Timestamp {
@@ -54,12 +61,18 @@ impl Log {
         if index == self.start.index {
             return Some(self.start.term);
         }
-        self.get(index).map(|entry| entry.at.term)
+        self.get(index).map(|entry| entry.id.term)
     }
 
-    /// Returns the position of an entry, or `None` if it is not in memory.
-    pub(crate) fn position(&self, index: u64) -> Option<Position> {
-        self.term(index).map(|term| Position { term, index })
+    /// Returns the id of an entry, or `None` if it is not in memory.
+    pub(super) fn id(&self, index: u64) -> Option<LogId> {
+        self.term(index).map(|term| LogId { term, index })
+    }
+
+    /// Returns whether the log has an entry of a leader. Compacted entries are committed, so they match
+    /// (Ongaro's thesis, §3.6).
+    pub(super) fn matches(&self, id: LogId) -> bool {
+        id.index < self.start.index || self.id(id.index) == Some(id)
     }
 
     pub(crate) fn get(&self, index: u64) -> Option<&LogEntry> {
@@ -68,19 +81,19 @@ impl Log {
     }
 
     /// Returns the entries from an index on.
-    pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
+    pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
         let offset = index.saturating_sub(self.start.index + 1);
         let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(self.entries.len());
         self.entries.range(offset..)
     }
 
-    /// Returns the last position where this log can agree with another one that has `other`. It is not
+    /// Returns the last entry where this log can agree with another one that has `other`. It is not
     /// after `other`, and its term is not greater. Returns `None` if it is not in memory.
-    pub(crate) fn agreement(&self, other: Position) -> Option<Position> {
-        let can_agree = |at: Position| at.index <= other.index && at.term <= other.term;
-        let count = self.entries.partition_point(|entry| can_agree(entry.at));
+    pub(super) fn find_conflict(&self, other: LogId) -> Option<LogId> {
+        let can_agree = |id: LogId| id.index <= other.index && id.term <= other.term;
+        let count = self.entries.partition_point(|entry| can_agree(entry.id));
         match count.checked_sub(1) {
-            Some(last) => self.entries.get(last).map(|entry| entry.at),
+            Some(last) => self.entries.get(last).map(|entry| entry.id),
             None => Some(self.start).filter(|start| can_agree(*start)),
         }
     }
@@ -103,30 +116,30 @@ impl Log {
 
     /// Adds an entry at the end.
     pub(crate) fn push(&mut self, entry: LogEntry) {
-        debug_assert_eq!(entry.at.index, self.last().index + 1);
+        debug_assert_eq!(entry.id.index, self.last().index + 1);
         if let Payload::Membership(membership) = &entry.payload {
-            self.memberships.push((entry.at.index, Arc::clone(membership)));
+            self.memberships.push((entry.id.index, Arc::clone(membership)));
         }
         self.size += entry.size();
         self.entries.push_back(entry);
     }
 
     /// Removes the entries from an index on.
-    pub(crate) fn truncate(&mut self, from: u64) {
-        while self.entries.back().is_some_and(|entry| entry.at.index >= from) {
+    pub(super) fn truncate(&mut self, from: u64) {
+        while self.entries.back().is_some_and(|entry| entry.id.index >= from) {
             self.size -= self.entries.pop_back().map_or(0, |entry| entry.size());
         }
         let keeps = self.memberships.iter().filter(|(index, _)| *index < from).count();
         self.memberships.truncate(keeps.max(1));
     }
 
-    /// Forgets entries up to an index, as long as all entries take more than `keep` bytes.
-    pub(crate) fn compact(&mut self, to: u64, keep: usize) {
-        while let Some(first) = self.entries.front().filter(|entry| entry.at.index <= to) {
-            if self.size <= keep {
+    /// Forgets entries up to an index, as long as all entries take more than `keep_bytes`.
+    pub(super) fn compact(&mut self, to: u64, keep_bytes: usize) {
+        while let Some(first) = self.entries.front().filter(|entry| entry.id.index <= to) {
+            if self.size <= keep_bytes {
                 break;
             }
-            (self.start, self.start_time) = (first.at, first.time);
+            (self.start, self.start_time) = (first.id, first.time);
             self.size -= first.size();
             self.entries.pop_front();
         }
@@ -142,39 +155,39 @@ mod tests {
 
     /// Returns a log with entries of these terms.
     fn log(terms: &[u64]) -> Log {
-        let mut log = Log::after(Position::default(), Timestamp(0), Arc::default());
+        let mut log = Log::default();
         for (index, &term) in (1..).zip(terms) {
-            let at = Position { term, index };
-            log.push(LogEntry { at, time: Timestamp(index), payload: Payload::Empty });
+            let id = LogId { term, index };
+            log.push(LogEntry { id, time: Timestamp(index), payload: Payload::Noop });
         }
         log
     }
 
-    fn at(term: u64, index: u64) -> Position {
-        Position { term, index }
+    fn id(term: u64, index: u64) -> LogId {
+        LogId { term, index }
     }
 
     #[test]
-    fn agreement_skips_entries_of_later_terms() {
+    fn find_conflict_skips_entries_of_later_terms() {
         let log = log(&[1, 1, 2, 2, 4, 4]);
-        assert_eq!(log.agreement(at(3, 5)), Some(at(2, 4)));
-        assert_eq!(log.agreement(at(4, 5)), Some(at(4, 5)));
-        assert_eq!(log.agreement(at(1, 9)), Some(at(1, 2)));
-        assert_eq!(log.agreement(at(0, 9)), Some(at(0, 0)));
+        assert_eq!(log.find_conflict(id(3, 5)), Some(id(2, 4)));
+        assert_eq!(log.find_conflict(id(4, 5)), Some(id(4, 5)));
+        assert_eq!(log.find_conflict(id(1, 9)), Some(id(1, 2)));
+        assert_eq!(log.find_conflict(id(0, 9)), Some(id(0, 0)));
     }
 
     #[test]
-    fn a_compacted_log_still_knows_the_position_before_its_first_entry() {
+    fn a_compacted_log_still_knows_the_id_before_its_first_entry() {
         let mut log = log(&[1, 1, 2, 2]);
         log.compact(3, 0);
-        assert_eq!((log.start(), log.last(), log.last_time()), (at(2, 3), at(2, 4), Timestamp(4)));
+        assert_eq!((log.start(), log.last(), log.last_time()), (id(2, 3), id(2, 4), Timestamp(4)));
         assert_eq!(
             (log.term(2), log.term(3), log.term(4), log.term(5)),
             (None, Some(2), Some(2), None)
         );
-        assert_eq!(log.agreement(at(1, 9)), None, "before the first entry in memory");
+        assert_eq!(log.find_conflict(id(1, 9)), None, "before the first entry in memory");
         log.compact(4, 0);
-        assert_eq!((log.last(), log.last_time()), (at(2, 4), Timestamp(4)));
+        assert_eq!((log.last(), log.last_time()), (id(2, 4), Timestamp(4)));
     }
 
     #[test]
@@ -182,8 +195,8 @@ mod tests {
         let mut log = log(&[1, 1]);
         let members = |cluster| Arc::new(Membership { cluster, ..Membership::default() });
         for (index, cluster) in [(3, 30), (4, 40)] {
-            let payload = Payload::Membership(members(crate::membership::ClusterId(cluster)));
-            log.push(LogEntry { at: at(1, index), time: Timestamp(0), payload });
+            let payload = Payload::Membership(members(crate::id::ClusterId(cluster)));
+            log.push(LogEntry { id: id(1, index), time: Timestamp(0), payload });
         }
         assert_eq!((log.membership().cluster.0, log.membership_index()), (40, 4));
         assert_eq!(log.membership_at(3).cluster.0, 30);
@@ -191,6 +204,6 @@ mod tests {
         assert_eq!((log.membership().cluster.0, log.membership_index()), (30, 3));
         log.compact(3, 0);
         assert_eq!(log.membership().cluster.0, 30);
-        assert_eq!(log.last(), at(1, 3));
+        assert_eq!(log.last(), id(1, 3));
     }
 }

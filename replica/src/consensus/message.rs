@@ -1,95 +1,135 @@
 //! The messages between the members of a cluster.
 
-use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
 
-use crate::entry::{LogEntry, Position};
-use crate::membership::DiskId;
+use crate::entry::{LogEntry, Payload};
+use crate::id::{LogId, MemberId};
 
-/// A server and its data folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Sender {
-    pub pid: Pid,
-    pub disk: DiskId,
-}
+/// No real term or index is greater. The limit keeps all arithmetic far from an overflow.
+pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// One message raises the term of a member by at most this much.
+pub(super) const MAX_TERM_STEP: u64 = 1 << 32;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Message {
-    /// The sender's term.
+    /// The sender's current term, also in a `PreVote`.
     pub term: u64,
     pub body: Body,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Body {
-    VoteRequest(VoteRequest),
-    VoteReply(VoteReply),
-    /// Appends entries to the log of a follower. Without entries, it is a heartbeat.
-    Append {
-        /// The last round of heartbeats that the leader has begun.
-        round: u64,
-        /// The position before the first entry. The follower must have it.
-        previous: Position,
+    RequestVote {
+        kind: VoteKind,
+        /// The candidate's last entry.
+        last: LogId,
+    },
+    RequestVoteResponse {
+        kind: VoteKind,
+        /// The term of the request.
+        term: u64,
+        is_granted: bool,
+    },
+    /// Appends entries after `previous`. Without entries, it probes whether the follower has `previous`.
+    AppendEntries {
+        /// Grows each time that the leader goes back in its log for this follower.
+        attempt: u64,
+        previous: LogId,
         entries: Vec<LogEntry>,
-        /// All entries up to this index are committed.
         commit: u64,
     },
-    /// The follower has the previous position of an `Append`.
-    Appended {
-        round: u64,
-        /// The follower has all entries up to this index on its disk.
-        durable: u64,
-        /// The follower has received all entries up to this index.
+    AppendEntriesResponse {
+        /// The index at which the request ended.
         received: u64,
+        /// The follower acknowledges that its disk has the log up to this entry.
+        durable: LogId,
     },
-    /// The follower does not have the previous position of an `Append`.
-    Diverged {
+    /// The follower lacks the previous entry of an `AppendEntries`.
+    AppendEntriesRejected {
+        attempt: u64,
+        /// The follower's last entry at which the two logs can agree.
+        hint: LogId,
+    },
+    Heartbeat {
+        /// A response confirms that the sender still led when this round began.
         round: u64,
-        /// The last position in the follower's log where the two logs can agree.
-        hint: Position,
+        /// The last entry that the follower has acknowledged to this leader.
+        matched: LogId,
+        commit: u64,
+    },
+    HeartbeatResponse {
+        round: u64,
+        /// The last entry on the follower's disk. It is an acknowledgement if the leader has it too.
+        durable: LogId,
+    },
+    /// The follower lacks the matched entry of a `Heartbeat`.
+    HeartbeatRejected {
+        /// The index of that entry.
+        missing: u64,
+        /// The follower's last compacted entry.
+        start: LogId,
     },
     /// Tells a former leader that its term is over.
-    Outdated,
+    StaleTerm,
     /// Asks the leader up to which index a read must see the log.
-    ReadRequest {
-        id: u64,
+    ReadIndex {
+        id: ReadId,
     },
-    /// All reads that were begun before the request with this id must see the log up to this index.
-    ReadReply {
-        id: u64,
+    ReadIndexResponse {
+        id: ReadId,
         index: u64,
     },
-    /// Asks the leader to hand over its leadership.
-    TransferRequest {
-        to_pid: Pid,
+    /// Asks the leader to transfer its leadership.
+    TransferLeader {
+        to: MemberId,
     },
-    /// Asks a follower to stand for election at once.
-    StandNow,
+    /// Asks a follower to campaign at once (Ongaro's thesis, §3.10).
+    TimeoutNow,
 }
 
-/// A candidate asks twice. Only a candidate that would win begins a new term. So a server that was
-/// cut off does not disturb the others when it returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Ballot {
-    /// Asks whether the voter would vote for the candidate. Changes nothing at the voter.
-    Preliminary,
-    Binding,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum VoteKind {
+    /// Asks whether the voter would grant its vote in the next term (Ongaro's thesis, §9.6).
+    PreVote,
+    Vote,
+    /// A `Vote` after `TimeoutNow`. Voters grant it even if they hear a leader (Ongaro's thesis, §4.2.3).
+    Transfer,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct VoteRequest {
-    pub ballot: Ballot,
-    /// The term that the candidate would lead.
-    pub term: u64,
-    /// The last entry of the candidate.
-    pub last: Position,
-    /// The leader asked the candidate to stand, so the voters need not protect the leader.
-    pub is_transfer: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct ReadId {
+    /// A random number of the process. A late response to an earlier process must confirm nothing.
+    #[serde(with = "postcard::fixint::le")]
+    pub nonce: u64,
+    pub number: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct VoteReply {
-    pub ballot: Ballot,
-    /// The term of the request.
-    pub term: u64,
-    pub is_granted: bool,
+impl Message {
+    /// Checks everything that does not depend on the state of the receiver.
+    pub(super) fn is_valid(&self) -> bool {
+        let last = match &self.body {
+            Body::RequestVote { last, .. } | Body::Heartbeat { matched: last, .. } => Some(*last),
+            Body::AppendEntries { previous, entries, .. } => entries
+                .iter()
+                .try_fold(*previous, |last, entry| can_follow(last, entry).then_some(entry.id)),
+            _ => Some(LogId::default()),
+        };
+        self.term <= MAX_NUMBER && last.is_some_and(|last| last.term <= self.term)
+    }
+}
+
+impl Body {
+    /// Returns whether the sender claims to lead the term of the message.
+    pub(super) fn is_from_leader(&self) -> bool {
+        matches!(self, Self::AppendEntries { .. } | Self::Heartbeat { .. } | Self::TimeoutNow)
+    }
+}
+
+fn can_follow(previous: LogId, entry: &LogEntry) -> bool {
+    let lacks_voters =
+        matches!(&entry.payload, Payload::Membership(next) if next.voters().next().is_none());
+    previous.index.checked_add(1) == Some(entry.id.index)
+        && previous.term <= entry.id.term
+        && !lacks_voters
 }

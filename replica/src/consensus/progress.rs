@@ -1,192 +1,226 @@
-//! What a leader knows of a follower.
+//! The leader's side of log replication to one follower (Ongaro's thesis, §3.5 and §10.2.2).
+//!
+//! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
+//! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raft_cluster::Pid;
+use super::message::Body;
+use super::node::Node;
+use crate::entry::LogEntry;
+use crate::id::{LogId, MemberId};
 
-use crate::consensus::Settings;
-use crate::consensus::log::Log;
-use crate::entry::{LogEntry, Position};
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
-    /// The follower has all entries up to this index on its disk.
-    pub matched: u64,
-    /// The next entry to send.
-    next: u64,
-    mode: Mode,
-    /// The first round that asked whether the logs agree before `next`. Earlier answers are too old.
-    asked: u64,
-    /// The entries that the follower has not acknowledged, by message: the index of the last one, and
-    /// their size.
-    in_flight: VecDeque<(u64, usize)>,
-    /// The follower was told that all entries up to this index are committed.
-    told: u64,
+    state: State,
+    /// The last entry that the follower has acknowledged. The term lets heartbeats check it after compaction.
+    matched: LogId,
+    /// The next message continues after this index. It is `nextIndex - 1` in the thesis.
+    sent: u64,
+    /// The greatest value that `sent` has had.
+    max_sent: u64,
+    /// Counts the rewinds. One loss causes many rejections, and only the first one may cause a retransmission.
+    attempt: u64,
+    /// The last index and the size of each unacknowledged message.
+    inflights: VecDeque<(u64, usize)>,
+    inflight_bytes: usize,
+    until_probe: Duration,
+    /// The commit index in the last message.
+    sent_commit: u64,
     /// The last round of heartbeats that the follower has confirmed.
-    pub round: u64,
-    /// How long the follower has not answered.
-    pub silence: Duration,
-    /// How long the follower has acknowledged no entry although some are in flight.
-    stalled: Duration,
+    round: u64,
+    since_last_contact: Duration,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Mode {
-    /// Heartbeats ask whether the logs agree before `next`. Until then, no entries are sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum State {
+    /// The leader sends only probes, until it knows that the follower has the log up to `sent`.
+    #[default]
     Probe,
     /// The leader sends entries as they come.
-    Stream,
-    /// The follower gets a snapshot.
+    Replicate,
+    /// The follower needs compacted entries.
     Snapshot,
+    /// The follower has lost entries that it had acknowledged. It gets only heartbeats, and counts for nothing.
+    RolledBack,
 }
 
 impl Progress {
-    /// Returns the progress of a follower that will be asked in this round whether the logs agree
-    /// before `next`.
-    pub(super) fn new(next: u64, round: u64) -> Self {
-        Self {
-            matched: 0,
-            next,
-            mode: Mode::Probe,
-            asked: round,
-            in_flight: VecDeque::new(),
-            told: 0,
-            round: 0,
-            silence: Duration::ZERO,
-            stalled: Duration::ZERO,
+    /// Returns the progress of a follower that probably has the log up to this index.
+    pub(super) fn new(sent: u64) -> Self {
+        Self { sent, max_sent: sent, ..Self::default() }
+    }
+
+    /// Returns the index up to which the follower has the leader's log on its disk.
+    pub(crate) fn matched(&self) -> u64 {
+        self.matched.index
+    }
+
+    pub(crate) fn since_last_contact(&self) -> Duration {
+        self.since_last_contact
+    }
+
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        self.state == State::Snapshot
+    }
+
+    /// Returns whether the follower provably lacks an entry that it has acknowledged to this leader.
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        self.state == State::RolledBack
+    }
+
+    pub(super) fn round(&self) -> u64 {
+        self.round
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.since_last_contact += elapsed;
+        if let Some(remaining) = self.poll_timeout() {
+            self.until_probe = remaining.saturating_sub(elapsed);
         }
     }
 
-    /// Returns whether the follower gets a snapshot.
-    pub(crate) fn is_in_snapshot(&self) -> bool {
-        self.mode == Mode::Snapshot
+    /// Returns when the next probe is due, if the leader waits for the follower.
+    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+        let is_idle = self.state == State::Replicate && self.matched.index == self.sent;
+        (!is_idle && !self.has_lost_entries()).then_some(self.until_probe)
     }
 
-    /// Lets time pass. Returns whether messages seem to be lost.
-    pub(super) fn advance(&mut self, elapsed: Duration, settings: &Settings) -> bool {
-        self.silence += elapsed;
-        if self.mode == Mode::Stream && !self.in_flight.is_empty() {
-            self.stalled += elapsed;
-        }
-        self.stalled >= settings.election
-    }
-
-    /// Notes that messages may be lost. From this round on, the leader asks how far the follower is.
-    pub(super) fn note_loss(&mut self, round: u64) {
-        if self.mode != Mode::Snapshot {
-            self.probe(self.matched, round);
+    /// Pauses replication. It is unknown which message was lost, so a probe has to find out.
+    pub(super) fn handle_loss(&mut self) {
+        if self.state == State::Replicate {
+            self.state = State::Probe;
         }
     }
 
-    /// Notes that the follower has a snapshot up to an index, or that the attempt has failed.
-    pub(super) fn snapshot_ended(&mut self, received: Option<u64>, round: u64) {
-        if self.mode == Mode::Snapshot {
-            self.probe(self.matched.max(received.unwrap_or(0)), round);
+    pub(super) fn handle_snapshot_sent(&mut self, index: u64) {
+        if self.needs_snapshot() {
+            self.rewind(index);
+            self.until_probe = Duration::ZERO;
         }
     }
 
-    /// Asks from this round on whether the logs agree up to an index.
-    fn probe(&mut self, index: u64, round: u64) {
-        (self.mode, self.next, self.asked) = (Mode::Probe, index + 1, round);
-        self.stalled = Duration::ZERO;
+    pub(super) fn handle_response(&mut self, node: &Node, response: &Body) {
+        match *response {
+            _ if self.has_lost_entries() => return,
+            Body::AppendEntriesResponse { received, durable } => {
+                self.acknowledge(node, received, durable);
+            }
+            Body::AppendEntriesRejected { attempt, hint } => {
+                if attempt == self.attempt && !self.needs_snapshot() {
+                    self.handle_rejection(node, hint);
+                }
+            }
+            Body::HeartbeatResponse { round, durable } => {
+                self.round = self.round.max(round);
+                if node.log.id(durable.index) == Some(durable) {
+                    self.acknowledge(node, durable.index, durable);
+                }
+            }
+            // The heartbeat named the entry, so it left after the acknowledgement. Within a term, only the snapshot of
+            // a later leader can remove such an entry. That snapshot would contradict this log.
+            Body::HeartbeatRejected { missing, start }
+                if (1..=self.matched.index).contains(&missing) && node.log.matches(start) =>
+            {
+                *self = Self { state: State::RolledBack, ..Self::default() };
+            }
+            _ => return,
+        }
+        self.since_last_contact = Duration::ZERO;
     }
 
-    /// Notes any answer to an `Append` of this round.
-    pub(super) fn confirm(&mut self, round: u64) {
-        self.silence = Duration::ZERO;
-        self.round = self.round.max(round);
+    /// Returns the next `AppendEntries` to send.
+    pub(super) fn poll_append(&mut self, node: &Node) -> Option<Body> {
+        if self.sent < node.log.start().index && !self.has_lost_entries() {
+            self.state = State::Snapshot;
+        }
+        // Probes continue during a snapshot. The follower may have more entries than the leader knows.
+        let previous = node.log.id(self.sent).unwrap_or(node.log.start());
+        let entries =
+            if self.state == State::Replicate { self.take_entries(node) } else { Vec::new() };
+        if entries.is_empty() && self.poll_timeout() != Some(Duration::ZERO) {
+            return None;
+        }
+        // A message with entries reveals an earlier loss just as a probe does.
+        self.until_probe = node.config.heartbeat_interval();
+        self.sent_commit = node.commit;
+        Some(Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit })
     }
 
-    pub(super) fn acknowledge(&mut self, round: u64, durable: u64, received: u64) {
-        if durable > self.matched {
+    pub(super) fn heartbeat(&mut self, round: u64, commit: u64) -> Body {
+        self.sent_commit = commit;
+        Body::Heartbeat { round, matched: self.matched, commit }
+    }
+
+    /// Returns whether the follower waits for a commit that it was not told. Other commits can wait for the next message.
+    pub(super) fn awaits_commit(&self, node: &Node, id: MemberId) -> bool {
+        let untold = node.log.entries_from(self.sent_commit + 1);
+        let mut committed = untold.take_while(|entry| entry.id.index <= node.commit);
+        self.state == State::Replicate && committed.any(|entry| entry.is_awaited_by(id))
+    }
+
+    fn acknowledge(&mut self, node: &Node, received: u64, durable: LogId) {
+        // The follower can have committed entries from a snapshot.
+        let possible = durable.index..=self.max_sent.max(node.commit);
+        if !possible.contains(&received)
+            || !node.log.matches(durable)
+            || durable.term > node.state.term
+        {
+            return;
+        }
+        if received >= self.sent.max(node.log.start().index) {
+            (self.state, self.sent) = (State::Replicate, received);
+        }
+        if durable.index > self.matched.index {
             self.matched = durable;
-            self.stalled = Duration::ZERO;
-        }
-        while self.in_flight.front().is_some_and(|(last, _)| *last <= durable) {
-            self.in_flight.pop_front();
-        }
-        if self.mode == Mode::Probe && round >= self.asked {
-            self.mode = Mode::Stream;
-            self.next = received.max(self.matched) + 1;
-            // The others are lost. Entries that wait for a slow disk still limit what is sent.
-            while self.in_flight.back().is_some_and(|(last, _)| *last >= self.next) {
-                self.in_flight.pop_back();
+            let count = self.inflights.partition_point(|(last, _)| *last <= durable.index);
+            self.inflight_bytes -=
+                self.inflights.drain(..count).map(|(_, size)| size).sum::<usize>();
+            if self.state == State::Probe {
+                // The link has room again.
+                self.until_probe = Duration::ZERO;
             }
         }
     }
 
-    /// Handles the answer that the follower has another log. The logs can agree up to `agreement`.
-    /// Returns whether the leader must ask again, in the round `next`.
-    pub(super) fn diverge(&mut self, round: u64, agreement: u64, next: u64) -> bool {
-        if self.mode == Mode::Snapshot || round < self.asked {
-            return false;
+    fn handle_rejection(&mut self, node: &Node, hint: LogId) {
+        let before = self.sent;
+        self.rewind(node.log.find_conflict(hint).map_or(0, |id| id.index).min(before));
+        if node.log.id(self.sent) == Some(hint) {
+            self.state = State::Replicate;
+        } else if self.sent < before {
+            self.until_probe = Duration::ZERO;
         }
-        // Usually the follower has acknowledged nothing after that. But its disk may have lost entries.
-        self.matched = self.matched.min(agreement);
-        self.probe(agreement, next);
-        true
     }
 
-    /// Returns whether the log no longer has the entries that the follower needs. Then it gets a
-    /// snapshot.
-    pub(super) fn begins_snapshot(&mut self, log: &Log) -> bool {
-        if self.mode == Mode::Snapshot && self.matched >= log.start().index {
-            // The follower has more entries than this leader knew.
-            (self.mode, self.next) = (Mode::Stream, self.matched + 1);
-        }
-        if self.mode == Mode::Snapshot || log.term(self.next - 1).is_some() {
-            return false;
-        }
-        self.mode = Mode::Snapshot;
-        self.in_flight.clear();
-        true
+    /// Probes at an index, and regards all later entries as lost.
+    fn rewind(&mut self, index: u64) {
+        (self.state, self.sent) = (State::Probe, index.max(self.matched.index));
+        self.attempt += 1;
+        let count = self.inflights.partition_point(|(last, _)| *last <= self.sent);
+        self.inflight_bytes -= self.inflights.drain(count..).map(|(_, size)| size).sum::<usize>();
     }
 
-    /// Returns the next entries to send, and the position before them.
-    pub(super) fn next_entries(
-        &mut self,
-        log: &Log,
-        commit: u64,
-        settings: &Settings,
-    ) -> Option<(Position, Vec<LogEntry>)> {
-        let in_flight: usize = self.in_flight.iter().map(|(_, size)| size).sum();
-        if self.mode != Mode::Stream || in_flight >= settings.in_flight_bytes {
-            return None;
-        }
-        let previous = log.position(self.next - 1)?;
-        let mut size = 0;
-        let fits = |entry: &&LogEntry| {
-            let is_first = size == 0;
+    /// Returns the entries for the next message, and records them as in flight.
+    fn take_entries(&mut self, node: &Node) -> Vec<LogEntry> {
+        let room = node.config.max_inflight_bytes.saturating_sub(self.inflight_bytes);
+        let mut limit = if self.inflights.is_empty() { usize::MAX } else { room };
+        let (mut entries, mut size) = (Vec::new(), 0);
+        for entry in node.log.entries_from(self.sent + 1) {
+            if size + entry.size() > limit {
+                break;
+            }
             size += entry.size();
-            is_first || size <= settings.append_bytes
-        };
-        let entries: Vec<_> = log.from(self.next).take_while(fits).cloned().collect();
-        let last = entries.last()?.at.index;
-        self.in_flight.push_back((last, entries.iter().map(LogEntry::size).sum()));
-        (self.next, self.told) = (last + 1, commit);
-        Some((previous, entries))
-    }
-
-    /// Returns the position that a heartbeat asks for.
-    pub(super) fn heartbeat(&mut self, log: &Log, commit: u64) -> Position {
-        self.told = commit;
-        let index = match self.mode {
-            Mode::Probe => self.next - 1,
-            Mode::Stream => self.matched,
-            Mode::Snapshot => log.start().index,
-        };
-        // All logs agree at the position 0.
-        log.position(index).unwrap_or_default()
-    }
-
-    /// Returns whether the follower waits to learn that an entry was committed. It learns of others with
-    /// the next entries or heartbeat.
-    pub(super) fn must_learn(&self, pid: Pid, log: &Log, commit: u64) -> bool {
-        let is_committed = |entry: &&LogEntry| entry.at.index <= commit;
-        let mut news = log.from(self.told + 1).take_while(is_committed);
-        let member = log.membership().members.get(&pid);
-        let member = member.filter(|_| self.mode == Mode::Stream);
-        member.is_some_and(|member| news.any(|entry| entry.concerns(member.disk)))
+            entries.push(entry.clone());
+            limit = room.min(node.config.max_append_bytes);
+        }
+        if let Some(last) = entries.last() {
+            self.sent = last.id.index;
+            self.max_sent = self.max_sent.max(self.sent);
+            self.inflights.push_back((self.sent, size));
+            self.inflight_bytes += size;
+        }
+        entries
     }
 }

@@ -3,10 +3,18 @@
 mod audit;
 mod cluster;
 mod disk;
-pub(crate) mod elections;
+mod elections;
 mod exploration;
-pub(crate) mod membership;
+mod membership;
 mod model;
-pub(crate) mod reads;
-pub(crate) mod replication;
+mod reads;
+mod replication;
+mod rollback;
 mod steps;
+mod timed;
+mod timing;
+mod validation;
+
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);

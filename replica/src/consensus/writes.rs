@@ -1,115 +1,142 @@
-//! Which changes of the state are on the disk.
+//! Tracks which changes are on the disk. The protocol continues during a write (Ongaro's thesis, §10.2.1).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::rules::Rule;
+use super::log::Log;
+use super::message::Message;
+use crate::entry::{HardState, LogEntry};
+use crate::id::MemberId;
 
-/// The writes that are under way. They end in order.
+/// A disk lags if a write takes this many times as long as on a quorum. Equal disks can differ by a factor of two,
+/// since a write may have to wait for the one before it.
+const LAG_FACTOR: u32 = 4;
+
+/// Changes for the disk. Writes must complete in order, and entries must not become durable before the state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Writes {
-    /// The number of the next write.
-    next: u64,
-    /// The numbers of the writes that have not ended, each with the last entry of the log after it.
-    under_way: VecDeque<(u64, u64)>,
-    /// All entries up to this index are on the disk.
+pub(crate) struct Write {
+    pub number: u64,
+    pub state: HardState,
+    /// New entries. They replace everything from the index of the first one on.
+    pub entries: Vec<LogEntry>,
+    /// Messages to send when the write is durable.
+    pub then: Vec<(MemberId, Message)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Writes {
+    /// The number of the last write.
+    number: u64,
+    in_flight: VecDeque<InFlight>,
     durable: u64,
-    /// How long no write has ended although one is under way.
-    stalled: Duration,
+    durable_state: HardState,
+    /// The messages for the next write.
+    deferred: Vec<(MemberId, Message)>,
+    /// Runs while a write is in flight.
+    clock: Duration,
+    last_completed_at: Duration,
+    latency: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct InFlight {
+    number: u64,
+    state: HardState,
+    /// After this write, the disk has the current log up to this index.
+    last: u64,
+    began_at: Duration,
+    /// How long a quorum of followers took to write the same entries.
+    quorum_latency: Option<Duration>,
 }
 
 impl Writes {
-    pub(crate) fn new(durable: u64) -> Self {
-        Self { next: 1, under_way: VecDeque::new(), durable, stalled: Duration::ZERO }
+    pub(super) fn new(durable_state: HardState, durable: u64) -> Self {
+        Self { durable, durable_state, ..Self::default() }
     }
 
-    /// Returns the number of the next write.
-    pub(crate) fn next(&self) -> u64 {
-        self.next
-    }
-
-    pub(crate) fn durable(&self) -> u64 {
+    /// Returns the index up to which the disk has the current log.
+    pub(super) fn durable(&self) -> u64 {
         self.durable
     }
 
-    /// Returns whether a write has ended.
-    pub(crate) fn has_ended(&self, number: u64) -> bool {
-        number < self.next && self.under_way.front().is_none_or(|(first, _)| number < *first)
+    pub(super) fn durable_state(&self) -> HardState {
+        self.durable_state
     }
 
-    pub(crate) fn stalled(&self) -> Duration {
-        self.stalled
+    /// Returns the index up to which the log is durable or in flight.
+    pub(super) fn submitted(&self) -> u64 {
+        self.in_flight.back().map_or(self.durable, |write| write.last)
     }
 
-    /// Begins a write after which `last` is the last entry. Returns its number.
-    pub(crate) fn begin(&mut self, last: u64) -> u64 {
-        let number = self.next;
-        self.next += 1;
-        self.under_way.push_back((number, last));
-        number
+    pub(super) fn stalled_for(&self) -> Duration {
+        self.clock - self.last_completed_at
     }
 
-    /// Notes that the entries from an index on are replaced by others.
-    ///
-    /// Writes that are under way still end with the old entries. So they no longer count for them.
-    pub(crate) fn replace(&mut self, from: u64) {
+    /// Returns how long the last write took, or the current one if that is longer.
+    pub(super) fn latency(&self) -> Duration {
+        self.latency.max(self.stalled_for())
+    }
+
+    /// Returns whether the disk has stalled for this time, on entries that a quorum has written much faster.
+    pub(super) fn lags_behind_quorum(&self, limit: Duration) -> bool {
+        let quorum_latency = self.in_flight.front().and_then(|write| write.quorum_latency);
+        quorum_latency.is_some_and(|latency| self.stalled_for() >= limit.max(LAG_FACTOR * latency))
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        if !self.in_flight.is_empty() {
+            self.clock += elapsed;
+        }
+    }
+
+    pub(super) fn defer(&mut self, to: MemberId, message: Message) {
+        self.deferred.push((to, message));
+    }
+
+    /// Returns a write with all changes since the last one.
+    pub(super) fn poll(&mut self, state: HardState, log: &Log) -> Option<Write> {
+        let entries: Vec<_> = log.entries_from(self.submitted() + 1).cloned().collect();
+        let submitted_state = self.in_flight.back().map_or(self.durable_state, |write| write.state);
+        if entries.is_empty() && state == submitted_state {
+            return None;
+        }
+        self.number += 1;
+        let (number, last, began_at) = (self.number, log.last().index, self.clock);
+        self.in_flight.push_back(InFlight { number, state, last, began_at, quorum_latency: None });
+        // A later term may have replaced the vote or the entries that an earlier message reports.
+        let then =
+            self.deferred.drain(..).filter(|(_, message)| message.term == state.term).collect();
+        Some(Write { number, state, entries, then })
+    }
+
+    /// Notes that all writes up to a number are durable.
+    pub(super) fn complete(&mut self, number: u64) {
+        let count = self.in_flight.partition_point(|write| write.number <= number);
+        for write in self.in_flight.drain(..count) {
+            (self.durable, self.durable_state) = (write.last, write.state);
+            (self.latency, self.last_completed_at) = (self.clock - write.began_at, self.clock);
+        }
+    }
+
+    /// Notes that a quorum has written the entries up to an index.
+    pub(super) fn handle_commit(&mut self, index: u64) {
+        let known = self.in_flight.partition_point(|write| write.quorum_latency.is_some());
+        for write in self.in_flight.range_mut(known..).take_while(|write| write.last <= index) {
+            write.quorum_latency = Some(self.clock - write.began_at);
+        }
+    }
+
+    /// Notes that the entries from an index on are replaced. The writes in flight do not count for the new ones.
+    pub(super) fn truncate(&mut self, from: u64) {
         self.durable = self.durable.min(from - 1);
-        if Rule::ForgetReplacedEntries.is_off() {
-            return;
-        }
-        for (_, last) in &mut self.under_way {
-            *last = (*last).min(from - 1);
+        for write in self.in_flight.iter_mut().rev().take_while(|write| write.last >= from) {
+            write.last = from - 1;
         }
     }
 
-    /// Notes that the log on the disk ends with this entry, after a snapshot has replaced it.
-    pub(crate) fn reset(&mut self, durable: u64) {
-        self.durable = durable;
-        for (_, last) in &mut self.under_way {
-            *last = durable;
-        }
-    }
-
-    /// Notes that all writes up to a number have ended.
-    pub(crate) fn end(&mut self, number: u64) {
-        while let Some(&(_, last)) = self.under_way.front().filter(|(first, _)| *first <= number) {
-            self.under_way.pop_front();
-            self.durable = self.durable.max(last);
-            self.stalled = Duration::ZERO;
-        }
-    }
-
-    /// Numbers the writes that are under way from 1 on. Returns how many have ended.
-    #[cfg(test)]
-    pub(crate) fn renumber(&mut self) -> u64 {
-        let ended = self.under_way.front().map_or(self.next, |(first, _)| *first) - 1;
-        self.next -= ended;
-        self.under_way.iter_mut().for_each(|(number, _)| *number -= ended);
-        ended
-    }
-
-    pub(crate) fn advance(&mut self, elapsed: Duration) {
-        if !self.under_way.is_empty() {
-            self.stalled += elapsed;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_that_were_replaced_during_their_write_are_not_durable() {
-        let mut writes = Writes::new(0);
-        let (first, second) = (writes.begin(5), writes.begin(9));
-        writes.replace(4);
-        let third = writes.begin(6);
-        writes.end(first);
-        assert_eq!(writes.durable(), 3);
-        writes.end(second);
-        assert_eq!(writes.durable(), 3);
-        writes.end(third);
-        assert_eq!(writes.durable(), 6);
+    /// Notes that a durable snapshot up to an index has replaced the log.
+    pub(super) fn restore(&mut self, index: u64) {
+        self.durable = index;
+        self.in_flight.iter_mut().for_each(|write| write.last = index);
     }
 }

@@ -1,24 +1,79 @@
 //! The time of the log.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::timer::Timer;
 use crate::entry::Timestamp;
+use crate::id::MemberId;
+use crate::membership::Membership;
 
-/// The time that this server gives to the entries that it appends.
+/// The time that this server gives to new entries.
 ///
-/// It never goes back, whoever leads. If the log is ahead of the wall clock, because the clock of a former leader
-/// was, the time goes on a tenth slower until the wall clock has caught up. So it can still measure durations.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Clock(Duration);
+/// It continues from the last entry with the monotonic clock. It jumps forward only to a time that the wall clocks
+/// of a quorum have reached, so a minority of wrong clocks has no effect.
+#[derive(Debug)]
+pub(super) struct Clock {
+    since_epoch: Duration,
+    /// The latest wall clock of each member, until it expires.
+    samples: BTreeMap<MemberId, (Timestamp, Timer)>,
+    sample_lifetime: Duration,
+}
 
 impl Clock {
-    /// Lets time pass. `last` is the time of the last entry in the log.
-    pub(super) fn advance(&mut self, elapsed: Duration, wall: Timestamp, last: Timestamp) {
-        let continued = self.0.max(Duration::from_micros(last.0)) + elapsed * 9 / 10;
-        self.0 = continued.max(Duration::from_micros(wall.0));
+    pub(super) fn new(sample_lifetime: Duration) -> Self {
+        Self { since_epoch: Duration::ZERO, samples: BTreeMap::new(), sample_lifetime }
     }
 
-    pub(super) fn now(self) -> Timestamp {
-        Timestamp(u64::try_from(self.0.as_micros()).unwrap_or(u64::MAX))
+    /// Lets time pass. `last` is the time of the last entry before that.
+    pub(super) fn tick(&mut self, elapsed: Duration, last: Timestamp) {
+        self.since_epoch = self.since_epoch.max(last.since_epoch()).saturating_add(elapsed);
+        self.samples.retain(|_, (_, lifetime)| {
+            lifetime.tick(elapsed);
+            !lifetime.has_expired()
+        });
+    }
+
+    pub(super) fn observe(&mut self, member: MemberId, wall_clock: Timestamp) {
+        self.samples.insert(member, (wall_clock, Timer::after(self.sample_lifetime)));
+    }
+
+    /// Jumps to the time that a quorum has reached. Only a leader does this: others may have outdated members.
+    pub(super) fn synchronize(&mut self, membership: &Membership) {
+        let sample = |id| self.samples.get(&id).map_or(0, |(time, _)| time.0);
+        let reached = Timestamp(membership.quorum_value(sample));
+        self.since_epoch = self.since_epoch.max(reached.since_epoch());
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp::after_epoch(self.since_epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::voters;
+
+    fn observe(clock: &mut Clock, member: u64, time: u64) -> u64 {
+        clock.observe(MemberId(member), Timestamp(time));
+        clock.synchronize(&voters(&[1, 2, 3]));
+        clock.now().0
+    }
+
+    #[test]
+    fn the_time_jumps_only_as_far_as_a_quorum_at_once() {
+        let mut clock = Clock::new(Duration::from_micros(10));
+        assert_eq!(observe(&mut clock, 1, 9_000), 0);
+        assert_eq!(observe(&mut clock, 2, 100), 100);
+        clock.tick(Duration::from_micros(10), Timestamp(0));
+        assert_eq!(observe(&mut clock, 3, 9_000), 110);
+    }
+
+    #[test]
+    fn the_time_advances_although_the_log_is_ahead_of_all_clocks() {
+        let mut clock = Clock::new(Duration::MAX);
+        clock.tick(Duration::from_micros(10), Timestamp(5_000));
+        assert_eq!([1, 2, 3].map(|member| observe(&mut clock, member, 100)), [5_010; 3]);
     }
 }

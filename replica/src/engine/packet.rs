@@ -1,122 +1,169 @@
-//! What servers send to each other.
-
-use std::collections::BTreeMap;
+//! The packets between servers: one byte with the version of the protocol, and an encoded [`Packet`].
 
 use bytes::Bytes;
 use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
 
-use crate::checksum::Checksum;
-use crate::consensus::message::{Message, Sender};
-use crate::entry::{Position, SessionId};
-use crate::membership::{Address, ClusterId, DiskId};
+use crate::consensus::{Body, Message};
+use crate::encoding::{self, Malformed, Slice};
+use crate::entry::{OpenSession, Timestamp};
+use crate::id::{ClusterId, MemberId, SessionId, SnapshotId};
+use crate::machine::Checksum;
+use crate::membership::{Key, Servers};
 
-/// A message with the identities of both servers. A receiver drops packets that are for another
-/// cluster or another data folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+const PROTOCOL_VERSION: u8 = 4;
+
+/// A packet may be lost, late, repeated or out of order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packet {
-    /// The cluster of the sender, or `None` if it belongs to none yet.
+    /// The cluster of the sender, or `None` if it has not joined one.
     pub cluster: Option<ClusterId>,
-    pub from: Sender,
-    pub to: Receiver,
+    pub from: PeerIdentity,
+    pub to: Pid,
+    /// The member that the packet is for. Only a join request is for any member.
+    pub to_member: Option<MemberId>,
+    /// The wall clock of the sender.
+    pub clock: Timestamp,
     /// The servers that have got the packet to forward it.
-    pub passed: Vec<Pid>,
+    pub relays: Vec<Pid>,
+    /// The keys that the relays accept from the servers that gave them the packet.
+    pub relayed_keys: Vec<Key>,
     pub content: Content,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Receiver {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerIdentity {
     pub pid: Pid,
-    /// The data folder that the receiver has according to the sender's log.
-    pub disk: Option<DiskId>,
+    pub member: MemberId,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Content {
-    Consensus(Message),
-    Commands(Commands),
-    Greeting(Greeting),
-    /// Offers a snapshot of this size in bytes.
-    Offer {
-        snapshot: Position,
-        size: u64,
-    },
-    Chunk {
-        snapshot: Position,
-        offset: u64,
-        data: Bytes,
-    },
-    Target(TargetRequest),
-    /// Asks the leader whether the sender was removed.
-    AmIRemoved,
-    /// The receiver is no member according to the entries up to this index.
-    Removed {
-        index: u64,
-    },
-    /// The sender has lost entries that it had acknowledged. The answer repeats its start number.
-    Lost {
-        start: u64,
-    },
-    /// The sender of `Lost` must not vote until it has all entries up to this position.
-    Regain {
-        start: u64,
-        last: Position,
-    },
-    /// The latest checksums of what the sender's state machine has responded.
-    Checksums {
-        latest: Vec<Checksum>,
-    },
-    /// The snapshot has arrived with a wrong checksum.
-    Rejected {
-        snapshot: Position,
-    },
-    /// The sender has the snapshot up to this offset.
-    Received {
-        snapshot: Position,
-        offset: u64,
-    },
+    Raft(Message),
+    Proposal(Proposal),
+    Retransmit(Retransmit),
+    InstallSnapshot(Chunk, Slice),
+    InstallSnapshotResponse(Chunk, ChunkResult),
+    /// The latest checksums of the sender's responses.
+    Checksums(Vec<Checksum>),
+    SetTarget(SetTarget),
+    JoinRequest(JoinRequest),
+    JoinResponse(JoinResponse),
+    /// The receiver must give up its member id.
+    Evict(Eviction),
 }
 
-/// Commands that a follower passes to the leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Asks the leader to append entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Proposal {
+    OpenSession(OpenSession),
+    Commands(Commands),
+    Acknowledge { session: SessionId, sequence: u64 },
+}
+
+/// Consecutive commands of a session. Without commands, this asks whether the earlier ones have arrived.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commands {
     pub session: SessionId,
-    /// The number of the first command.
-    pub first: u64,
-    /// The sender has the responses to all commands up to this number.
-    pub answered: u64,
-    pub commands: Vec<Bytes>,
+    /// How often the proposer has retransmitted.
+    pub attempt: u64,
+    /// The sequence number before the first command.
+    pub previous: u64,
+    pub acknowledged: u64,
+    pub commands: Vec<Slice>,
 }
 
-/// Servers without a cluster greet the others, to found one or to find out that they were members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Greeting {
-    /// The sender has an empty data folder. Its configuration lists these servers.
-    Newcomer { listed: Vec<Pid> },
-    /// The sender has no entries, but has belonged to a cluster. So it does not count for a new one.
-    Returning,
-    /// Answers a newcomer or a server of another cluster: the sender has a cluster.
-    Member,
+/// Rejects [`Commands`], since the leader has the commands of the session only up to `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retransmit {
+    pub session: SessionId,
+    pub attempt: u64,
+    pub last: u64,
+}
+
+/// The place of a chunk in a snapshot. An empty chunk asks whether the earlier ones have arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub snapshot: SnapshotId,
+    /// How often the sender has retransmitted.
+    pub attempt: u64,
+    pub offset: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ChunkResult {
+    /// The follower has this many bytes.
+    Received(u64),
+    /// The follower no longer needs the snapshot.
+    Done,
+    /// The snapshot has a wrong checksum.
+    Damaged,
+}
+
+/// Asks the leader to replace the target, if the membership still has this version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SetTarget {
+    pub replaces: u64,
+    pub servers: Servers,
+}
+
+/// Asks to become a member, or whether the sender still is one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JoinRequest {
+    /// The challenge that this request answers.
+    pub challenge: Option<u64>,
+    /// The sender would bootstrap a cluster of these servers.
+    pub bootstrap: Option<Vec<Pid>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum JoinResponse {
+    /// Repeat the request with this random number, to show that it is not an old one.
+    Challenge(u64),
+    /// The leader decides.
+    Pending,
+    /// The target does not have the pid.
+    NotListed,
+    NoLeader,
+    ForeignCluster,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Eviction {
+    #[error(
+        "the server was removed from the cluster; if the cluster lists it, it rejoins at its next start"
+    )]
+    Removed,
+    #[error(
+        "the data directory lacks entries that this server has acknowledged, so it may be an old copy; the server \
+         rejoins at its next start"
+    )]
+    LostEntries,
 }
 
 impl Packet {
-    /// Returns whether the packet carries data that can delay other packets.
-    pub(crate) fn is_bulk(&self) -> bool {
-        use crate::consensus::message::Body;
-        match &self.content {
-            Content::Consensus(message) => {
-                matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())
-            }
-            Content::Commands(_) | Content::Chunk { .. } => true,
-            _ => false,
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut buffer = Vec::with_capacity(128);
+        buffer.push(PROTOCOL_VERSION);
+        encoding::encode(self, &mut buffer);
+        buffer.into()
+    }
+
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
+        match bytes.first() {
+            Some(&PROTOCOL_VERSION) => encoding::decode(&bytes.slice(1..)),
+            _ => Err(Malformed),
         }
     }
-}
 
-/// Asks the leader to change the members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TargetRequest {
-    /// The id of the target that this one replaces. If another one came first, the request fails.
-    pub before: u64,
-    pub id: u64,
-    pub servers: BTreeMap<Pid, Address>,
+    /// Returns whether the packet takes the bulk lane. Packets of one lane stay in order, so a gap shows a loss.
+    /// The other lane overtakes this one.
+    pub(crate) fn is_bulk(&self) -> bool {
+        matches!(
+            self.content,
+            Content::Raft(Message { body: Body::AppendEntries { .. }, .. })
+                | Content::Proposal(_)
+                | Content::InstallSnapshot(..)
+        )
+    }
 }

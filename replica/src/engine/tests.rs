@@ -1,90 +1,75 @@
-//! Tests of single messages that the simulation hardly ever delays that much.
+//! Fixtures for the tests of the engine's parts. The id of each member is its pid.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_cluster::Pid;
 
-use crate::consensus::message::{Body, Message, Sender};
-use crate::engine::jobs::LogJob;
-use crate::engine::packet::{Content, Packet, Receiver};
-use crate::engine::{Engine, Settings};
-use crate::entry::{HardState, LogEntry, Payload, Position, Timestamp};
-use crate::membership::{Address, ClusterId, DiskId, Member, MemberKind, Membership, Target};
-use crate::storage::Recovered;
+use super::packet::PeerIdentity;
+use super::{Settings, Setup};
+use crate::consensus::{Config, Log, Raft};
+use crate::entry::HardState;
+use crate::id::MemberId;
+use crate::membership::tests::voters;
+use crate::membership::{Address, Key, Membership, Servers};
 
-const CLUSTER: ClusterId = ClusterId(7);
+pub(super) const INSTANT: Duration = Duration::from_nanos(1);
 
-/// Returns server 3 of three servers. Its log has an entry for each of these targets.
-fn engine(targets: &[u64], has_lost_entries: bool) -> Engine {
-    let member =
-        |pid| (Pid::new(pid), Member { disk: DiskId(pid.into()), kind: MemberKind::Voter });
-    let members: BTreeMap<Pid, Member> = (1..=3).map(member).collect();
-    let entry = |(index, &id): (u64, &u64)| {
-        let target = Target { id, servers: members.keys().copied().collect() };
-        let members = members.clone();
-        let membership = Membership { cluster: CLUSTER, members, target, ..Membership::default() };
-        let payload = Payload::Membership(membership.into());
-        LogEntry { at: Position { term: 1, index }, time: Timestamp(1), payload }
-    };
-    let recovered = Recovered {
-        disk: DiskId(3),
-        start: 2,
-        state: HardState { term: 4, vote: None },
-        snapshot: None,
-        entries: (1..).zip(targets).map(entry).collect(),
-        has_lost_entries,
-        damage: None,
-    };
-    Engine::new(Pid::new(3), recovered, BTreeMap::new(), Settings::default(), 1)
+pub(super) fn election_timeouts(count: u32) -> Duration {
+    Settings::default().election_timeouts(count)
 }
 
-fn receive(engine: &mut Engine, from: u32, content: Content) {
-    let to = Receiver { pid: Pid::new(3), disk: Some(DiskId(3)) };
-    let sender = Sender { pid: Pid::new(from), disk: DiskId(from.into()) };
-    let packet = Packet { cluster: Some(CLUSTER), from: sender, to, passed: Vec::new(), content };
-    engine.receive(Pid::new(from), packet);
+pub(super) fn pids(pids: &[u32]) -> Vec<Pid> {
+    pids.iter().copied().map(Pid::new).collect()
 }
 
-/// Server 2 leads term 5, and has committed the first entry.
-fn heartbeat() -> Content {
-    let previous = Position { term: 1, index: 1 };
-    let body = Body::Append { round: 1, previous, entries: Vec::new(), commit: 1 };
-    Content::Consensus(Message { term: 5, body })
+pub(super) fn peer(pid: u32, member: u64) -> PeerIdentity {
+    PeerIdentity { pid: Pid::new(pid), member: MemberId(member) }
 }
 
-#[test]
-fn each_leader_must_say_what_was_lost() {
-    let mut engine = engine(&[0], true);
-    let asks = |engine: &mut Engine| {
-        (0..4).for_each(|_| engine.advance(Duration::from_millis(100), Timestamp(1)));
-        engine
-            .output()
-            .packets
-            .iter()
-            .any(|(_, packet)| packet.content == Content::Lost { start: 2 })
-    };
-    receive(&mut engine, 2, heartbeat());
-    assert!(asks(&mut engine));
-    // The answer of a former leader is late. It does not know what the new leader has.
-    receive(&mut engine, 1, Content::Regain { start: 2, last: Position { term: 4, index: 90 } });
-    receive(&mut engine, 2, heartbeat());
-    assert!(asks(&mut engine));
-    // An earlier process had lost entries, too.
-    receive(&mut engine, 2, Content::Regain { start: 1, last: Position { term: 5, index: 1 } });
-    receive(&mut engine, 2, heartbeat());
-    assert!(asks(&mut engine));
-    receive(&mut engine, 2, Content::Regain { start: 2, last: Position { term: 5, index: 1 } });
-    receive(&mut engine, 2, heartbeat());
-    let output = engine.output();
-    assert!(output.log.iter().any(|job| matches!(job, LogJob::EndLoss)));
+pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
+    let (pid, settings) = (Pid::new(pid), Settings::default());
+    Setup { pid, key: None, listed, is_join_only: false, settings, seed: 0 }
 }
 
-#[test]
-fn a_change_may_follow_one_that_is_not_committed() {
-    let mut engine = engine(&[0, 8], false);
-    receive(&mut engine, 2, heartbeat());
-    let servers = (1..=3).map(|pid| (Pid::new(pid), Address::default())).collect();
-    engine.reconfigure(9, servers);
-    assert_eq!(engine.reconfigured(), None);
+/// Returns one key for each letter.
+pub(super) fn keys<C: FromIterator<Key>>(letters: &str) -> C {
+    letters.chars().map(|letter| Key(letter.into())).collect()
+}
+
+/// Returns the servers 1, 2, … with these keys.
+pub(crate) fn keyed(letters: &[&str]) -> Servers {
+    let address = |pid: u32, letters| Address { url: pid.to_string(), keys: keys(letters) };
+    (1..).zip(letters).map(|(pid, letters)| (Pid::new(pid), address(pid, letters))).collect()
+}
+
+/// Returns the servers 1, 2, … with one character as the url of each.
+pub(crate) fn at(urls: &str) -> Servers {
+    let address = |url: char| Address { url: url.into(), ..Address::default() };
+    (1..).map(Pid::new).zip(urls.chars().map(address)).collect()
+}
+
+/// Returns a membership in which these servers are the voters.
+pub(super) fn reached(target: Servers) -> Membership {
+    let pids: Vec<u32> = target.keys().map(|pid| pid.as_u32()).collect();
+    Membership { target, ..voters(&pids) }
+}
+
+/// Returns member 1 with this log.
+pub(super) fn follower(log: Log) -> Raft {
+    Raft::new(MemberId(1), Config::default(), HardState::default(), log, 0)
+}
+
+/// Returns member 1 after it has bootstrapped a cluster.
+pub(super) fn leader(membership: Membership) -> Raft {
+    let mut raft = follower(Log::default());
+    raft.bootstrap(membership);
+    flush(&mut raft);
+    raft
+}
+
+/// Completes the pending write, and drops the messages.
+pub(super) fn flush(raft: &mut Raft) {
+    if let Some(write) = raft.poll_output().write {
+        raft.handle_written(write.number);
+    }
 }

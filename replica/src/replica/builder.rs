@@ -1,27 +1,25 @@
 //! Sets the options of a replica, and starts it.
 
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use crossbeam_channel::{bounded, unbounded};
+use crossbeam_channel::bounded;
+use parking_lot::Mutex;
 use raft_cluster::{Config, Mailbox, Pid, SecretKey, Server};
 
-use crate::applier::Shared;
-use crate::engine::{Engine, Exclusion, Settings};
-use crate::event::Event;
-use crate::machine::StateMachine;
-use crate::membership::{Address, DiskId};
+use crate::engine::{Settings, Setup};
+use crate::id::MemberId;
+use crate::machine::{SharedMachine, StateMachine};
+use crate::membership::{Key, servers_of};
 use crate::replica::{Replica, StartError};
-use crate::status::Problem;
-use crate::storage::{Folder, Inspection, OpenError};
-use crate::threads::{Common, Failure, Parts, Threads};
+use crate::runtime::workers::Parts;
+use crate::runtime::{Network, Threads};
+use crate::storage::{self, Directory, OpenError, Owner};
 
-/// How long a server with an empty data folder waits for the others, to learn whether it was a member
-/// before.
-const INTRODUCTION: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the threads, after the leadership transfer.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets the options of a server, and starts it. [`Replica::builder`] returns one.
 #[derive(Clone, Debug)]
@@ -29,28 +27,32 @@ const INTRODUCTION: Duration = Duration::from_secs(2);
 pub struct Builder<M> {
     config: Config,
     pid: Pid,
-    folder: PathBuf,
+    directory: PathBuf,
     secret_key: Option<SecretKey>,
-    timeout: Duration,
+    listen: Option<String>,
+    is_join_only: bool,
     settings: Settings,
+    timeout: Duration,
     machine: PhantomData<fn(M)>,
 }
 
 impl<M: StateMachine> Builder<M> {
-    pub(super) fn new(config: &Config, pid: Pid, folder: &Path) -> Self {
+    pub(super) fn new(config: &Config, pid: Pid, directory: &Path) -> Self {
         Self {
             config: config.clone(),
             pid,
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             secret_key: None,
-            timeout: Duration::from_secs(10),
+            listen: None,
+            is_join_only: false,
             settings: Settings::default(),
+            timeout: Duration::from_secs(10),
             machine: PhantomData,
         }
     }
 
-    /// Sets how long [`propose`](Replica::propose), [`read`](Replica::read) and
-    /// [`reconfigure`](Replica::reconfigure) wait. The default is 10 s.
+    /// Sets how long [`propose`](Replica::propose), [`read`](Replica::read) and the other blocking calls wait.
+    /// The default is 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -63,10 +65,40 @@ impl<M: StateMachine> Builder<M> {
         self
     }
 
-    /// Makes a server that never helps to bootstrap a cluster. Use it for servers that you add to a
-    /// running cluster. Otherwise they can bootstrap a second one with a member that lost its data.
+    /// Makes a server that only joins an existing cluster, and never helps to bootstrap one.
+    ///
+    /// Use this for every server that you add. Otherwise servers with empty data directories that list only each
+    /// other would start a second, empty cluster.
     pub fn join_only(mut self) -> Self {
-        self.settings.is_join_only = true;
+        self.is_join_only = true;
+        self
+    }
+
+    /// Sets how long a follower waits for a silent leader before it campaigns. The default is 500 ms. The value is
+    /// clamped to the range from 10 ms to one hour.
+    ///
+    /// All other intervals follow from it, such as heartbeats at a fifth of it. Use the same value on all servers.
+    /// Raise it if servers often pause for longer. Slow disks and distant servers work with the default.
+    pub fn election_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.raft.election_timeout =
+            timeout.clamp(Duration::from_millis(10), Duration::from_secs(3_600));
+        self
+    }
+
+    /// Sets after how many bytes of entries the server takes a snapshot. The default is 64 MiB.
+    ///
+    /// A smaller value needs less memory and shortens a restart, but writes the state more often. The server always
+    /// waits for a quarter of the size of its last snapshot.
+    pub fn snapshot_after(mut self, bytes: u64) -> Self {
+        self.settings.snapshot_after_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        self.settings.trailing_bytes = self.settings.snapshot_after_bytes / 4;
+        self
+    }
+
+    /// Sets where the server listens, such as `0.0.0.0:4001`. The others still connect to its url in the
+    /// configuration.
+    pub fn listen(mut self, address: &str) -> Self {
+        self.listen = Some(address.to_owned());
         self
     }
 
@@ -77,100 +109,69 @@ impl<M: StateMachine> Builder<M> {
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
         let pid = self.pid;
-        let folder_error = |error: OpenError| StartError::Folder {
-            folder: self.folder.clone(),
-            source: error.into(),
-        };
-        // A mistake in the pid must not create a folder.
-        if !self.config.pids().contains(&pid) {
+        // A mistake in the pid must not create a directory.
+        let own_config = Network::own_config(&self.config, pid).build().map_err(|_| {
             let listed = self.config.pids().to_vec();
-            let source = raft_cluster::StartError::NotListed { pid, listed };
-            return Err(StartError::Network { pid, source });
-        }
-        let folder = Folder::open(&self.folder).map_err(folder_error)?;
-        let mut inspection =
-            Inspection::new(folder, pid, DiskId(random()?)).map_err(folder_error)?;
-        inspection.check(&self.config).map_err(folder_error)?;
-        let (storage, upkeep, recovered) = inspection.open().map_err(folder_error)?;
-        let (mailbox, server) = self.connect()?;
+            StartError::Network { pid, source: raft_cluster::StartError::NotListed { pid, listed } }
+        })?;
+        let machine = Arc::new(SharedMachine::new(machine));
+        let parts =
+            self.open(Arc::clone(&machine), MemberId(random()?), random()?).map_err(|error| {
+                StartError::Directory { directory: self.directory.clone(), source: error.into() }
+            })?;
+        let transport = self.connect(&own_config)?;
         #[cfg(feature = "prometheus")]
-        let source =
-            crate::prometheus::Source { monitor: server.monitor(), folder: self.folder.clone() };
-        let damage = recovered.damage.clone();
-        let is_new = recovered.snapshot.is_none() && recovered.entries.is_empty();
-        let listed = addresses(&self.config);
-        let engine = Engine::new(pid, recovered, listed, self.settings.clone(), random()?);
-        let (inputs, input) = unbounded();
-        let (report, reports) = unbounded();
-        let (event, events) = bounded(1_024);
-        let common = Common::new(inputs, report, event);
-        if let Some(damage) = damage {
-            common.report(Event::LostEntries(damage.to_string()));
-        }
-        let (machine, common) = (Arc::new(Shared::new(machine)), Arc::new(common));
-        let parts = Parts {
-            pid,
-            own: engine.session(),
-            engine,
-            machine: Arc::clone(&machine),
-            storage,
-            upkeep,
-            mailbox,
-            server,
-            config: self.config.clone(),
-            inputs: input,
-            reports,
-            common: Arc::clone(&common),
-        };
-        let threads = Threads::spawn(parts).map_err(|source| StartError::Threads { source })?;
-        let timeout = self.timeout;
-        let replica = Replica {
+        let metrics = (transport.1.monitor(), self.directory);
+        let (network, (publish, events)) = (Network::new(own_config, transport), bounded(1_024));
+        let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
+        let threads = Threads::start(pid, parts, network, publish, shutdown_timeout)
+            .map_err(|source| StartError::Threads { source })?;
+        Ok(Replica {
             machine,
-            common,
+            shared: Arc::clone(threads.shared()),
             threads: Mutex::new(Some(threads)),
             events,
-            config: self.config.clone(),
-            timeout,
+            config: self.config,
+            timeout: self.timeout,
             #[cfg(feature = "prometheus")]
-            source,
-        };
-        if is_new { self.introduce(replica) } else { Ok(replica) }
+            metrics,
+        })
     }
 
-    /// Connects the server with the others.
-    fn connect(&self) -> Result<(Mailbox, Server), StartError> {
-        let mut builder = Server::builder(&self.config, self.pid)
-            .heartbeat(Duration::from_millis(250))
-            .peer_timeout(Duration::from_secs(1))
-            .reconnect_grace(Duration::from_millis(200))
-            .idle_timeout(None)
-            .linger(Duration::from_millis(200));
+    fn open(
+        &self,
+        machine: Arc<SharedMachine<M>>,
+        new_member: MemberId,
+        seed: u64,
+    ) -> Result<Parts<M, Directory>, OpenError> {
+        let Self { pid, is_join_only, .. } = *self;
+        let (listed, cluster_name) =
+            (servers_of(&self.config), self.config.cluster().map(str::to_owned));
+        let owner = Owner { pid, cluster_name, new_member, listed_servers: listed.len() };
+        let opened = storage::open(Directory::open(&self.directory)?, &owner)?;
+        let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
+        let setup = Setup { pid, key, listed, is_join_only, settings: self.settings.clone(), seed };
+        Ok(Parts::new(setup, opened, machine)?)
+    }
+
+    fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {
+        let peer_timeout = self.settings.peer_timeout();
+        let mut builder = Server::builder(config, self.pid)
+            .peer_timeout(peer_timeout)
+            .heartbeat(peer_timeout / 4)
+            .reconnect_grace(peer_timeout / 5)
+            .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
+            .idle_timeout(None);
         if let Some(key) = &self.secret_key {
             builder = builder.secret_key(key.clone());
         }
+        if let Some(address) = &self.listen {
+            builder = builder.listen(address);
+        }
         builder.start().map_err(|source| StartError::Network { pid: self.pid, source })
     }
-
-    /// Waits until the other servers have said whether they know this one.
-    fn introduce(&self, replica: Replica<M>) -> Result<Replica<M>, StartError> {
-        let end = Instant::now() + INTRODUCTION;
-        while Instant::now() < end && matches!(replica.status().problem, Some(Problem::Missing(_)))
-        {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        if let Some(Failure::Excluded(Exclusion::Replaced)) = replica.common.failure.get() {
-            return Err(StartError::Replaced { pid: self.pid, folder: self.folder.clone() });
-        }
-        Ok(replica)
-    }
 }
 
-/// Returns where a configuration says that the servers are.
-pub(super) fn addresses(config: &Config) -> BTreeMap<Pid, Address> {
-    config.pids().iter().map(|&pid| (pid, Address::of(config, pid))).collect()
-}
-
-/// Returns a random number.
 fn random() -> Result<u64, StartError> {
     getrandom::u64().map_err(|error| StartError::Threads { source: error.into() })
 }

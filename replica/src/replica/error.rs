@@ -6,17 +6,18 @@ use std::path::PathBuf;
 
 use raft_cluster::Pid;
 
+use crate::engine::{CallError, Refusal};
 use crate::replica::Pending;
 
 /// Why a server does not start.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The data folder cannot be used.
-    #[error("cannot use the data folder {}", .folder.display())]
-    Folder {
-        /// The data folder.
-        folder: PathBuf,
+    /// The data directory cannot be used.
+    #[error("cannot use the data directory {}", .directory.display())]
+    Directory {
+        /// The data directory.
+        directory: PathBuf,
         /// The cause.
         source: Box<dyn Error + Send + Sync>,
     },
@@ -28,21 +29,7 @@ pub enum StartError {
         /// The cause.
         source: raft_cluster::StartError,
     },
-    /// The cluster knows this pid with another data folder.
-    ///
-    /// That folder had acknowledged commands. A server that forgot them could cause their loss. So a
-    /// server that lost its data comes back under a new pid.
-    #[error(
-        "server {pid} is a member of the cluster with another data folder than {}; start it with that \
-         folder, or replace the server by one with a new pid", .folder.display()
-    )]
-    Replaced {
-        /// This server.
-        pid: Pid,
-        /// The data folder that it was started with.
-        folder: PathBuf,
-    },
-    /// The operating system has refused a thread.
+    /// The operating system has refused a thread or a random number.
     #[error("cannot start the threads of the server")]
     Threads {
         /// The cause.
@@ -69,6 +56,10 @@ pub enum ProposeError {
     /// [`wait`](Pending::wait) again, or drop it.
     #[error("there is no response yet; the command is still under way")]
     TimedOut(Pending),
+    /// The command was applied once, but its response is gone. This server has caught up by a snapshot, which keeps
+    /// only its latest 16 MiB of responses.
+    #[error("the command was applied, but its response is gone, since this server was far behind")]
+    ResponseLost,
     /// The server has stopped. The command may have been applied.
     /// [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped; the command may have been applied")]
@@ -79,8 +70,8 @@ pub enum ProposeError {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader has answered in time.
-    #[error("no leader has answered in time")]
+    /// No leader has answered in time, or the state machine is blocked.
+    #[error("the read has timed out; the status of the server says why")]
     TimedOut,
     /// The server has stopped. [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped")]
@@ -110,14 +101,23 @@ pub enum ReconfigureError {
     /// [`Replica::status`](crate::Replica::status) says what it waits for.
     #[error("the members have not changed in time")]
     TimedOut,
-    /// A later call, on any server, has replaced this one.
+    /// Another call, on any server, has replaced this one. Some of its steps may have happened.
     #[error("another change of the members has replaced this one")]
-    Replaced,
+    Superseded,
     /// None of the members is in the new configuration. Keep at least one of them, and replace it later.
     #[error(
         "the new configuration has none of the members; keep one of them, and replace it later"
     )]
-    NobodyStays,
+    NoMemberStays,
+    /// The configuration drops the key that this member uses, so it would be locked out. Nothing was changed.
+    #[error(
+        "the new configuration drops the key that server {0} uses; list both keys and restart it with the new one, \
+         or remove the server first"
+    )]
+    KeyInUse(Pid),
+    /// A key of this server was revoked, or belongs to another server. Nothing was changed.
+    #[error("a key of server {0} was revoked, or belongs to another server; generate a new one")]
+    KeyReused(Pid),
     /// The configuration has another cluster name, or switches keys on or off. Nothing was changed.
     #[error(
         "the new configuration has another cluster name, or switches keys on or off; check the file"
@@ -126,6 +126,18 @@ pub enum ReconfigureError {
     /// This server has stopped, for example because the change has removed it.
     #[error("the server has stopped")]
     Stopped,
+}
+
+impl From<CallError> for ReconfigureError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::TimedOut => Self::TimedOut,
+            CallError::Superseded => Self::Superseded,
+            CallError::Refused(Refusal::NoMemberStays) => Self::NoMemberStays,
+            CallError::Refused(Refusal::KeyInUse(pid)) => Self::KeyInUse(pid),
+            CallError::Refused(Refusal::KeyReused(pid)) => Self::KeyReused(pid),
+        }
+    }
 }
 
 /// Implements `Debug` like `Display`, with all causes: `main` and `unwrap` print errors with `Debug`.

@@ -1,67 +1,109 @@
-//! What can go wrong in a data folder.
+//! The errors of a data directory.
 
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 
 use raft_cluster::Pid;
+use rustix::io::Errno;
 
-/// Why a data folder cannot be opened.
+/// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    #[error("another process uses the data folder {}", .0.display())]
+    #[error("another process uses the data directory {0}")]
     InUse(PathBuf),
-    #[error("{} belongs to server {found}, not to server {expected}", path.display())]
+    #[error("{path} belongs to server {found}, not to server {expected}")]
     OtherServer { path: PathBuf, found: Pid, expected: Pid },
     #[error(
-        "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {}",
-        path.display()
+        "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {path}"
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
     #[error("{0}, and no other server has a copy. `raft_replica::salvage` reads what is left")]
     OnlyCopy(Damage),
-    #[error("{} has format {version}, which this version of the library cannot read", path.display())]
+    #[error(
+        "{path} has format {version}, which this version of the library cannot read; use the version that wrote it"
+    )]
     UnknownFormat { path: PathBuf, version: u32 },
-    #[error("{0}. Replace this server: add it under a new pid, with an empty data folder")]
-    Damaged(Damage),
+    #[error("{0} is not a file of this library; move it, or choose another data directory")]
+    ForeignFile(PathBuf),
+    #[error("{0} has no data of a server")]
+    Empty(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 /// A place in a file that is not as it was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} is damaged or incomplete at byte {offset}", path.display())]
+#[error("{path} is missing, damaged or incomplete at byte {offset}")]
 pub(crate) struct Damage {
     pub path: PathBuf,
     pub offset: u64,
 }
 
-impl From<Damage> for OpenError {
-    fn from(damage: Damage) -> Self {
-        Self::Damaged(damage)
-    }
-}
-
 impl From<Damage> for io::Error {
     fn from(damage: Damage) -> Self {
-        Self::new(io::ErrorKind::InvalidData, damage)
+        Self::new(ErrorKind::InvalidData, damage)
     }
 }
 
-/// Why a batch was not written.
+/// Why the log or its upkeep could not write.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    /// Nothing was written, and a later attempt can succeed. Most often the disk is full.
-    #[error("the log cannot grow: {0}")]
-    NoRoom(io::Error),
-    /// The batch may be on the disk, or not. The storage cannot be used any more.
-    #[error("the log cannot be written: {0}")]
+    /// Space or file descriptors have run out. Nothing is lost, and a later attempt can succeed.
+    #[error("the data directory cannot be written for now: {0}")]
+    Retry(io::Error),
+    /// The server has to stop.
+    #[error("the data directory cannot be written: {0}")]
     Failed(io::Error),
 }
 
-impl WriteError {
-    pub(super) fn into_io(self) -> io::Error {
-        match self {
-            Self::NoRoom(error) | Self::Failed(error) => error,
-        }
+impl From<io::Error> for WriteError {
+    fn from(error: io::Error) -> Self {
+        if is_shortage(&error) { Self::Retry(error) } else { Self::Failed(error) }
+    }
+}
+
+/// Returns whether space or file descriptors have run out.
+pub(super) fn is_shortage(error: &io::Error) -> bool {
+    let with_path = error.get_ref().and_then(|inner| inner.downcast_ref::<PathError>());
+    let code = Errno::from_io_error(with_path.map_or(error, |inner| &inner.error));
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        || matches!(code, Some(Errno::MFILE | Errno::NFILE))
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: {error}")]
+struct PathError {
+    path: PathBuf,
+    error: io::Error,
+}
+
+/// Adds a path to the message of an error.
+pub(super) fn with_path<T>(path: &Path, result: Result<T, impl Into<io::Error>>) -> io::Result<T> {
+    let add_path =
+        |error: io::Error| io::Error::new(error.kind(), PathError { path: path.into(), error });
+    result.map_err(Into::into).map_err(add_path)
+}
+
+/// Turns the error for a missing file into `None`.
+pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Remembers an error, so that a caller who ignores it cannot continue.
+#[derive(Debug, Default)]
+pub(super) struct StickyError(Option<(ErrorKind, String)>);
+
+impl StickyError {
+    pub(super) fn set(&mut self, error: &io::Error) {
+        // `read_exact` and `write_all` would retry an interrupted call forever.
+        let kind = Some(error.kind()).filter(|kind| *kind != ErrorKind::Interrupted);
+        self.0 = Some((kind.unwrap_or(ErrorKind::Other), error.to_string()));
+    }
+
+    pub(super) fn check(&self) -> io::Result<()> {
+        self.0.as_ref().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.as_str())))
     }
 }

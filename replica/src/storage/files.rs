@@ -1,12 +1,12 @@
-//! The files of a data folder, as the storage uses them.
+//! The files of a data directory, as the storage uses them.
 
 use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
 
-/// The files of one data folder. A clone is another handle to the same folder.
+/// The files of one data directory. A clone is another handle to the same directory.
 ///
-/// [`Folder`](super::Folder) has them in the file system, and the simulation in memory.
+/// [`Directory`](super::Directory) has them in the file system, and the simulation in memory.
 pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     type File: File;
 
@@ -35,24 +35,10 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     fn segment_size(&self) -> u64 {
         16 << 20
     }
-
-    /// Replaces the content of a file. After a crash, the file has either the old or the new
-    /// content.
-    fn replace(&self, name: &str, content: &[u8]) -> io::Result<Self::File> {
-        let new = format!("{name}{UNFINISHED}");
-        let file = self.create(&new)?;
-        file.write_at(content, 0)?;
-        file.sync()?;
-        self.rename(&new, name)?;
-        self.open(name)
-    }
 }
 
-/// The end of the name of a file that is being written. It is useless after a crash.
-pub(super) const UNFINISHED: &str = ".new";
-
 /// An open file. It stays readable after it was removed.
-pub(crate) trait File: Debug + Send + 'static {
+pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
 
     /// Fills the buffer.
@@ -60,14 +46,25 @@ pub(crate) trait File: Debug + Send + 'static {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes everything durable that was written to the file. After an error, the file must not be
-    /// used: a later call can succeed although data is lost.
+    /// Makes everything durable that was written to the file. After an error, write the bytes again:
+    /// the page cache may still show them, and a later call can succeed, although the disk never gets them.
     fn sync(&self) -> io::Result<()>;
 
+    /// Returns whether the path by which the file was opened still leads to it.
+    fn is_in_place(&self) -> io::Result<bool>;
+
+    fn write_and_sync(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(bytes, offset)?;
+        self.sync()
+    }
+
+    fn read_range(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        self.read_at(&mut bytes, offset)?;
+        Ok(bytes)
+    }
+
     fn read_all(&self) -> io::Result<Vec<u8>> {
-        let size = usize::try_from(self.size()?).map_err(io::Error::other)?;
-        let mut content = vec![0; size];
-        self.read_at(&mut content, 0)?;
-        Ok(content)
+        self.read_range(0, self.size()?)
     }
 }

@@ -1,131 +1,86 @@
-//! The file `identity`: whose data folder this is, and which batch was synced last.
+//! The file `identity` says whose data directory this is. It does not change during the life of a member.
 //!
-//! Numbers begin with the lowest byte.
-//!
-//! | offset | size | content |
-//! |---|---|---|
-//! | 0 | 8 | `RAFTREPL` |
-//! | 8 | 4 | version of the format of all files |
-//! | 12 | 4 | pid |
-//! | 16 | 8 | disk id |
-//! | 24 | 8 | how often the server has started |
-//! | 32 | 8 | XXH3-64 of the bytes before |
-//! | 4096, 8192 | 96 | two notes, written in turn. The one with the greater number counts |
-//!
-//! A note is a [batch](super::batch) without entries. Its number and state are those of a synced
-//! batch.
+//! It consists of `RAFTREPL`, a [record] with the format version of all files, and a record with the
+//! [`Identity`]. Every later format must begin in the same way.
 
-use std::io;
+use std::collections::BTreeSet;
 
-use bytes::{Buf, BufMut};
 use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::batch::{HEADER, Header};
-use super::error::{Damage, OpenError};
+use super::error::{Damage, OpenError, if_found};
 use super::files::{File, Files};
-use super::{segment, snapshot_file};
-use crate::membership::DiskId;
-use crate::rules::Rule;
+use super::names::{self, Name};
+use super::record;
+use crate::id::MemberId;
 
-const NAME: &str = "identity";
-const MAGIC: [u8; 8] = *b"RAFTREPL";
-const VERSION: u32 = 2;
-const SIZE: usize = 40;
+pub(super) const IDENTITY: &str = "identity";
+const MAGIC: &[u8] = b"RAFTREPL";
+const VERSION: u32 = 3;
 
-/// A power cut during a write can damage one sector, but not both notes.
-const NOTES: [usize; 2] = [4096, 8192];
-
-/// The content of the file.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {
-    pid: Pid,
-    pub(super) disk: DiskId,
-    /// How often the server has started, including this time.
-    pub(super) start: u64,
-    pub(super) note: Header,
+    pub pid: Pid,
+    pub member: MemberId,
+    pub is_join_only: bool,
+    /// The members that were in the directory when this one was created.
+    pub former: BTreeSet<MemberId>,
 }
 
-/// The open file, to write further notes.
+/// The members of a data directory.
 #[derive(Debug)]
-pub(super) struct Notes<F: Files> {
-    file: F::File,
-    disk: DiskId,
-    /// Which note was written last.
-    last_note: usize,
+pub(super) struct Members {
+    pub identity: Option<Identity>,
+    /// The identity is missing, unreadable, or older than other files.
+    pub damage: Option<Damage>,
+    /// The current member, and the former ones that have files.
+    pub all: BTreeSet<MemberId>,
+    /// Members whose creation was interrupted. They have never run.
+    pub unfinished: BTreeSet<MemberId>,
 }
 
 impl Identity {
-    /// Returns the identity of the next process. An empty folder gets the id `new_disk`.
-    pub(super) fn next(files: &impl Files, pid: Pid, new_disk: DiskId) -> Result<Self, OpenError> {
-        let names = files.list()?;
-        let has_data = |name: &String| {
-            segment::number(name).is_some() || snapshot_file::position(name).is_some()
-        };
-        let (disk, start, note) = if names.iter().any(|name| name == NAME) {
-            read(files, pid)?
-        } else if names.iter().any(has_data) {
-            return Err(Damage { path: files.path(NAME), offset: 0 }.into());
-        } else {
-            (new_disk, 0, Header::default())
-        };
-        let start = if Rule::CountStarts.is_off() { 1 } else { start + 1 };
-        Ok(Self { pid, disk, start, note })
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [MAGIC, &record::to_vec(&VERSION, 0), &record::to_vec(self, 0)].concat()
     }
 
-    /// Replaces the file.
-    pub(super) fn write<F: Files>(self, files: &F) -> io::Result<Notes<F>> {
-        let Self { pid, disk, start, note } = self;
-        let mut content = Vec::with_capacity(NOTES[1] + HEADER);
-        content.put_slice(&MAGIC);
-        content.put_u32_le(VERSION);
-        content.put_u32_le(pid.as_u32());
-        content.put_u64_le(disk.0);
-        content.put_u64_le(start);
-        content.put_u64_le(xxh3_64(&content));
-        content.resize(NOTES[0], 0);
-        let mut bytes = Vec::new();
-        note.write(disk, [], &mut bytes);
-        content.put_slice(&bytes);
-        content.resize(NOTES[1] + HEADER, 0);
-        let file = files.replace(NAME, &content)?;
-        Ok(Notes { file, disk, last_note: 0 })
+    /// Returns `None` if the content is damaged.
+    fn decode(content: &[u8], files: &impl Files) -> Result<Option<Self>, OpenError> {
+        let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
+        match record::take(&mut rest, 0).map(|(version, _)| version).or(old_version(content)) {
+            None => Ok(None),
+            Some(VERSION) => Ok(record::read(rest, 0)),
+            Some(version) => Err(OpenError::UnknownFormat { path: files.path(IDENTITY), version }),
+        }
+    }
+
+    fn knows(&self, member: MemberId) -> bool {
+        member == self.member || self.former.contains(&member)
     }
 }
 
-impl<F: Files> Notes<F> {
-    /// Notes that a batch was synced.
-    pub(super) fn note(&mut self, synced: Header) -> io::Result<()> {
-        let mut bytes = Vec::with_capacity(HEADER);
-        synced.write(self.disk, [], &mut bytes);
-        self.last_note = 1 - self.last_note;
-        self.file.write_at(&bytes, NOTES[self.last_note] as u64)?;
-        self.file.sync()
-    }
+/// Recognizes the formats 1 and 2. They have their version at byte 8, and a checksum at byte 32.
+fn old_version(content: &[u8]) -> Option<u32> {
+    let (fields, rest) = content.split_at_checked(32)?;
+    rest.starts_with(&xxh3_64(fields).to_le_bytes()).then_some(fields[8].into())
 }
 
-/// Returns the disk id, the number of starts and the last note.
-fn read<F: Files>(files: &F, pid: Pid) -> Result<(DiskId, u64, Header), OpenError> {
-    let path = files.path(NAME);
-    let content = files.open(NAME)?.read_all()?;
-    let Some((identity, mut checksum)) = content.get(..SIZE).map(|bytes| bytes.split_at(32)) else {
-        return Err(Damage { path, offset: 0 }.into());
-    };
-    let (magic, mut fields) = identity.split_at(MAGIC.len());
-    let version = fields.get_u32_le();
-    if magic == MAGIC && version != VERSION {
-        return Err(OpenError::UnknownFormat { path, version });
+impl Members {
+    pub(super) fn read(files: &impl Files) -> Result<Self, OpenError> {
+        let content = if_found(files.open(IDENTITY))?.map(|file| file.read_all()).transpose()?;
+        let identity = Identity::decode(content.as_deref().unwrap_or_default(), files)?;
+        let is_known = |id: &MemberId| identity.as_ref().is_some_and(|own| own.knows(*id));
+        let names = names::list(files)?;
+        let has_run = |id: &MemberId| is_known(id) || !names.contains(&(*id, Name::NewIdentity));
+        let ids = names.iter().map(|(id, _)| *id).chain(identity.as_ref().map(|own| own.member));
+        let (all, unfinished): (BTreeSet<_>, _) = ids.partition(has_run);
+        let path = files.path(IDENTITY);
+        if all.is_empty() && content.as_ref().is_some_and(|bytes| !bytes.starts_with(MAGIC)) {
+            return Err(OpenError::ForeignFile(path));
+        }
+        let is_damaged = (content.is_some() && identity.is_none()) || !all.iter().all(is_known);
+        let damage = is_damaged.then_some(Damage { path, offset: 0 });
+        Ok(Self { identity, damage, all, unfinished })
     }
-    if xxh3_64(identity) != checksum.get_u64_le() {
-        return Err(Damage { path, offset: 0 }.into());
-    }
-    let found = Pid::new(fields.get_u32_le());
-    if found != pid {
-        return Err(OpenError::OtherServer { path, found, expected: pid });
-    }
-    let (disk, start) = (DiskId(fields.get_u64_le()), fields.get_u64_le());
-    let notes = NOTES.iter().filter_map(|&offset| Header::read(content.get(offset..)?, disk));
-    // Without a note, nothing shows whether the log is complete.
-    let note = notes.max_by_key(|note| note.number);
-    Ok((disk, start, note.ok_or(Damage { path, offset: NOTES[0] as u64 })?))
 }

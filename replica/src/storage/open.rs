@@ -1,206 +1,188 @@
-//! Opens a data folder.
+//! Opens or inspects a data directory.
 
 use std::io;
-use std::sync::Arc;
 
-use raft_cluster::{Config, Pid};
+use raft_cluster::Pid;
 
-use super::Storage;
-use super::error::{Damage, OpenError, WriteError};
-use super::files::{File, Files, UNFINISHED};
-use super::identity::Identity;
-use super::recovery::FoundLog;
-use super::segment::{self, Needed, Segment, Spare};
-use super::snapshot_file;
-use super::upkeep::{Progress, Shared, Upkeep};
-use crate::entry::{HardState, LogEntry, Position};
-use crate::membership::DiskId;
-use crate::rules::Rule;
-use crate::snapshot::SnapshotHeader;
+use super::batch::Header;
+use super::error::{Damage, OpenError, is_shortage};
+use super::files::{File, Files};
+use super::identity::{IDENTITY, Identity, Members};
+use super::names::{MemberFiles, Name};
+use super::notes::{self, Note};
+use super::record;
+use super::recovery::Found;
+use super::segment::Segment;
+use super::snapshots::{Snapshots, is_superseded};
+use super::upkeep::Upkeep;
+use super::wal::Wal;
+use crate::entry::{HardState, LogEntry};
+use crate::id::{ClusterId, MemberId, SnapshotId};
 
-/// What a server finds in its data folder.
+/// The server that opens a data directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner {
+    pub pid: Pid,
+    pub cluster_name: Option<String>,
+    /// A fresh random id, in case the server starts as a new member.
+    pub new_member: MemberId,
+    /// How many servers the configuration lists.
+    pub listed_servers: usize,
+}
+
+/// A data directory in use.
 #[derive(Debug)]
+pub(crate) struct Opened<F: Files> {
+    pub wal: Wal<F>,
+    pub upkeep: Upkeep<F>,
+    pub snapshots: Snapshots<F>,
+    pub recovered: Recovered,
+}
+
+/// A data directory that was only read.
+#[derive(Debug)]
+pub(crate) struct Inspection<F: Files> {
+    /// `None` if the identity is unreadable.
+    pub pid: Option<Pid>,
+    pub recovered: Recovered,
+    pub snapshots: Snapshots<F>,
+}
+
+/// The data of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
-    pub disk: DiskId,
-    /// How often the server has started with this folder, including this time.
-    pub start: u64,
+    pub member: MemberId,
+    pub cluster: Option<ClusterId>,
+    /// The directory had another member before, so this one must never bootstrap a cluster.
+    pub is_join_only: bool,
+    /// The damage that this process has found.
+    pub damage: Option<Damage>,
     pub state: HardState,
-    /// The latest snapshot and its size in bytes.
-    pub snapshot: Option<(SnapshotHeader, u64)>,
+    pub snapshot: Option<SnapshotId>,
     /// The entries after the snapshot.
     pub entries: Vec<LogEntry>,
-    /// Entries are missing that this server has acknowledged. Until it has them again, it must not
-    /// vote. Then call [`Storage::end_loss`].
-    pub has_lost_entries: bool,
-    /// Where this process has found a file to be damaged or incomplete.
-    pub damage: Option<Damage>,
 }
 
-/// The end of the name of a file that could not be read.
-const DAMAGED: &str = ".damaged";
-
-/// The file with the name of the cluster.
-const CLUSTER: &str = "cluster";
-
-/// A data folder that was read, and not changed yet.
-#[derive(Debug)]
-pub(crate) struct Inspection<F> {
-    files: F,
-    identity: Identity,
-    snapshot: Option<(SnapshotHeader, u64)>,
-    log: FoundLog,
-    /// The name of the cluster, if the folder does not have it yet.
-    new_name: Option<String>,
-}
-
-impl<F: Files> Inspection<F> {
-    /// Reads and checks the data folder of a server. An empty folder gets the id `new_disk`.
-    pub(crate) fn new(files: F, pid: Pid, new_disk: DiskId) -> Result<Self, OpenError> {
-        let identity = Identity::next(&files, pid, new_disk)?;
-        let latest = snapshot_file::latest(&files)?.map(snapshot_file::name);
-        let (snapshot, damage) = match latest.map(|name| snapshot_file::check(&files, &name)) {
-            None => (None, None),
-            Some(Ok(snapshot)) => (Some(snapshot), None),
-            Some(Err(error)) => (None, Some(error.downcast::<Damage>()?)),
-        };
-        let at = snapshot.as_ref().map_or(Position::default(), |(header, _)| header.at);
-        let log = FoundLog::read(&files, &identity, at, damage)?;
-        Ok(Self { files, identity, snapshot, log, new_name: None })
-    }
-
-    /// Checks that a server with this configuration can use the folder.
-    pub(crate) fn check(&mut self, config: &Config) -> Result<(), OpenError> {
-        if let Some(damage) = self.log.damage.clone().filter(|_| config.pids().len() == 1) {
-            return Err(OpenError::OnlyCopy(damage));
-        }
-        let found = match self.files.open(CLUSTER) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.new_name = config.cluster().map(str::to_owned);
-                return Ok(());
-            }
-            file => String::from_utf8_lossy(&file?.read_all()?).into_owned(),
-        };
-        let expected = config.cluster().unwrap_or_default().to_owned();
-        if found != expected {
-            return Err(OpenError::OtherCluster {
-                path: self.files.path(CLUSTER),
-                found,
-                expected,
-            });
-        }
-        Ok(())
-    }
-
-    /// Begins to use the folder.
-    ///
-    /// When this returns, the disk has everything that was recovered. A process may have written
-    /// the last batch without syncing it, so it is written again.
-    pub(crate) fn open(self) -> Result<(Storage<F>, Upkeep<F>, Recovered), OpenError> {
-        let Self { files, identity, log, .. } = &self;
-        self.make_room()?;
-        let mut notes = identity.write(files)?;
-        if let Some(name) = &self.new_name {
-            files.replace(CLUSTER, name.as_bytes())?;
-        }
-        let mut storage = Storage::continue_after(files.clone(), identity.disk, log)?;
-        if log.damage.is_some() {
-            storage.write(None, &log.entries).map_err(WriteError::into_io)?;
-        }
-        // The server will acknowledge the last batch, even if the process before never did.
-        notes.note(storage.header)?;
-        storage.tidy()?;
-        let upkeep = Upkeep::new(files.clone(), notes, Arc::clone(&storage.shared));
-        Ok((storage, upkeep, self.into_recovered()))
-    }
-
-    /// Deletes unfinished files and unused segments. They may have filled the disk.
-    fn make_room(&self) -> io::Result<()> {
-        let last = self.log.segments.last().filter(|_| self.log.damage.is_none());
-        for name in self.files.list()? {
-            let is_unused = last.is_some_and(|last| segment::number(&name) > Some(last.number));
-            if is_unused || name.ends_with(UNFINISHED) {
-                self.files.remove(&name)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn into_recovered(self) -> Recovered {
-        let Self { identity, snapshot, log, .. } = self;
-        Recovered {
-            disk: identity.disk,
-            start: identity.start,
-            state: log.header.state,
-            snapshot,
-            entries: log.entries,
-            has_lost_entries: log.header.has_lost_entries,
-            damage: log.damage,
-        }
+impl Recovered {
+    fn new(member: MemberId, identity: Option<&Identity>, found: Found) -> Self {
+        let (cluster, state) = (found.cluster(), found.batch.header.state);
+        let is_join_only = identity.is_none_or(|identity| identity.is_join_only);
+        let Found { damage, snapshot, entries, .. } = found;
+        Self { member, cluster, is_join_only, damage, state, snapshot, entries }
     }
 }
 
-impl<F: Files> Storage<F> {
-    /// Continues the last segment of a log. A log that has lost entries begins again, in a new
-    /// segment.
-    fn continue_after(files: F, disk: DiskId, log: &FoundLog) -> io::Result<Self> {
-        let numbers = segment::numbers(&files)?;
-        let snapshot = log.header.snapshot;
-        let (segment, segments, last) = match log.segments.last() {
-            Some(last) if log.damage.is_none() => {
-                let last_entry = log.entries.last().map_or(snapshot, |entry| entry.at);
-                (write_again(&files, last.number, log.end)?, log.segments.clone(), last_entry)
-            }
-            _ => {
-                let number = numbers.last().map_or(1, |last| last + 1);
-                let segment = Spare::new(files.clone(), number).take(0)?;
-                (segment, vec![Needed { number, after: snapshot.index }], snapshot)
-            }
-        };
-        let spare = Spare::new(files.clone(), segment.number + 1);
-        let progress = Progress { synced: log.header, oldest: segments[0].number };
-        Ok(Self {
-            files,
-            disk,
-            segment,
-            segments,
-            header: log.header,
-            last,
-            buffer: Vec::new(),
-            shared: Arc::new(Shared::new(spare, progress)),
-            has_failed: false,
-        })
-    }
-
-    /// Deletes what no process needs any more.
-    fn tidy(&self) -> io::Result<()> {
-        let has_lost_entries = self.header.has_lost_entries;
-        for name in self.files.list()? {
-            let is_old =
-                segment::number(&name).is_some_and(|number| number < self.segments[0].number);
-            let is_unusable = snapshot_file::position(&name)
-                .is_some_and(|at| at.index > self.header.snapshot.index);
-            if is_old && has_lost_entries || is_unusable {
-                self.files.rename(&name, &format!("{name}{DAMAGED}"))?;
-            } else if is_old || name.ends_with(DAMAGED) && !has_lost_entries {
-                self.files.remove(&name)?;
-            }
+/// Opens a data directory. Creates a new member if there is none, or if it is damaged or retired.
+///
+/// When this returns, the disk has everything that was recovered.
+pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
+    let Members { identity, mut damage, all, unfinished } = Members::read(&directory)?;
+    if let Some(identity) = identity {
+        let files = MemberFiles::new(&directory, identity.member);
+        check_owner(&files, identity.pid, owner)?;
+        let mut found = Found::read(&files)?;
+        damage = damage.or(found.damage.take());
+        if damage.is_none() && !found.is_retired {
+            return Ok(resume(files, &identity, owner, found)?);
         }
-        snapshot_file::remove_before(&self.files, self.header.snapshot)
     }
+    if let Some(damage) = damage.take_if(|_| owner.listed_servers == 1) {
+        return Err(OpenError::OnlyCopy(damage));
+    }
+    for member in unfinished {
+        remove_unfinished(&MemberFiles::new(&directory, member))?;
+    }
+    let (member, is_join_only) = (owner.new_member, damage.is_some() || !all.is_empty());
+    let identity = Identity { pid: owner.pid, member, is_join_only, former: all };
+    let files = MemberFiles { directory, member };
+    create_member(&files, &identity)?;
+    let found = Found { damage, ..Found::read(&files)? };
+    Ok(resume(files, &identity, owner, found)?)
 }
 
-/// Writes the used part of the last segment to a new file.
-fn write_again<F: Files>(files: &F, number: u64, end: usize) -> io::Result<Segment<F>> {
-    let name = segment::name(number);
-    let mut content = files.open(&name)?.read_all()?;
-    // A truncated file can end within the zeros of its last batch.
-    let size = content.len().max(end);
-    content.truncate(end);
-    content.resize(size, 0);
-    let file = if Rule::WriteEndAgain.is_off() {
-        files.open(&name)?
-    } else {
-        files.replace(&name, &content)?
-    };
-    Ok(Segment { number, file, size: content.len() as u64, end: end as u64 })
+/// Returns the readable data of the most up-to-date member of a directory, and changes nothing.
+pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
+    let Members { identity, damage, all, .. } = Members::read(&directory)?;
+    let read = |id| Ok((id, Found::read(&MemberFiles::new(&directory, id))?));
+    let mut members = all.into_iter().map(read).collect::<io::Result<Vec<_>>>()?;
+    let is_current = |id: MemberId| identity.as_ref().is_some_and(|own| own.member == id);
+    // The logs of different clusters cannot be compared.
+    let current = members.iter().find(|(id, found)| is_current(*id) && found.last().index > 0);
+    if let Some(own) = current.and_then(|(_, found)| found.cluster()) {
+        members.retain(|(_, found)| found.cluster().is_none_or(|cluster| cluster == own));
+    }
+    let best = members.into_iter().max_by_key(|(id, found)| (found.last(), is_current(*id)));
+    let (member, mut found) = best.ok_or_else(|| OpenError::Empty(directory.path("")))?;
+    found.damage = found.damage.or(damage);
+    let recovered = Recovered::new(member, identity.as_ref(), found);
+    let snapshots = Snapshots::new(MemberFiles { directory, member });
+    Ok(Inspection { pid: identity.map(|own| own.pid), recovered, snapshots })
+}
+
+fn check_owner(files: &MemberFiles<impl Files>, pid: Pid, owner: &Owner) -> Result<(), OpenError> {
+    if pid != owner.pid {
+        let path = files.directory.path(IDENTITY);
+        return Err(OpenError::OtherServer { path, found: pid, expected: owner.pid });
+    }
+    let expected = owner.cluster_name.clone().unwrap_or_default();
+    let Some(found) = cluster_name(files)?.filter(|name| *name != expected) else { return Ok(()) };
+    let path = files.directory.path(&Name::Cluster.of(files.member));
+    Err(OpenError::OtherCluster { path, found, expected })
+}
+
+/// Returns the name of the cluster, if it is readable. It only guards against mistakes, so its loss is no damage.
+fn cluster_name(files: &MemberFiles<impl Files>) -> io::Result<Option<String>> {
+    Ok(record::read(&files.read(Name::Cluster)?, 0))
+}
+
+/// Creates all files of a member before it gets the directory. From then on, a missing file is damage.
+fn create_member(files: &MemberFiles<impl Files>, identity: &Identity) -> io::Result<()> {
+    if identity.former.contains(&identity.member) {
+        return Err(io::Error::other("the random id of the new member is not new"));
+    }
+    files.create(Name::NewIdentity)?.write_and_sync(&identity.encode(), 0)?;
+    files.directory.sync()?;
+    let mut batch = Vec::new();
+    let checksum = Header::default().encode(files.member, &[], &mut batch);
+    notes::create(files, Note { checksum, ..Note::default() })?;
+    // This also syncs the name of the notes.
+    Segment::create(files, 1)?.file.write_and_sync(&batch, 0)?;
+    files.directory.rename(&Name::NewIdentity.of(files.member), IDENTITY)
+}
+
+/// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished goes last.
+fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<()> {
+    files.remove_if(|name| name != Name::NewIdentity)?;
+    files.directory.sync()?;
+    files.remove(Name::NewIdentity)
+}
+
+/// Begins to use the files of an intact member.
+fn resume<F: Files>(
+    files: MemberFiles<F>,
+    identity: &Identity,
+    owner: &Owner,
+    found: Found,
+) -> io::Result<Opened<F>> {
+    // The process before may have ended between a rename and its sync.
+    files.directory.sync()?;
+    // On a full disk, this makes room for the writes below.
+    files.remove_if(|name| match name {
+        Name::Segment(number) => number > found.last_segment(),
+        Name::NewSnapshot(_) => true,
+        _ => is_superseded(name, found.compacted()),
+    })?;
+    let wal = Wal::open(files.clone(), &found)?;
+    let mut upkeep = Upkeep::open(files.clone(), wal.shared(), identity.former.clone())?;
+    // The server starts without these writes. The upkeep retries the note, and the next start the name.
+    let written = upkeep.write_note().and_then(|()| write_cluster_name(&files, owner));
+    written.or_else(|error| if is_shortage(&error) { Ok(()) } else { Err(error) })?;
+    let recovered = Recovered::new(files.member, Some(identity), found);
+    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), recovered })
+}
+
+fn write_cluster_name(files: &MemberFiles<impl Files>, owner: &Owner) -> io::Result<()> {
+    let (Some(name), None) = (&owner.cluster_name, cluster_name(files)?) else { return Ok(()) };
+    files.create(Name::Cluster)?.write_and_sync(&record::to_vec(name, 0), 0)?;
+    files.directory.sync()
 }

@@ -1,192 +1,201 @@
-//! Reads the log at the start of a server.
+//! Reads the files of a member, and tells damage from the traces of a crash.
 //!
-//! A batch is written only after the one before was synced. So only the last batch can be
-//! incomplete. If there is another batch behind an unreadable one, the disk has damaged it.
+//! A batch is written only after the one before was synced, so a crash can tear only the last one.
+//! An unreadable batch is damage if a later batch or a note shows that it was synced.
 
 use std::io;
 
-use super::batch::{HEADER, Header, decode_entries};
-use super::error::{Damage, OpenError};
-use super::files::{File, Files};
-use super::identity::Identity;
-use super::segment::{self, Needed};
-use crate::codec::Malformed;
-use crate::entry::{HardState, LogEntry, Position};
-use crate::membership::DiskId;
-use crate::rules::Rule;
+use super::batch::{self, Batch};
+use super::error::Damage;
+use super::files::Files;
+use super::names::{MemberFiles, Name};
+use super::notes::{self, Note};
+use super::segment::Needed;
+use super::snapshot_file::SnapshotReader;
+use crate::entry::LogEntry;
+use crate::id::{ClusterId, LogId, SnapshotId};
 
-/// The log of a server.
-#[derive(Debug)]
-pub(super) struct FoundLog {
-    /// The header of the last batch. If entries are lost, its state and number are the greatest
-    /// known.
-    pub(super) header: Header,
-    /// The segments with the entries after the snapshot, the oldest first.
-    pub(super) segments: Vec<Needed>,
-    /// Where the last batch ends in the last segment.
-    pub(super) end: usize,
+/// The readable data of a member.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    pub is_retired: bool,
+    pub note: Option<Note>,
+    pub snapshot: Option<SnapshotId>,
     /// The entries after the snapshot.
-    pub(super) entries: Vec<LogEntry>,
-    /// Where entries are lost.
-    pub(super) damage: Option<Damage>,
+    pub entries: Vec<LogEntry>,
+    /// The segments with these entries, the oldest first.
+    pub segments: Vec<Needed>,
+    /// The last batch of the last segment.
+    pub batch: Batch,
+    /// The first damage that was found.
+    pub damage: Option<Damage>,
 }
 
-impl FoundLog {
-    /// Reads the log after a snapshot. `snapshot_damage` says that a later snapshot is lost.
-    pub(super) fn read<F: Files>(
-        files: &F,
-        identity: &Identity,
-        snapshot: Position,
-        snapshot_damage: Option<Damage>,
-    ) -> Result<Self, OpenError> {
-        let Identity { disk, note: synced, .. } = *identity;
-        let mut replay = Replay::default();
-        for number in needed_segments(files, disk, snapshot.index)? {
-            replay.read_segment(files, disk, number)?;
-        }
-        let Replay { last, newest, end, .. } = replay;
-        let segments = std::mem::take(&mut replay.segments);
-        // At most one batch was not synced.
-        let is_damaged = newest.number > last.number + 1 && !Rule::ReportDamage.is_off();
-        let is_short = synced.number > last.number && !Rule::NoticeLostBatches.is_off();
-        let is_cut = is_damaged || is_short;
-        let entries = replay.into_entries_after(snapshot);
-        let mut header = Header { snapshot, ..last };
-        let damage = (is_cut || entries.is_none() || snapshot_damage.is_some()).then(|| {
-            for other in [newest, synced] {
-                header.number = header.number.max(other.number);
-                header.state = later(header.state, other.state);
+impl Found {
+    pub(super) fn read(files: &MemberFiles<impl Files>) -> io::Result<Self> {
+        let (names, note) = (files.list()?, notes::latest(files)?);
+        let is_retired = names.contains(&Name::Retired);
+        let damage = note.is_none().then(|| files.damage(Name::Notes, 0));
+        let mut found = Self { is_retired, note, damage, ..Self::default() };
+        found.read_snapshot(files, &names)?;
+        let log_damage = found.read_log(files, &names)?;
+        let expected = found.batch.header.snapshot.max(note.unwrap_or_default().snapshot);
+        let is_missing = expected.index > found.compacted().index;
+        let missing = is_missing.then(|| files.damage(Name::Snapshot(expected), 0));
+        Ok(Self { damage: found.damage.or(missing).or(log_damage), ..found })
+    }
+
+    /// Returns the last entry of the snapshot.
+    pub(super) fn compacted(&self) -> LogId {
+        self.snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
+    }
+
+    pub(super) fn last(&self) -> LogId {
+        self.entries.last().map_or(self.compacted(), |entry| entry.id)
+    }
+
+    pub(super) fn last_segment(&self) -> u64 {
+        self.segments.last().map_or(1, |last| last.number)
+    }
+
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.batch.header.cluster.or(self.note.and_then(|note| note.cluster))
+    }
+
+    /// Finds the latest intact snapshot.
+    fn read_snapshot(&mut self, files: &MemberFiles<impl Files>, names: &[Name]) -> io::Result<()> {
+        for &name in names.iter().rev() {
+            let (Name::Snapshot(last), None) = (name, self.snapshot) else { continue };
+            match SnapshotReader::open(files, name, last)?.verify() {
+                Ok(size) => self.snapshot = Some(SnapshotId { last, size }),
+                Err(error) => self.damage = self.damage.take().or(Some(error.downcast()?)),
             }
-            header.has_lost_entries = true;
-            // Otherwise the first segments are missing.
-            let number = segments.last().filter(|_| is_cut).map_or(1, |last| last.number);
-            let offset = if is_cut { end as u64 } else { 0 };
-            snapshot_damage.unwrap_or(Damage { path: files.path(&segment::name(number)), offset })
+        }
+        Ok(())
+    }
+
+    /// Reads the entries after the snapshot, up to the first damage.
+    fn read_log(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        names: &[Name],
+    ) -> io::Result<Option<Damage>> {
+        let note = self.note.unwrap_or_default();
+        let (mut segments, mut synced) = (Vec::new(), note.batch);
+        for &name in names.iter().rev() {
+            let Name::Segment(number) = name else { continue };
+            let content = files.read(name)?;
+            let batches = batch::decode(&content, files.member);
+            let end = batches.last().map_or(0, |(last, _)| last.range.end);
+            for header in batch::find_headers(&content[end..], files.member) {
+                synced = synced.max(header.number.saturating_sub(1));
+            }
+            let after = batches.first().map(|(first, _)| first.header.last.index);
+            segments.push(batches.into_iter().map(move |batch| (number, batch)));
+            if after.is_some_and(|after| after <= self.compacted().index) {
+                break;
+            }
+        }
+        let mut log = Replay::default();
+        let mut batches = segments.into_iter().rev().flatten();
+        let is_chain = batches.all(|(number, (batch, entries))| {
+            let is_fork = batch.header.number == note.batch && batch.checksum != note.checksum;
+            !(is_fork && self.note.is_some()) && self.add(&mut log, number, batch, entries)
         });
-        Ok(Self { header, segments, end, entries: entries.unwrap_or_default(), damage })
+        let Some(entries) = log.into_entries_after(self.compacted()) else {
+            let missing = self.segments.first().map_or(1, |first| first.number.saturating_sub(1));
+            return Ok(Some(files.damage(Name::Segment(missing), 0)));
+        };
+        self.entries = entries;
+        let is_cut = !is_chain || self.segments.is_empty() || self.batch.header.number < synced;
+        let end = self.batch.range.end as u64;
+        Ok(is_cut.then(|| files.damage(Name::Segment(self.last_segment()), end)))
+    }
+
+    /// Replays a batch of the segment `number`. Returns whether it continues the log.
+    fn add(&mut self, log: &mut Replay, number: u64, batch: Batch, entries: Vec<LogEntry>) -> bool {
+        let header = batch.header;
+        if self.segments.is_empty() {
+            *log = Replay::after(header.last);
+        } else if header.previous != self.batch.checksum {
+            return false;
+        }
+        if batch.range.start == 0 {
+            self.segments.push(Needed { number, after: header.last.index });
+        }
+        self.batch = batch;
+        // The entries before a lost snapshot are the readable prefix, so they have to stay.
+        if header.snapshot.index > self.compacted().index && !log.reaches(header.snapshot) {
+            return false;
+        }
+        log.install(header.snapshot);
+        entries.into_iter().all(|entry| log.push(entry).is_some())
     }
 }
 
-/// Returns the later one of two states of a server.
-fn later(one: HardState, other: HardState) -> HardState {
-    let is_later = (other.term, other.vote.is_some()) > (one.term, one.vote.is_some());
-    if is_later { other } else { one }
-}
-
-/// Returns the segments that can have entries after an index, and all later ones.
-fn needed_segments<F: Files>(files: &F, disk: DiskId, index: u64) -> io::Result<Vec<u64>> {
-    let mut numbers = segment::numbers(files)?;
-    for position in (0..numbers.len()).rev() {
-        let first_batch = first_batch(&files.open(&segment::name(numbers[position]))?, disk)?;
-        if first_batch.is_some_and(|header| header.last.index <= index) {
-            return Ok(numbers.split_off(position));
+/// Returns the cluster of a member, if a note or a batch still names it.
+pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option<ClusterId>> {
+    let mut cluster = notes::latest(files)?.and_then(|note| note.cluster);
+    for name in files.list()? {
+        if let (Name::Segment(_), None) = (name, cluster) {
+            let content = files.read(name)?;
+            cluster = batch::find_headers(&content, files.member).find_map(|header| header.cluster);
         }
     }
-    Ok(numbers)
+    Ok(cluster)
 }
 
-/// Returns the header of the first batch, if the batch is complete.
-fn first_batch(file: &impl File, disk: DiskId) -> io::Result<Option<Header>> {
-    let size = usize::try_from(file.size()?).map_err(io::Error::other)?;
-    let mut batch = vec![0; HEADER.min(size)];
-    file.read_at(&mut batch, 0)?;
-    let Some(header) = Header::read(&batch, disk) else { return Ok(None) };
-    batch.resize(header.size().min(size), 0);
-    file.read_at(&mut batch, 0)?;
-    Ok(header.entries(&batch).map(|_| header))
-}
-
-/// Applies batches in order.
+/// The log after some of its batches.
 #[derive(Debug, Default)]
 struct Replay {
     /// The index before the first entry, and its term if it is known.
-    base: (u64, Option<u64>),
+    base: u64,
+    base_term: Option<u64>,
     entries: Vec<LogEntry>,
-    /// The header of the last batch.
-    last: Header,
-    /// The header with the greatest number, even if its batch cannot be read.
-    newest: Header,
-    segments: Vec<Needed>,
-    /// Where the last batch ends in the last segment.
-    end: usize,
 }
 
 impl Replay {
-    fn read_segment<F: Files>(
-        &mut self,
-        files: &F,
-        disk: DiskId,
-        number: u64,
-    ) -> Result<(), OpenError> {
-        let name = segment::name(number);
-        let content = files.open(&name)?.read_all()?;
-        let mut from = 0;
-        while let Some((offset, header)) = Header::find(&content, from, disk) {
-            let is_first = self.segments.is_empty() && offset == 0;
-            let is_next = is_first || header.previous == self.last.checksum;
-            if let Some(entries) = header.entries(&content[offset..]).filter(|_| is_next) {
-                if self.add(header, entries).is_err() {
-                    return Err(Damage { path: files.path(&name), offset: offset as u64 }.into());
-                }
-                if offset == 0 {
-                    self.segments.push(Needed { number, after: header.last.index });
-                }
-                from = offset + header.size();
-                self.end = from;
-            } else {
-                from = offset + HEADER;
-            }
-            if header.number > self.newest.number {
-                self.newest = header;
-            }
-        }
-        Ok(())
+    fn after(id: LogId) -> Self {
+        Self { base: id.index, base_term: Some(id.term), entries: Vec::new() }
     }
 
-    fn add(&mut self, header: Header, entries: &[u8]) -> Result<(), Malformed> {
-        if self.segments.is_empty() {
-            self.base = (header.last.index, Some(header.last.term));
+    /// Returns `None` if the entry would leave a gap.
+    fn push(&mut self, entry: LogEntry) -> Option<()> {
+        let before = entry.id.index.checked_sub(1)?;
+        if before < self.base {
+            // The entry replaces some of an older segment.
+            *self = Self { base: before, ..Self::default() };
         }
-        self.last = header;
-        self.cover(header.snapshot);
-        for entry in decode_entries(entries)? {
-            let before = entry.at.index.checked_sub(1).ok_or(Malformed)?;
-            if before < self.base.0 {
-                // The entry replaces some of an older segment.
-                self.base = (before, None);
-                self.entries.clear();
-            }
-            let kept = self.count_to(before).filter(|kept| *kept <= self.entries.len());
-            self.entries.truncate(kept.ok_or(Malformed)?);
-            self.entries.push(entry);
-        }
-        Ok(())
+        self.entries.truncate(self.count_to(before).filter(|kept| *kept <= self.entries.len())?);
+        self.entries.push(entry);
+        Some(())
     }
 
-    /// Returns how many entries there are up to an index, if the log is long enough.
+    /// Returns how many entries it takes to reach an index, or `None` if the log begins later.
     fn count_to(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.base.0)?).ok()
+        usize::try_from(index.checked_sub(self.base)?).ok()
     }
 
-    /// Notes that there is a snapshot. If the log does not have its last entry, the log continues
-    /// after the snapshot.
-    fn cover(&mut self, snapshot: Position) {
-        let has_last_entry = match self.count_to(snapshot.index) {
+    /// Returns whether the log has this entry, or begins after it.
+    fn reaches(&self, id: LogId) -> bool {
+        match self.count_to(id.index) {
             None => true,
-            Some(0) => self.base.1.is_none_or(|term| term == snapshot.term),
-            Some(count) => self.entries.get(count - 1).is_some_and(|last| last.at == snapshot),
-        };
-        if !has_last_entry {
-            self.base = (snapshot.index, Some(snapshot.term));
-            self.entries.clear();
+            Some(0) => self.base_term.is_none_or(|term| term == id.term),
+            Some(count) => self.entries.get(count - 1).is_some_and(|entry| entry.id == id),
         }
     }
 
-    /// Returns the entries after a snapshot, or `None` if some are missing.
-    fn into_entries_after(mut self, snapshot: Position) -> Option<Vec<LogEntry>> {
-        self.cover(snapshot);
-        let covered = self.count_to(snapshot.index)?;
-        self.entries.drain(..covered);
+    /// Discards the log, unless it has the last entry of a snapshot (Ongaro's thesis, §5.1).
+    fn install(&mut self, snapshot: LogId) {
+        if !self.reaches(snapshot) {
+            *self = Self::after(snapshot);
+        }
+    }
+
+    /// Returns the entries after a snapshot, or `None` if the first ones are missing.
+    fn into_entries_after(mut self, snapshot: LogId) -> Option<Vec<LogEntry>> {
+        self.install(snapshot);
+        self.entries.drain(..self.count_to(snapshot.index)?);
         Some(self.entries)
     }
 }

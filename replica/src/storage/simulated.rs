@@ -3,13 +3,16 @@
 //! Processes read and write the page cache, which outlives them. After a power cut, the disk has
 //! everything that was synced. Of each later change it can have all, nothing or a part.
 
-use std::collections::BTreeMap;
+mod process;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::files::{File, Files};
+use rustix::io::Errno;
+
+pub(crate) use process::SimulatedFiles;
 
 /// The disk of a simulated server.
 #[derive(Clone, Debug)]
@@ -20,10 +23,10 @@ pub(crate) struct SimulatedDisk {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The folder, as processes see it.
-    folder: Folder,
-    /// The folder on the disk.
-    synced: Folder,
+    /// The directory, as processes see it.
+    directory: Names,
+    /// The directory on the disk.
+    synced: Names,
     /// The changes that the disk does not have. A change gives each name a new file, or none.
     unsynced: Vec<Vec<(String, Option<SharedContent>)>>,
     /// The number of the process that uses the disk. Earlier ones have ended.
@@ -33,9 +36,14 @@ struct State {
     faults: BTreeMap<u64, Fault>,
     /// How many bytes all files together can have, or `None` if there is no limit.
     space: Option<usize>,
+    is_copy_on_write: bool,
+    lacks_descriptors: bool,
+    /// How many reads the processes have tried.
+    reads: u64,
+    read_errors: BTreeSet<u64>,
 }
 
-type Folder = BTreeMap<String, SharedContent>;
+type Names = BTreeMap<String, SharedContent>;
 type SharedContent = Arc<Mutex<Content>>;
 
 #[derive(Debug, Default)]
@@ -55,6 +63,8 @@ pub(crate) enum Fault {
     Crash,
     /// The change fails. If it is a sync, the disk never gets the data, and later syncs succeed.
     Error,
+    /// Like `Error`, but the change fails because the disk is full.
+    Full,
 }
 
 impl SimulatedDisk {
@@ -63,17 +73,35 @@ impl SimulatedDisk {
         Self { state: Arc::default(), segment_size }
     }
 
+    /// Returns an independent disk with the files as processes see them. It has no faults or limits.
+    pub(crate) fn copy(&self) -> Self {
+        self.copy_of(&lock(&self.state).directory, |content| &content.cached)
+    }
+
+    /// Returns an independent disk with only the synced names and bytes. It has no faults or limits.
+    pub(crate) fn durable_copy(&self) -> Self {
+        self.copy_of(&lock(&self.state).synced, |content| &content.synced)
+    }
+
+    fn copy_of(&self, names: &Names, bytes: fn(&Content) -> &[u8]) -> Self {
+        let copy = Self::new(self.segment_size);
+        for (name, content) in names {
+            copy.put(name, bytes(&lock(content)));
+        }
+        copy
+    }
+
     /// Returns access for a new process. The process before ends.
     pub(crate) fn start_process(&self) -> SimulatedFiles {
         let mut state = lock(&self.state);
         state.process += 1;
-        SimulatedFiles { disk: self.clone(), process: state.process }
+        SimulatedFiles::new(self.clone(), state.process)
     }
 
     /// Cuts the power, and ends the process.
     ///
     /// For each change that was not synced, `survives` gets its size in bytes, and returns which
-    /// part of it the disk has. Changes of the folder have the size 1.
+    /// part of it the disk has. Changes of the directory have the size 1.
     pub(crate) fn cut_power(&self, mut survives: impl FnMut(usize) -> Range<usize>) {
         let mut state = lock(&self.state);
         let state = &mut *state;
@@ -83,7 +111,7 @@ impl SimulatedDisk {
                 apply(&mut state.synced, change);
             }
         }
-        for content in state.synced.values().chain(state.folder.values()) {
+        for content in state.synced.values().chain(state.directory.values()) {
             let mut content = lock(content);
             for (offset, bytes) in std::mem::take(&mut content.unsynced) {
                 let part = survives(bytes.len());
@@ -91,9 +119,10 @@ impl SimulatedDisk {
                     write(&mut content.synced, offset + part.start, &bytes[part]);
                 }
             }
-            content.cached = content.synced.clone();
+            let Content { cached, synced, .. } = &mut *content;
+            cached.clone_from(synced);
         }
-        state.folder = state.synced.clone();
+        state.directory = state.synced.clone();
     }
 
     /// Returns how many changes the processes have tried to make.
@@ -106,9 +135,35 @@ impl SimulatedDisk {
         lock(&self.state).faults.insert(change, fault);
     }
 
+    /// Returns how often the processes have tried to list, open or read files.
+    pub(crate) fn reads(&self) -> u64 {
+        lock(&self.state).reads
+    }
+
+    /// Lets a later read fail. The next read has the number [`reads`](Self::reads).
+    pub(crate) fn inject_read_error(&self, read: u64) {
+        lock(&self.state).read_errors.insert(read);
+    }
+
+    /// Lets all attempts to list, open or create files fail.
+    pub(crate) fn exhaust_descriptors(&self) {
+        lock(&self.state).lacks_descriptors = true;
+    }
+
+    pub(crate) fn restore_descriptors(&self) {
+        lock(&self.state).lacks_descriptors = false;
+    }
+
+    /// Makes overwrites need free space, as on btrfs. Without it, either the write or its sync fails.
+    pub(crate) fn use_copy_on_write(&self) {
+        lock(&self.state).is_copy_on_write = true;
+    }
+
     /// Cancels the faults that have not happened yet.
     pub(crate) fn cancel_faults(&self) {
-        lock(&self.state).faults.clear();
+        let mut state = lock(&self.state);
+        state.faults.clear();
+        state.read_errors.clear();
     }
 
     /// Limits how many bytes all files together can have.
@@ -122,19 +177,33 @@ impl SimulatedDisk {
 
     /// Returns the names of all files.
     pub(crate) fn names(&self) -> Vec<String> {
-        lock(&self.state).folder.keys().cloned().collect()
+        lock(&self.state).directory.keys().cloned().collect()
+    }
+
+    /// Returns the content of a file, as processes see it.
+    pub(crate) fn content(&self, name: &str) -> Option<Vec<u8>> {
+        lock(&self.state).directory.get(name).map(|content| lock(content).cached.clone())
+    }
+
+    /// Durably creates or replaces a file, although no process asked for it.
+    pub(crate) fn put(&self, name: &str, bytes: &[u8]) {
+        let content = Content { cached: bytes.into(), synced: bytes.into(), unsynced: Vec::new() };
+        let content = Arc::new(Mutex::new(content));
+        let mut state = lock(&self.state);
+        state.directory.insert(name.into(), Arc::clone(&content));
+        state.synced.insert(name.into(), content);
     }
 
     /// Removes a file, although no process asked for it.
     pub(crate) fn remove(&self, name: &str) {
         let mut state = lock(&self.state);
-        state.folder.remove(name);
+        state.directory.remove(name);
         state.synced.remove(name);
     }
 
     /// Changes the content of a file, in the page cache and on the disk.
     pub(crate) fn damage(&self, name: &str, mut change: impl FnMut(&mut Vec<u8>)) {
-        if let Some(content) = lock(&self.state).folder.get(name) {
+        if let Some(content) = lock(&self.state).directory.get(name) {
             let mut content = lock(content);
             change(&mut content.cached);
             change(&mut content.synced);
@@ -144,12 +213,22 @@ impl SimulatedDisk {
 
 impl State {
     fn used_space(&self) -> usize {
-        self.folder.values().map(|content| lock(content).cached.len()).sum()
+        self.directory.values().map(|content| lock(content).cached.len()).sum()
     }
 
-    /// Changes the folder in the page cache.
-    fn change_folder(&mut self, change: Vec<(String, Option<SharedContent>)>) {
-        apply(&mut self.folder, change.clone());
+    fn check_space(&self, bytes: usize) -> io::Result<()> {
+        let is_full =
+            bytes > 0 && self.space.is_some_and(|space| self.used_space() + bytes > space);
+        if is_full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn check_descriptors(&self) -> io::Result<()> {
+        if self.lacks_descriptors { Err(Errno::MFILE.into()) } else { Ok(()) }
+    }
+
+    /// Changes the directory in the page cache.
+    fn change_directory(&mut self, change: Vec<(String, Option<SharedContent>)>) {
+        apply(&mut self.directory, change.clone());
         self.unsynced.push(change);
     }
 }
@@ -158,150 +237,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn apply(folder: &mut Folder, change: Vec<(String, Option<SharedContent>)>) {
+fn apply(directory: &mut Names, change: Vec<(String, Option<SharedContent>)>) {
     for (name, content) in change {
         match content {
-            Some(content) => folder.insert(name, content),
-            None => folder.remove(&name),
+            Some(content) => directory.insert(name, content),
+            None => directory.remove(&name),
         };
     }
 }
 
 fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    let end = offset + bytes.len();
-    if content.len() < end {
-        content.resize(end, 0);
-    }
-    content[offset..end].copy_from_slice(bytes);
-}
-
-/// The files of a [`SimulatedDisk`], for one process.
-#[derive(Clone, Debug)]
-pub(crate) struct SimulatedFiles {
-    disk: SimulatedDisk,
-    process: u64,
-}
-
-#[derive(Debug)]
-pub(crate) struct SimulatedFile {
-    files: SimulatedFiles,
-    content: SharedContent,
-}
-
-impl SimulatedFiles {
-    /// Returns the state of the disk, unless the process has ended.
-    fn state(&self) -> io::Result<MutexGuard<'_, State>> {
-        let state = lock(&self.disk.state);
-        let has_ended = state.process != self.process;
-        if has_ended { Err(io::Error::other("the process has ended")) } else { Ok(state) }
-    }
-
-    /// Begins a change.
-    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = self.state()?;
-        let change = state.changes;
-        state.changes += 1;
-        match state.faults.remove(&change) {
-            None => return Ok(state),
-            Some(Fault::Crash) => state.process += 1,
-            Some(Fault::Error) => {}
-        }
-        Err(io::Error::other("the disk has failed"))
-    }
-
-    fn file(&self, content: &SharedContent) -> SimulatedFile {
-        SimulatedFile { files: self.clone(), content: Arc::clone(content) }
-    }
-}
-
-impl Files for SimulatedFiles {
-    type File = SimulatedFile;
-
-    fn create(&self, name: &str) -> io::Result<SimulatedFile> {
-        let content = SharedContent::default();
-        self.change()?.change_folder(vec![(name.into(), Some(Arc::clone(&content)))]);
-        Ok(self.file(&content))
-    }
-
-    fn open(&self, name: &str) -> io::Result<SimulatedFile> {
-        let state = self.state()?;
-        state.folder.get(name).map(|content| self.file(content)).ok_or(ErrorKind::NotFound.into())
-    }
-
-    fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.state()?.folder.keys().cloned().collect())
-    }
-
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.change()?;
-        let content = state.folder.get(from).cloned().ok_or(ErrorKind::NotFound)?;
-        state.change_folder(vec![(from.into(), None), (to.into(), Some(content))]);
-        drop(state);
-        self.sync()
-    }
-
-    fn remove(&self, name: &str) -> io::Result<()> {
-        if !self.state()?.folder.contains_key(name) {
-            return Err(ErrorKind::NotFound.into());
-        }
-        self.change()?.change_folder(vec![(name.into(), None)]);
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        let mut state = self.change()?;
-        state.synced = state.folder.clone();
-        state.unsynced.clear();
-        Ok(())
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        name.into()
-    }
-
-    fn segment_size(&self) -> u64 {
-        self.disk.segment_size
-    }
-}
-
-impl File for SimulatedFile {
-    fn size(&self) -> io::Result<u64> {
-        let _alive = self.files.state()?;
-        Ok(lock(&self.content).cached.len() as u64)
-    }
-
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let _alive = self.files.state()?;
-        let content = lock(&self.content);
-        let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let bytes = content.cached.get(offset..).and_then(|rest| rest.get(..buffer.len()));
-        buffer.copy_from_slice(bytes.ok_or(ErrorKind::UnexpectedEof)?);
-        Ok(())
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let state = self.files.change()?;
-        let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let growth = (offset + bytes.len()).saturating_sub(lock(&self.content).cached.len());
-        if growth > 0 && state.space.is_some_and(|space| state.used_space() + growth > space) {
-            return Err(ErrorKind::StorageFull.into());
-        }
-        let mut content = lock(&self.content);
-        write(&mut content.cached, offset, bytes);
-        content.unsynced.push((offset, bytes.to_vec()));
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        let change = self.files.change().map(drop);
-        let _alive = self.files.state()?;
-        let content = &mut *lock(&self.content);
-        for (offset, bytes) in content.unsynced.drain(..) {
-            // After an error, the page cache has bytes that the disk never gets.
-            if change.is_ok() {
-                write(&mut content.synced, offset, &bytes);
-            }
-        }
-        change
-    }
+    content.resize(content.len().max(offset), 0);
+    let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));
+    content[offset..][..inside.len()].copy_from_slice(inside);
+    content.extend_from_slice(beyond);
 }

@@ -1,47 +1,167 @@
-//! Access to the snapshots of a server.
+//! Creates, sends and receives snapshots. A file gets the name of a snapshot only when it is complete.
 
-use std::io;
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::files::Files;
-use super::snapshot_file::{SnapshotReader, SnapshotWriter, name};
-use super::transfer::{IncomingSnapshot, OutgoingSnapshot};
-use crate::entry::Position;
-use crate::snapshot::SnapshotHeader;
+use bytes::Bytes;
 
-/// Reads and writes snapshots. A clone can do so in another thread.
+use super::error::if_found;
+use super::files::{File, Files};
+use super::names::{MemberFiles, Name};
+use super::snapshot_file::{Appender, BLOCK, Checksums, SnapshotReader};
+use crate::id::{LogId, SnapshotId};
+
+/// The snapshots of a member. A clone can use them in another thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshots<F: Files> {
-    files: F,
+    files: MemberFiles<F>,
+    /// Counts the writers, so that each one has its own file.
+    writers: Arc<AtomicU64>,
 }
 
 impl<F: Files> Snapshots<F> {
-    pub(crate) fn new(files: F) -> Self {
-        Self { files }
+    pub(super) fn new(files: MemberFiles<F>) -> Self {
+        Self { files, writers: Arc::default() }
     }
 
-    /// Creates a snapshot. Write the state of the machine to it, then call
-    /// [`finish`](SnapshotWriter::finish).
-    pub(crate) fn create(&self, header: &SnapshotHeader) -> io::Result<SnapshotWriter<F>> {
-        SnapshotWriter::new(self.files.clone(), header)
+    /// Begins a snapshot. Write its content, then call [`finish`](SnapshotWriter::finish).
+    pub(crate) fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>> {
+        let name = Name::NewSnapshot(self.writers.fetch_add(1, Ordering::Relaxed));
+        let (files, checksums) = (self.files.clone(), Checksums::new(last));
+        let file = Appender::new(files.create(name)?)?;
+        Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
     }
 
-    /// Opens a snapshot. The reader returns the state of the machine.
-    pub(crate) fn open(
-        &self,
-        at: Position,
-    ) -> io::Result<(SnapshotHeader, SnapshotReader<F::File>)> {
-        let name = name(at);
-        SnapshotReader::new(self.files.open(&name)?, self.files.path(&name))
+    /// Opens the content of a snapshot. It stays readable when another snapshot replaces the file.
+    pub(crate) fn open(&self, last: LogId) -> io::Result<SnapshotReader<F>> {
+        SnapshotReader::open(&self.files, Name::Snapshot(last), last)
     }
 
-    /// Opens a snapshot to send it. It stays readable when a newer one replaces it.
-    pub(crate) fn send(&self, at: Position) -> io::Result<OutgoingSnapshot<F::File>> {
-        self.files.open(&name(at)).and_then(OutgoingSnapshot::new)
+    /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
+    pub(crate) fn read_chunk(&self, id: SnapshotId, offset: u64, length: u64) -> io::Result<Bytes> {
+        let file = self.files.open(Name::Snapshot(id.last))?;
+        match file.size()? {
+            size if size != id.size => Err(self.files.damage(Name::Snapshot(id.last), size).into()),
+            size if offset.saturating_add(length) > size => Err(ErrorKind::UnexpectedEof.into()),
+            _ => file.read_range(offset, length).map(Bytes::from),
+        }
     }
 
-    /// Begins to receive a snapshot of this size, or continues where an earlier process has
-    /// stopped.
-    pub(crate) fn receive(&self, at: Position, size: u64) -> io::Result<IncomingSnapshot<F>> {
-        IncomingSnapshot::new(self.files.clone(), at, size)
+    /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
+    pub(crate) fn receive(&self, id: SnapshotId) -> io::Result<IncomingSnapshot<F>> {
+        let name = Name::Incoming(id.last, id.size);
+        self.files.remove_if(|other| matches!(other, Name::Incoming(..)) && other != name)?;
+        let file = match if_found(self.files.open(name))? {
+            Some(file) if file.size()? <= id.size => file,
+            _ => self.files.create(name)?,
+        };
+        Ok(IncomingSnapshot { files: self.files.clone(), id, file: Appender::new(file)? })
     }
+}
+
+/// Writes the content of a snapshot. After an error, the snapshot cannot be finished.
+#[derive(Debug)]
+pub(crate) struct SnapshotWriter<F: Files> {
+    files: MemberFiles<F>,
+    name: Name,
+    last: LogId,
+    file: Appender<F::File>,
+    block: Vec<u8>,
+    checksums: Checksums,
+}
+
+impl<F: Files> SnapshotWriter<F> {
+    /// Makes the snapshot durable, and removes older ones.
+    pub(crate) fn finish(mut self) -> io::Result<SnapshotId> {
+        self.end_block()?;
+        self.file.sync()?;
+        publish(&self.files, self.name, self.last)?;
+        Ok(SnapshotId { last: self.last, size: self.file.size() })
+    }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        self.block.extend(self.checksums.add(&self.block));
+        let result = self.file.append(&self.block);
+        self.block.clear();
+        result
+    }
+}
+
+impl<F: Files> Write for SnapshotWriter<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = bytes.len().min(BLOCK - self.block.len());
+        self.block.extend_from_slice(&bytes[..length]);
+        if self.block.len() == BLOCK {
+            self.end_block()?;
+        }
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<F: Files> Drop for SnapshotWriter<F> {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the file. A finished file has another name.
+        let _ = self.files.remove(self.name);
+    }
+}
+
+/// A snapshot that arrives from another server. After an I/O error, call [`Snapshots::receive`] again.
+#[derive(Debug)]
+pub(crate) struct IncomingSnapshot<F: Files> {
+    files: MemberFiles<F>,
+    id: SnapshotId,
+    file: Appender<F::File>,
+}
+
+impl<F: Files> IncomingSnapshot<F> {
+    pub(crate) fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    /// Returns how many bytes of the file this server has.
+    pub(crate) fn received(&self) -> u64 {
+        self.file.size()
+    }
+
+    /// Adds the next bytes.
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.received() + bytes.len() as u64 > self.id.size {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the snapshot exceeds its size"));
+        }
+        self.file.append(bytes)
+    }
+
+    /// Verifies the snapshot, makes it durable, and removes older ones.
+    ///
+    /// Fails with `InvalidData` if the file is damaged. The next attempt then begins at its start.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        let name = Name::Incoming(self.id.last, self.id.size);
+        self.file.sync()?;
+        let error = match SnapshotReader::open(&self.files, name, self.id.last)?.verify() {
+            Ok(size) if size == self.id.size => return publish(&self.files, name, self.id.last),
+            Ok(size) => self.files.damage(name, size).into(),
+            Err(error) => error,
+        };
+        self.files.remove(name)?;
+        Err(error)
+    }
+}
+
+/// Gives a synced file the name of its snapshot, and removes older snapshots.
+fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
+    files.directory.rename(&name.of(files.member), &Name::Snapshot(last).of(files.member))?;
+    // The caller must learn that the snapshot counts now. The next snapshot or start retries the removal.
+    let _ = files.remove_if(|other| is_superseded(other, last));
+    Ok(())
+}
+
+/// Returns whether a durable snapshot makes a file useless.
+pub(super) fn is_superseded(name: Name, snapshot: LogId) -> bool {
+    matches!(name, Name::Snapshot(other) if other.index < snapshot.index)
+        || matches!(name, Name::Incoming(other, _) if other.index <= snapshot.index)
 }

@@ -1,68 +1,94 @@
 //! Tests on a simulated disk: a server works, crashes, and starts again.
 
-pub(crate) mod crashes;
-pub(crate) mod damage;
-pub(crate) mod disk_errors;
-mod folder;
-pub(crate) mod snapshots;
+mod crashes;
+mod damage;
+mod directory;
+mod disk_errors;
+mod fuzz;
+mod members;
+mod snapshots;
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
+use std::ops::Range;
 
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use super::Inspection;
-use super::simulated::{SimulatedDisk, SimulatedFiles};
-use super::{OpenError, Recovered, Snapshots, Storage, Upkeep, WriteError};
-use crate::entry::{Command, HardState, LogEntry, Payload, Position, SessionId, Timestamp};
-use crate::membership::{ClusterId, DiskId, Membership};
-use crate::sessions::Sessions;
-use crate::snapshot::SnapshotHeader;
+use super::names::{MemberFiles, Name};
+use super::{
+    OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles, Snapshots, Upkeep, Wal,
+    WriteError, open,
+};
+use crate::entry::{Command, HardState, LogEntry, Payload, Timestamp};
+use crate::id::{ClusterId, LogId, MemberId, SessionId, SnapshotId};
 
 const PID: Pid = Pid::new(1);
+const CLUSTER: ClusterId = ClusterId(7);
+/// The member that an unused disk gets.
+const FIRST: MemberId = MemberId(0);
 
-fn at(term: u64, index: u64) -> Position {
-    Position { term, index }
+/// Which part of an unsynced change the disk has after a power cut.
+type Survives = fn(usize) -> Range<usize>;
+
+/// What happens after a crash. Without a power cut, the page cache survives.
+const POWER_CUTS: [Option<Survives>; 6] = [
+    None,
+    Some(|_| 0..0),
+    Some(|size| 0..size),
+    Some(|size| 0..size / 2),
+    Some(|size| size / 2..size),
+    // Only the changes of the directory.
+    Some(|size| 0..usize::from(size == 1)),
+];
+
+fn owner(new_member: u64) -> Owner {
+    let cluster_name = Some("test".into());
+    Owner { pid: PID, cluster_name, new_member: MemberId(new_member), listed_servers: 3 }
 }
 
-fn voted(term: u64, vote: u32) -> HardState {
-    HardState { term, vote: Some(Pid::new(vote)) }
+fn segment(number: u64) -> String {
+    Name::Segment(number).of(FIRST)
+}
+
+/// Returns the names and contents of the files whose names begin with a prefix.
+fn contents(disk: &SimulatedDisk, prefix: &str) -> Vec<(String, Vec<u8>)> {
+    let names = disk.names().into_iter().filter(|name| name.starts_with(prefix));
+    names.map(|name| (name.clone(), disk.content(&name).unwrap())).collect()
+}
+
+fn at(term: u64, index: u64) -> LogId {
+    LogId { term, index }
+}
+
+fn voted(term: u64, vote: u64) -> HardState {
+    HardState { term, vote: Some(MemberId(vote)) }
 }
 
 /// Returns an entry. Its command depends on the position, and has up to 255 bytes.
 fn entry(term: u64, index: u64) -> LogEntry {
     let length = usize::try_from((term * 31 + index * 57) % 256).unwrap();
     let bytes = Bytes::from(vec![u8::try_from(index % 256).unwrap(); length]);
-    let session = SessionId { disk: DiskId(9), start: term };
-    let command = Command { session, number: index, answered: 0, bytes };
-    LogEntry { at: at(term, index), time: Timestamp(index), payload: Payload::Command(command) }
+    let session = SessionId { member: MemberId(9), nonce: term };
+    let command = Command { session, sequence: index, acknowledged: 0, bytes };
+    LogEntry { id: at(term, index), time: Timestamp(index), payload: Payload::Command(command) }
 }
 
 fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<LogEntry> {
     indexes.into_iter().map(|index| entry(term, index)).collect()
 }
 
-fn header(at: Position) -> SnapshotHeader {
-    let membership = Membership { cluster: ClusterId(at.index), ..Membership::default() };
-    let membership = Arc::new(membership);
-    SnapshotHeader { at, time: Timestamp(at.index), membership, sessions: Sessions::default() }
-}
-
 /// Writes a snapshot whose state is as many bytes as its index.
-fn create_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: Position) -> io::Result<u64> {
-    let mut writer = snapshots.create(&header(at))?;
+fn create_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: LogId) -> io::Result<SnapshotId> {
+    let mut writer = snapshots.create(at)?;
     writer.write_all(&vec![7; usize::try_from(at.index).unwrap()])?;
     writer.finish()
 }
 
 /// Reads a snapshot to its end. Returns the state of the machine.
-fn read_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: Position) -> io::Result<Vec<u8>> {
-    let (found, mut reader) = snapshots.open(at)?;
-    assert_eq!(found, header(at));
+fn read_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: LogId) -> io::Result<Vec<u8>> {
     let mut state = Vec::new();
-    reader.read_to_end(&mut state)?;
+    snapshots.open(at)?.read_to_end(&mut state)?;
     Ok(state)
 }
 
@@ -71,41 +97,45 @@ fn read_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: Position) -> io::Res
 enum Action {
     Write(Option<HardState>, Vec<LogEntry>),
     /// Writes a snapshot of this server's state.
-    Create(Position),
+    Create(LogId),
     /// Receives a snapshot from the leader.
-    Receive(Position),
+    Receive(LogId),
 }
 
 /// What a server has to find when it starts.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Expected {
     state: HardState,
-    snapshot: Position,
+    snapshot: LogId,
     entries: Vec<LogEntry>,
 }
 
 impl fmt::Debug for Expected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let position = |at: Position| format!("{}:{}", at.term, at.index);
-        let entries: Vec<_> = self.entries.iter().map(|entry| position(entry.at)).collect();
+        let position = |at: LogId| format!("{}:{}", at.term, at.index);
+        let entries: Vec<_> = self.entries.iter().map(|entry| position(entry.id)).collect();
         write!(f, "{:?}, snapshot {}, entries {entries:?}", self.state, position(self.snapshot))
     }
 }
 
 impl Expected {
+    fn last(&self) -> LogId {
+        self.entries.last().map_or(self.snapshot, |entry| entry.id)
+    }
+
     fn after(&self, action: &Action) -> Self {
         let mut next = self.clone();
         match action {
             Action::Write(state, entries) => {
                 next.state = state.unwrap_or(self.state);
                 for entry in entries {
-                    next.entries.retain(|other| other.at.index < entry.at.index);
+                    next.entries.retain(|other| other.id.index < entry.id.index);
                     next.entries.push(entry.clone());
                 }
             }
             Action::Create(at) | Action::Receive(at) => {
-                let covers = self.entries.iter().any(|entry| entry.at == *at);
-                next.entries.retain(|entry| covers && entry.at.index > at.index);
+                let covers = self.entries.iter().any(|entry| entry.id == *at);
+                next.entries.retain(|entry| covers && entry.id.index > at.index);
                 next.snapshot = *at;
             }
         }
@@ -115,58 +145,89 @@ impl Expected {
 
 impl From<Recovered> for Expected {
     fn from(found: Recovered) -> Self {
-        assert!(!found.has_lost_entries, "lost entries: {:?}", found.damage);
-        let snapshot = found.snapshot.map_or(Position::default(), |(header, _)| header.at);
+        assert!(!found.is_join_only, "a new member: {:?}", found.damage);
+        let snapshot = found.snapshot.map_or(LogId::default(), |snapshot| snapshot.last);
         Self { state: found.state, snapshot, entries: found.entries }
     }
 }
 
 /// A process of a server.
 struct Server {
-    storage: Storage<SimulatedFiles>,
+    wal: Wal<SimulatedFiles>,
     upkeep: Upkeep<SimulatedFiles>,
+    snapshots: Snapshots<SimulatedFiles>,
+    state: HardState,
 }
 
 impl Server {
     fn start(disk: &SimulatedDisk) -> Result<(Self, Recovered), OpenError> {
-        let (storage, upkeep, found) =
-            Inspection::new(disk.start_process(), PID, DiskId(9))?.open()?;
-        Ok((Self { storage, upkeep }, found))
+        let Opened { wal, upkeep, snapshots, recovered } =
+            open(disk.start_process(), &owner(disk.changes()))?;
+        Ok((Self { wal, upkeep, snapshots, state: recovered.state }, recovered))
     }
 
-    fn do_action(&mut self, action: &Action) -> io::Result<()> {
+    /// Starts a server on a new disk.
+    fn new(segment_size: u64) -> (SimulatedDisk, Self) {
+        let disk = SimulatedDisk::new(segment_size);
+        let (server, _) = Self::start(&disk).unwrap();
+        (disk, server)
+    }
+
+    /// Returns a server with a snapshot up to entry 2, and entries up to 15 in several segments.
+    fn with_data() -> (SimulatedDisk, Self) {
+        let (disk, mut server) = Self::new(1024);
+        server.state = voted(1, 2);
+        (1..=15).for_each(|index| server.write(&[entry(1, index)]).unwrap());
+        server.do_action(&Action::Create(at(1, 2))).unwrap();
+        server.run_upkeep().unwrap();
+        (disk, server)
+    }
+
+    fn write(&mut self, entries: &[LogEntry]) -> Result<(), WriteError> {
+        self.wal.write(CLUSTER, self.state, entries)
+    }
+
+    fn do_action(&mut self, action: &Action) -> Result<(), WriteError> {
         match action {
             Action::Write(state, entries) => {
-                self.storage.write(*state, entries).map_err(WriteError::into_io)?;
+                self.state = state.unwrap_or(self.state);
+                self.write(entries)?;
             }
             Action::Create(at) => {
-                create_snapshot(&self.storage.snapshots(), *at)?;
-                self.storage.compact(*at);
+                create_snapshot(&self.snapshots, *at)?;
+                self.wal.compact(*at);
             }
             Action::Receive(at) => {
-                receive_snapshot(&self.storage.snapshots(), *at)?;
-                self.storage.compact(*at);
+                receive_snapshot(&self.snapshots, *at)?;
+                self.wal.compact(*at);
             }
         }
         Ok(())
     }
 
-    fn run_upkeep(&mut self) -> io::Result<()> {
+    /// Runs the upkeep until it is idle, and both notes are up to date.
+    fn run_upkeep(&mut self) -> Result<(), WriteError> {
         while self.upkeep.run()? {}
-        Ok(())
+        self.upkeep.run().map(drop)
     }
 }
 
+fn restart(disk: &SimulatedDisk) -> Recovered {
+    Server::start(disk).unwrap().1
+}
+
+/// Returns the file of another server's snapshot.
+fn snapshot_file(at: LogId) -> (SnapshotId, Bytes) {
+    let files = MemberFiles::new(&SimulatedDisk::new(0).start_process(), MemberId(9));
+    let snapshots = Snapshots::new(files);
+    let id = create_snapshot(&snapshots, at).unwrap();
+    (id, snapshots.read_chunk(id, 0, id.size).unwrap())
+}
+
 /// Receives a snapshot from another server, in small chunks.
-fn receive_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: Position) -> io::Result<()> {
-    let sender = SimulatedDisk::new(4096);
-    let (sender, _) = Server::start(&sender).map_err(io::Error::other)?;
-    create_snapshot(&sender.storage.snapshots(), at)?;
-    let outgoing = sender.storage.snapshots().send(at)?;
-    let mut incoming = snapshots.receive(at, outgoing.size())?;
-    while incoming.received() < outgoing.size() {
-        incoming.write(&outgoing.read(incoming.received(), 50)?)?;
-    }
-    assert_eq!(incoming.finish()?, header(at));
-    Ok(())
+fn receive_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: LogId) -> io::Result<()> {
+    let (id, file) = snapshot_file(at);
+    let mut incoming = snapshots.receive(id)?;
+    file[incoming.received() as usize..].chunks(20).try_for_each(|chunk| incoming.write(chunk))?;
+    incoming.finish()
 }

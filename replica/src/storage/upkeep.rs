@@ -1,88 +1,107 @@
 //! Work for which the log must not wait.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use super::batch::Header;
-use super::files::Files;
-use super::identity::Notes;
-use super::segment::{self, Spare};
+use parking_lot::Mutex;
 
-/// How many bytes of a new segment are written at once. The disk has to write them before a batch
-/// of the log that comes at the same time.
-const STEP: u64 = 1 << 20;
+use super::error::WriteError;
+use super::files::{File, Files};
+use super::identity::IDENTITY;
+use super::names::{MemberFiles, Name};
+use super::notes::{Note, Notes};
+use super::recovery;
+use super::segment::{Segment, Spare};
+use crate::id::{ClusterId, MemberId};
 
-/// Notes which batch was synced, allocates the next segment, and deletes old ones.
-///
-/// A thread of its own calls [`run`](Self::run), at the latest 100 ms after a write.
+/// Writes the notes, notices deleted files, deletes obsolete ones, and allocates the next segment.
 #[derive(Debug)]
 pub(crate) struct Upkeep<F: Files> {
-    files: F,
+    files: MemberFiles<F>,
+    identity: F::File,
     notes: Notes<F>,
     shared: Arc<Shared<F>>,
-    /// The number of the last batch that was noted.
-    noted: u64,
     /// The oldest segment that may exist.
     oldest: u64,
+    /// The former members whose files wait for the promotion.
+    former: BTreeSet<MemberId>,
 }
 
-/// What the log shares with its upkeep.
+/// The state that the log shares with its upkeep.
 #[derive(Debug)]
 pub(super) struct Shared<F: Files> {
     /// Locked during each step of the allocation. The log needs it only when a segment is full.
-    spare: Mutex<Spare<F>>,
-    /// Locked for moments.
-    progress: Mutex<Progress>,
+    pub spare: Mutex<Spare<F>>,
+    /// Never locked during I/O.
+    pub progress: Mutex<Progress<F>>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Progress {
-    /// The last batch that was synced.
-    pub(super) synced: Header,
+#[derive(Clone, Debug)]
+pub(super) struct Progress<F: Files> {
+    pub note: Note,
+    /// The segment with the last synced batch.
+    pub segment: Arc<Segment<F>>,
     /// The oldest segment that the log needs.
-    pub(super) oldest: u64,
-}
-
-impl<F: Files> Shared<F> {
-    pub(super) fn new(spare: Spare<F>, progress: Progress) -> Self {
-        Self { spare: Mutex::new(spare), progress: Mutex::new(progress) }
-    }
-
-    pub(super) fn spare(&self) -> MutexGuard<'_, Spare<F>> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    pub oldest: u64,
+    /// The cluster that has committed the promotion of this member.
+    pub promoted_in: Option<ClusterId>,
 }
 
 impl<F: Files> Upkeep<F> {
-    pub(super) fn new(files: F, notes: Notes<F>, shared: Arc<Shared<F>>) -> Self {
-        let oldest = shared.progress().oldest;
-        Self { files, notes, shared, noted: 0, oldest }
+    pub(super) fn open(
+        files: MemberFiles<F>,
+        shared: Arc<Shared<F>>,
+        former: BTreeSet<MemberId>,
+    ) -> io::Result<Self> {
+        let oldest = shared.progress.lock().oldest;
+        files.remove_if(|name| matches!(name, Name::Segment(number) if number < oldest))?;
+        let (identity, notes) = (files.directory.open(IDENTITY)?, Notes::open(&files)?);
+        Ok(Self { files, identity, notes, shared, oldest, former })
     }
 
-    /// Does a part of the work, which takes a few milliseconds. Returns whether there is more to do
-    /// now.
+    /// Does a part of the work. Returns whether there is more to do now.
     ///
-    /// An error does not affect the log. Call this again after a second.
-    pub(crate) fn run(&mut self) -> io::Result<bool> {
-        let Progress { synced, oldest } = *self.shared.progress();
-        if self.noted < synced.number {
-            self.notes.note(synced)?;
-            self.noted = synced.number;
-        }
-        if self.oldest < oldest {
-            // If this fails, the next process of the server deletes the file.
-            self.oldest += 1;
-            self.files.remove(&segment::name(self.oldest - 1))?;
+    /// Call this within 100 ms after a write, and each second.
+    pub(crate) fn run(&mut self) -> Result<bool, WriteError> {
+        let progress = self.shared.progress.lock().clone();
+        // The note comes first: it tells the next process that a deleted segment had batches.
+        let noted = self.write_note().map_err(WriteError::from);
+        self.check_in_place(&self.identity, IDENTITY)?;
+        let Segment { number, file, .. } = &*progress.segment;
+        self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
+        // Deleting files can make room for a note that has to be retried.
+        if !matches!(noted, Err(WriteError::Failed(_))) && self.delete_next(&progress)? {
             return Ok(true);
         }
-        let mut spare = self.shared.spare();
-        if !spare.is_ready() {
-            spare.grow(STEP.min(self.files.segment_size()))?;
+        noted?;
+        Ok(self.shared.spare.lock().allocate(0)?)
+    }
+
+    pub(super) fn write_note(&mut self) -> io::Result<()> {
+        let note = self.shared.progress.lock().note;
+        self.notes.write(note)
+    }
+
+    fn check_in_place(&self, file: &F::File, name: &str) -> io::Result<()> {
+        if file.is_in_place()? { Ok(()) } else { Err(self.files.displaced(name)) }
+    }
+
+    /// Deletes an old segment, or the files of a former member. Returns `false` if there are none.
+    fn delete_next(&mut self, progress: &Progress<F>) -> io::Result<bool> {
+        if self.oldest < progress.oldest {
+            self.files.remove(Name::Segment(self.oldest))?;
+            self.oldest += 1;
+            return Ok(true);
         }
-        Ok(!spare.is_ready())
+        let Some((own, &id)) = progress.promoted_in.zip(self.former.first()) else {
+            return Ok(false);
+        };
+        let files = MemberFiles::new(&self.files.directory, id);
+        if recovery::find_cluster(&files)?.is_none_or(|cluster| cluster == own) {
+            files.remove_if(|_| true)?;
+        }
+        self.former.remove(&id);
+        Ok(true)
     }
 }

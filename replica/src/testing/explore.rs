@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use fastrand::Rng;
 
-use crate::engine::{LogLimits, Settings};
+use crate::engine::Settings;
 use crate::machine::StateMachine;
 use crate::testing::cluster::Cluster;
 use crate::testing::faults::Faults;
@@ -66,7 +66,9 @@ pub fn explore<M: StateMachine, C: Into<Bytes>>(
 /// Returns settings with which servers take many snapshots.
 pub(super) fn small_log() -> Settings {
     Settings {
-        log: LogLimits { snapshot_after: 4_000, keep: 1_000, chunk: 1_000 },
+        snapshot_after_bytes: 4_000,
+        trailing_bytes: 1_000,
+        chunk_bytes: 1_000,
         ..Settings::default()
     }
 }

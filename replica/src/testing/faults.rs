@@ -6,27 +6,36 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use crate::machine::StateMachine;
+use crate::storage;
 use crate::testing::cluster::Cluster;
+use crate::testing::server::{APPLY_DELAY, DISK_DELAY};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
     PowerCut,
+    Shutdown,
+    /// The power fails again while the server starts.
+    InterruptedStart,
     /// All servers lose power at once.
     Blackout,
     Suspension,
     BrokenLinks,
     Isolation,
+    OneWayRepair,
     /// Messages are lost, late and repeated.
     BadNetwork,
     SlowDisk,
     FullDisk,
     SlowStateMachine,
     ClockJump,
-    Handover,
+    LeadershipTransfer,
 }
 
-const ALL: [Fault; 12] = [
+const ALL: [Fault; 15] = [
+    Fault::Shutdown,
+    Fault::InterruptedStart,
+    Fault::OneWayRepair,
     Fault::Kill,
     Fault::PowerCut,
     Fault::Blackout,
@@ -38,7 +47,7 @@ const ALL: [Fault; 12] = [
     Fault::FullDisk,
     Fault::SlowStateMachine,
     Fault::ClockJump,
-    Fault::Handover,
+    Fault::LeadershipTransfer,
 ];
 
 /// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times.
@@ -54,12 +63,12 @@ impl Faults {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let kinds = (0..random.u8(2..10)).filter_map(|_| random.choice(ALL)).collect();
-        Self { kinds, share: 0.1 + 0.3 * random.f64(), random }
+        Self { kinds, share: 0.03 + 0.35 * random.f64(), random }
     }
 
     /// May cause a fault or end some, and then lets time pass.
     pub(super) fn step<M: StateMachine>(&mut self, cluster: &mut Cluster<M>) {
-        if self.random.f64() < self.share {
+        if self.random.f64() < self.share.max(0.2) {
             self.heal(cluster);
         }
         if self.random.f64() < self.share {
@@ -90,7 +99,10 @@ impl Faults {
         let time = Duration::from_millis(self.random.u64(..3_000));
         let slow = time / (1 << self.random.u8(1..8));
         match self.kinds[self.random.usize(..self.kinds.len())] {
-            Fault::Kill => self.crash(cluster, &[victim], Cluster::kill),
+            Fault::Kill => self.crash(cluster, &[victim], Cluster::crash),
+            Fault::Shutdown => cluster.shutdown(victim),
+            Fault::InterruptedStart => self.interrupt_start(cluster, victim),
+            Fault::OneWayRepair => cluster.join(victim, anyone),
             Fault::PowerCut => self.crash(cluster, &[victim], Cluster::cut_power),
             Fault::Blackout => self.crash(cluster, &pids, Cluster::cut_power),
             Fault::Suspension => cluster.suspend(victim, time),
@@ -107,7 +119,9 @@ impl Faults {
                 let seconds = self.random.u64(1_600_000_000..1_800_000_000);
                 cluster.server(victim).clock_offset = Duration::from_secs(seconds);
             }
-            Fault::Handover => cluster.transfer_leadership(victim, self.random.choice(pids)),
+            Fault::LeadershipTransfer => {
+                _ = cluster.transfer_leadership(victim, pids[self.random.usize(..pids.len())]);
+            }
         }
     }
 
@@ -121,9 +135,17 @@ impl Faults {
         for &victim in victims {
             end(cluster, victim);
             if self.random.bool() {
-                cluster.start(victim);
+                cluster.supervise(victim);
             }
         }
+    }
+
+    fn interrupt_start<M: StateMachine>(&mut self, cluster: &mut Cluster<M>, victim: Pid) {
+        cluster.crash(victim);
+        let disk = &cluster.server(victim).disk;
+        disk.inject(disk.changes() + self.random.u64(..12), storage::Fault::Crash);
+        cluster.supervise(victim);
+        self.crash(cluster, &[victim], Cluster::cut_power);
     }
 
     /// Breaks some connections, each in one direction.
@@ -165,9 +187,8 @@ impl Faults {
 
 fn heal_server<M: StateMachine>(cluster: &mut Cluster<M>, pid: Pid) {
     let server = cluster.server(pid);
-    server.disk_delay = Duration::from_micros(500);
-    server.apply_delay = Duration::from_micros(20);
-    server.disk.limit_space(None);
-    server.disk.cancel_faults();
-    cluster.start(pid);
+    server.disk_delay = DISK_DELAY;
+    server.apply_delay = APPLY_DELAY;
+    cluster.repair_disk(pid);
+    cluster.supervise(pid);
 }

@@ -6,94 +6,104 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-#[cfg(test)]
 use crate::engine::packet::{Content, Packet};
 
-/// How long data waits at most for a connection. The transport returns what does not fit.
-const QUEUE: Duration = Duration::from_millis(50);
-
-/// Decides when a message arrives. Messages can be lost, late, repeated and out of order.
+/// Decides when a packet arrives. Each direction of a link has two ordered lanes.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The broken connections, each in one direction.
+    /// The broken links, each in one direction.
     broken: BTreeSet<(Pid, Pid)>,
-    /// The share of the messages that is lost, and that arrives twice.
-    pub(super) unreliability: f64,
-    /// The usual time that a message takes.
-    pub(super) delay: Duration,
-    /// How many bytes of data a connection transfers in a second, or `None` if there is no limit.
-    pub(super) rate: Option<u64>,
-    /// When each connection has transferred all data.
-    idle: BTreeMap<(Pid, Pid), Duration>,
-    /// How many messages were delivered.
-    #[cfg(test)]
-    pub(super) messages: usize,
-    /// How many bytes of snapshots they had.
-    #[cfg(test)]
-    pub(super) snapshot_bytes: usize,
+    /// The share of the packets that is lost, that arrives twice, and that arrives out of order.
+    pub unreliability: f64,
+    /// The usual time that a packet takes.
+    pub delay: Duration,
+    /// How many bytes a bulk lane carries in a second, or `None` if there is no limit.
+    pub rate: Option<u64>,
+    /// The transport returns bulk packets while this many bytes wait for the link.
+    pub window_bytes: usize,
+    lanes: BTreeMap<(Pid, Pid), Lanes>,
+    /// How many packets were sent.
+    pub messages: usize,
+    /// How many bytes they had: all of them, those of the bulk lanes, and the chunks of snapshots.
+    pub bytes: usize,
+    pub bulk_bytes: usize,
+    pub snapshot_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Lanes {
+    /// When the last bulk packet has left the sender.
+    idle_at: Duration,
+    /// When the last packet arrives, on the urgent lane and on the bulk lane.
+    last_arrivals: [Duration; 2],
 }
 
 impl Network {
     pub(super) fn new() -> Self {
-        Self { delay: Duration::from_micros(200), ..Self::default() }
+        Self { delay: Duration::from_micros(200), window_bytes: 1 << 20, ..Self::default() }
     }
 
     pub(super) fn cut(&mut self, from: Pid, to: Pid) {
         self.broken.insert((from, to));
     }
 
-    #[cfg(test)]
     pub(super) fn join(&mut self, from: Pid, to: Pid) {
         self.broken.remove(&(from, to));
     }
 
-    pub(super) fn repair(&mut self) {
-        self.broken.clear();
+    /// Ends all faults. Returns the links that were broken.
+    pub(super) fn repair(&mut self) -> BTreeSet<(Pid, Pid)> {
         self.unreliability = 0.0;
+        std::mem::take(&mut self.broken)
     }
 
     pub(super) fn connects(&self, from: Pid, to: Pid) -> bool {
         !self.broken.contains(&(from, to))
     }
 
-    /// Returns how long data waits for the connection, or `None` if there is no room for it.
-    pub(super) fn queue(
+    /// Returns how long a packet of this size takes in its lane, or `None` if there is no room for it.
+    pub(super) fn transmit(
         &mut self,
-        way: (Pid, Pid),
-        size: usize,
+        link: (Pid, Pid),
+        (packet, size): (&Packet, usize),
         now: Duration,
+        random: &mut Rng,
     ) -> Option<Duration> {
-        let Some(rate) = self.rate.filter(|_| size > 0) else { return Some(Duration::ZERO) };
-        let idle = self.idle.entry(way).or_default();
-        let begin = now.max(*idle);
-        if begin - now > QUEUE {
-            return None;
+        let (lanes, mut departure) = (self.lanes.entry(link).or_default(), now);
+        if let Some(rate) = self.rate.filter(|_| packet.is_bulk()) {
+            let time = |bytes: usize| Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate);
+            if lanes.idle_at >= now + time(self.window_bytes) {
+                return None;
+            }
+            departure = lanes.idle_at.max(now) + time(size);
+            lanes.idle_at = departure;
         }
-        *idle = begin + Duration::from_nanos(size as u64 * 1_000_000_000 / rate);
-        Some(*idle - now)
+        let arrival = &mut lanes.last_arrivals[usize::from(packet.is_bulk())];
+        *arrival = (departure + vary(self.delay, random)).max(*arrival);
+        self.messages += 1;
+        self.bytes += size;
+        self.bulk_bytes += if packet.is_bulk() { size } else { 0 };
+        if let Content::InstallSnapshot(_, data) = &packet.content {
+            self.snapshot_bytes += data.0.len();
+        }
+        Some(*arrival - now)
     }
 
-    /// Returns how often a message arrives.
-    pub(super) fn copies(&self, from: Pid, to: Pid, random: &mut Rng) -> usize {
-        if !self.connects(from, to) || random.f64() < self.unreliability {
-            return 0;
-        }
-        1 + usize::from(random.f64() < self.unreliability)
+    /// Returns how often a packet arrives.
+    pub(super) fn copies(&self, random: &mut Rng) -> usize {
+        if self.misbehaves(random) { 0 } else { 1 + usize::from(self.misbehaves(random)) }
     }
 
-    /// Returns how long a message takes. A late one can take longer than an election.
-    pub(super) fn latency(&self, random: &mut Rng) -> Duration {
-        let is_late = random.f64() < self.unreliability;
-        let usual = if is_late { Duration::from_millis(1 << random.u8(..12)) } else { self.delay };
-        vary(usual, random)
+    /// Returns how late a packet is. That can be longer than an election.
+    pub(super) fn lateness(&self, random: &mut Rng) -> Duration {
+        if !self.misbehaves(random) {
+            return Duration::ZERO;
+        }
+        vary(Duration::from_millis(1 << random.u8(..12)), random)
     }
 
-    #[cfg(test)]
-    pub(super) fn count(&mut self, packet: &Packet, copies: usize) {
-        self.messages += copies;
-        if let Content::Chunk { data, .. } = &packet.content {
-            self.snapshot_bytes += copies * data.len();
-        }
+    fn misbehaves(&self, random: &mut Rng) -> bool {
+        self.unreliability > 0.0 && random.f64() < self.unreliability
     }
 }
 

@@ -1,203 +1,253 @@
-//! A process of a server in the simulation.
+//! A process of a simulated server. It drives the engine and the workers as the threads of the runtime do.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::applier::{Response, Shared};
-use crate::engine::jobs::{ApplyJob, Done, LogJob, SnapshotJob};
+use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
 use crate::engine::packet::Packet;
-use crate::engine::{Engine, Settings};
+use crate::engine::{Call, CallId, Link, Setup, Stop};
 use crate::entry::Timestamp;
-use crate::machine::StateMachine;
-use crate::membership::{Address, DiskId};
-use crate::storage::{Inspection, SimulatedFiles, Upkeep};
-use crate::workers::{ApplyWorker, LogProgress, LogWorker, NO_ROOM, SnapshotWorker};
+use crate::id::MemberId;
+use crate::machine::{MachineError, Outcome, SharedMachine, StateMachine};
+use crate::membership::{Key, Servers};
+use crate::runtime::workers::Parts;
+use crate::runtime::{UPKEEP_INTERVAL, WRITE_RETRY};
+use crate::storage::{self, OpenError, Owner, SimulatedFiles, WriteError};
 
-/// The threads of a process, beside the one of the engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The threads of a process, beside that of the engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Worker {
     Log,
     Apply,
     Snapshots,
+    Upkeep,
+}
+
+impl Worker {
+    pub(super) const ALL: [Self; 4] = [Self::Log, Self::Apply, Self::Snapshots, Self::Upkeep];
+}
+
+/// Why a process has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Exit {
+    Killed,
+    Stopped(Stop),
+    DiskFailed(String),
+    MachineFailed(String),
+}
+
+/// Waits for the next turn of the engine. Reads and calls have the numbers of their tickets.
+#[derive(Debug)]
+pub(super) enum Input {
+    Packet(Pid, Bytes),
+    Link(Pid, Link),
+    Undeliverable(Pid),
+    Command(Bytes),
+    Read(u64),
+    Call(u64, Call, Duration),
+    Shutdown,
 }
 
 pub(super) struct Process<M> {
-    pub(super) engine: Engine,
-    pub(super) machine: Arc<Shared<M>>,
-    log: LogWorker<SimulatedFiles>,
-    upkeep: Upkeep<SimulatedFiles>,
-    apply: ApplyWorker<M, SimulatedFiles>,
-    snapshots: SnapshotWorker<SimulatedFiles>,
-    log_jobs: VecDeque<LogJob>,
+    pub parts: Parts<M, SimulatedFiles>,
+    pub machine: Arc<SharedMachine<M>>,
+    /// The configuration file at the start.
+    pub file: Servers,
+    pub url: String,
+    pub key: Option<Key>,
+    /// The peers of the transport.
+    pub peers: Servers,
+    /// The links that the transport has not reported as down, with the start numbers of the peers.
+    pub links: BTreeMap<Pid, (Link, u64)>,
+    pub inputs: Vec<Input>,
+    /// The tickets of the commands without an outcome.
+    pub commands: VecDeque<u64>,
+    pub calls: BTreeMap<CallId, u64>,
+    /// The numbers that the engine has given to the waiting reads, and their tickets.
+    reads: VecDeque<(u64, u64)>,
+    /// The reads up to this ticket may run.
+    pub ready_reads: u64,
+    /// The state machine has applied all entries up to this index.
+    pub applied: u64,
+    /// When the engine needs its next turn.
+    pub next_turn: Duration,
+    last_turn: Duration,
+    reports: Vec<Report>,
+    log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
-    /// The servers that the transport lists.
-    peers: Vec<Pid>,
-    done: Vec<Done>,
-    /// All entries up to this index are applied.
-    pub(super) applied: u64,
-    /// When the engine had its last turn.
-    last_turn: Duration,
-    /// When it has the next one, unless something happens before.
-    next_turn: Duration,
+    is_busy: [bool; 4],
 }
 
-/// What a turn of the engine has caused.
-pub(super) struct Turn {
-    pub(super) packets: Vec<(Pid, Packet)>,
-    /// The workers that have new jobs.
-    pub(super) workers: [Option<Worker>; 3],
-    /// The transport has a new list of servers.
-    pub(super) has_other_peers: bool,
+/// The result of a job.
+#[derive(Default)]
+pub(super) struct Work {
+    pub packets: Vec<(Pid, Packet)>,
+    pub outcomes: Vec<Outcome>,
+    /// How long the worker waits before its next job.
+    pub pause: Duration,
+    /// The engine needs a turn now.
+    pub is_urgent: bool,
 }
 
 impl<M: StateMachine> Process<M> {
-    /// Starts a process with the data on a disk.
     pub(super) fn start(
-        pid: Pid,
-        listed: BTreeMap<Pid, Address>,
+        setup: Setup,
         files: SimulatedFiles,
         machine: M,
-        (settings, now, seed): (Settings, Duration, u64),
-    ) -> Result<Self, crate::storage::OpenError> {
-        let new_disk = DiskId(seed.rotate_left(32));
-        let (storage, upkeep, recovered) = Inspection::new(files, pid, new_disk)?.open()?;
-        let snapshots = storage.snapshots();
-        let peers = listed.keys().copied().collect();
-        let engine = Engine::new(pid, recovered, listed, settings, seed);
-        let own = engine.session();
-        let machine = Arc::new(Shared::new(machine));
+        now: Duration,
+    ) -> Result<Self, OpenError> {
+        let (pid, listed_servers) = (setup.pid, setup.listed.len());
+        let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
+        let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
+        let machine = Arc::new(SharedMachine::new(machine));
         Ok(Self {
-            peers,
-            engine,
-            upkeep,
-            log: LogWorker::new(storage, Arc::default()),
-            apply: ApplyWorker::new(Arc::clone(&machine), own, snapshots.clone()),
-            snapshots: SnapshotWorker::new(snapshots),
+            url: setup.listed.get(&pid).expect("the file lists its server").url.clone(),
+            key: setup.key.clone(),
+            file: setup.listed.clone(),
+            parts: Parts::new(setup, storage::open(files, &owner)?, Arc::clone(&machine))?,
             machine,
-            log_jobs: VecDeque::new(),
+            peers: Servers::new(),
+            links: BTreeMap::new(),
+            inputs: Vec::new(),
+            commands: VecDeque::new(),
+            calls: BTreeMap::new(),
+            reads: VecDeque::new(),
+            ready_reads: 0,
+            applied: 0,
+            next_turn: now,
+            last_turn: now,
+            reports: Vec::new(),
+            log_jobs: Vec::new(),
             apply_jobs: VecDeque::new(),
             snapshot_jobs: VecDeque::new(),
-            done: Vec::new(),
-            applied: 0,
-            last_turn: now,
-            next_turn: now,
+            is_busy: [false; 4],
         })
     }
 
-    /// Returns whether the transport lists a peer. It exchanges no messages with others.
-    pub(super) fn knows(&self, peer: Pid) -> bool {
-        self.peers.contains(&peer)
+    /// Returns whether the transport accepts a peer that uses this key.
+    pub(super) fn accepts(&self, peer: Pid, key: Option<&Key>) -> bool {
+        let keys = self.peers.get(&peer).map(|address| &address.keys);
+        keys.is_some_and(|keys| key.map_or(keys.is_empty(), |key| keys.contains(key)))
     }
 
-    pub(super) fn receive(&mut self, from: Pid, message: Bytes) {
-        if self.knows(from) {
-            let packet = Packet::from_bytes(message).expect("servers send valid packets");
-            self.engine.receive(from, packet);
+    /// Gives the engine a turn, and queues its jobs. Returns the rest of its output.
+    pub(super) fn turn(&mut self, now: Duration, wall_clock: Timestamp) -> Output {
+        let engine = &mut self.parts.engine;
+        engine.tick(now - self.last_turn, wall_clock);
+        self.reports.drain(..).for_each(|report| engine.handle_report(report));
+        for input in self.inputs.drain(..) {
+            match input {
+                Input::Packet(from, bytes) => engine.handle_packet(from, &bytes),
+                Input::Link(peer, link) => engine.handle_link(peer, link),
+                Input::Undeliverable(peer) => engine.handle_undeliverable(peer),
+                Input::Command(command) => engine.propose(command),
+                Input::Read(ticket) => self.reads.push_back((engine.read(), ticket)),
+                Input::Call(ticket, call, timeout) => {
+                    self.calls.insert(engine.call(call, timeout), ticket);
+                }
+                Input::Shutdown => engine.shutdown(),
+            }
         }
-    }
-
-    /// Does what the engine's thread does when it wakes up.
-    pub(super) fn turn(&mut self, now: Duration, clock: Timestamp) -> Turn {
-        for done in self.done.drain(..) {
-            self.engine.finish(done);
-        }
-        self.engine.advance(now - self.last_turn, clock);
+        let mut output = engine.poll_output();
         self.last_turn = now;
-        let output = self.engine.output();
-        self.next_turn = now + self.engine.next_timeout();
-        if let Some(addresses) = &output.addresses {
-            self.peers = addresses.keys().copied().collect();
+        self.next_turn = now + engine.poll_timeout().max(Duration::from_micros(1));
+        self.log_jobs.append(&mut output.log);
+        self.apply_jobs.extend(output.apply.drain(..));
+        self.snapshot_jobs.extend(output.snapshots.drain(..));
+        while let Some(&(_, ticket)) =
+            self.reads.front().filter(|read| read.0 <= output.ready_reads)
+        {
+            self.ready_reads = ticket;
+            self.reads.pop_front();
         }
-        let workers = [
-            add_jobs(&mut self.log_jobs, output.log).then_some(Worker::Log),
-            add_jobs(&mut self.apply_jobs, output.apply).then_some(Worker::Apply),
-            add_jobs(&mut self.snapshot_jobs, output.snapshots).then_some(Worker::Snapshots),
-        ];
-        Turn { packets: output.packets, workers, has_other_peers: output.addresses.is_some() }
+        output
     }
 
-    pub(super) fn next_turn(&self) -> Duration {
-        self.next_turn
+    /// Lets an idle worker begin its next job. Returns whether it has one.
+    pub(super) fn begin_work(&mut self, worker: Worker) -> bool {
+        if self.is_busy[worker as usize] {
+            return false;
+        }
+        self.is_busy[worker as usize] = match worker {
+            Worker::Log => {
+                self.log_jobs.drain(..).for_each(|job| self.parts.log.push(job));
+                !self.parts.log.is_idle()
+            }
+            Worker::Apply => !self.apply_jobs.is_empty(),
+            Worker::Snapshots => !self.snapshot_jobs.is_empty(),
+            Worker::Upkeep => true,
+        };
+        self.is_busy[worker as usize]
     }
 
-    pub(super) fn wake(&mut self) {
-        self.next_turn = Duration::ZERO;
-    }
-
-    /// Returns whether the next job of a worker writes or reads the whole state.
+    /// Returns whether the job of a worker writes or reads the whole state.
     pub(super) fn copies_state(&self, worker: Worker) -> bool {
         match worker {
-            Worker::Log => false,
+            Worker::Log | Worker::Upkeep => false,
             Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::Restore(_))),
-            Worker::Snapshots => {
-                matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Create(..)))
-            }
+            Worker::Snapshots => matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Write(_))),
         }
     }
 
-    /// Does the next job of a worker.
-    pub(super) fn work(&mut self, worker: Worker) -> io::Result<Work> {
+    /// Completes the job of a worker.
+    pub(super) fn end_work(&mut self, worker: Worker) -> Result<Work, Exit> {
+        self.is_busy[worker as usize] = false;
         let mut work = Work::default();
-        match worker {
-            Worker::Log => {
-                match self.log.run(&mut self.log_jobs)? {
-                    LogProgress::Done(done, packets) => {
-                        work.is_urgent = done.is_urgent();
-                        self.done.push(done);
-                        work.packets = packets;
-                    }
-                    LogProgress::NoRoom(_) => (work.has_more, work.pause) = (true, NO_ROOM),
-                    LogProgress::Idle => {}
-                }
-                // In a real process, another thread does this.
-                while self.upkeep.run().unwrap_or(false) {}
-                work.has_more |= !self.log_jobs.is_empty();
+        let Some(report) = self.run(worker, &mut work)? else { return Ok(work) };
+        work.is_urgent = report.is_urgent();
+        match &report {
+            Report::WriteDelayed(_) => work.pause = WRITE_RETRY,
+            Report::Applied(applied) => {
+                (self.applied, work.is_urgent) = (applied.index, !self.reads.is_empty());
             }
-            Worker::Apply => {
-                if let Some(job) = self.apply_jobs.pop_front() {
-                    let (done, responses) = self.apply.run(job)?;
-                    if let Done::Applied { index, .. } = done {
-                        self.applied = index;
-                    }
-                    work.is_urgent = done.is_urgent();
-                    self.done.push(done);
-                    work.responses = responses;
-                }
-                work.has_more = !self.apply_jobs.is_empty();
-            }
-            Worker::Snapshots => {
-                if let Some(job) = self.snapshot_jobs.pop_front() {
-                    let done = self.snapshots.run(job);
-                    work.is_urgent = done.as_ref().is_some_and(Done::is_urgent);
-                    self.done.extend(done);
-                }
-                work.has_more = !self.snapshot_jobs.is_empty();
-            }
+            _ => {}
         }
+        self.reports.push(report);
         Ok(work)
     }
-}
 
-/// Adds jobs to the queue of a worker. Returns whether the worker has to wake up.
-fn add_jobs<T>(queue: &mut VecDeque<T>, jobs: Vec<T>) -> bool {
-    let wakes = queue.is_empty() && !jobs.is_empty();
-    queue.extend(jobs);
-    wakes
-}
+    fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<Report>, Exit> {
+        let disk_failed = |error: std::io::Error| Exit::DiskFailed(error.to_string());
+        let machine_failed = |error: MachineError| Exit::MachineFailed(error.to_string());
+        let report;
+        match worker {
+            Worker::Log => {
+                let Some(logged) = self.parts.log.run().map_err(disk_failed)? else {
+                    return Ok(None);
+                };
+                (report, work.packets) = logged;
+            }
+            Worker::Apply => {
+                let Some(job) = self.apply_jobs.pop_front() else { return Ok(None) };
+                (report, work.outcomes) = self.parts.apply.run(job).map_err(machine_failed)?;
+            }
+            Worker::Snapshots => {
+                let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
+                let has_stopped = AtomicBool::new(false);
+                report = self.parts.snapshots.run(job, &has_stopped).map_err(machine_failed)?;
+            }
+            Worker::Upkeep => {
+                work.pause = match self.parts.upkeep.run() {
+                    Err(WriteError::Failed(error)) => return Err(disk_failed(error)),
+                    Ok(true) => Duration::ZERO,
+                    Ok(false) | Err(WriteError::Retry(_)) => UPKEEP_INTERVAL,
+                };
+                return Ok(None);
+            }
+        }
+        Ok(Some(report))
+    }
 
-#[derive(Default)]
-pub(super) struct Work {
-    pub(super) packets: Vec<(Pid, Packet)>,
-    pub(super) responses: Vec<Response>,
-    pub(super) has_more: bool,
-    /// How long the worker waits before its next job.
-    pub(super) pause: Duration,
-    /// The engine must have a turn now.
-    pub(super) is_urgent: bool,
+    /// Completes the writes after the engine has stopped.
+    pub(super) fn finish(&mut self) -> Result<(), Exit> {
+        while self.end_work(Worker::Log)?.pause.is_zero() && self.begin_work(Worker::Log) {}
+        self.end_work(Worker::Upkeep).map(drop)
+    }
 }

@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use crate::entry::Entry;
-use crate::machine::{Snapshot, StateMachine};
+use crate::machine::{Entry, Snapshot, StateMachine};
 
 /// The entries that any copy has applied, with their responses.
 #[derive(Clone, Debug, Default)]

@@ -172,6 +172,16 @@ fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
 }
 
+/// Otherwise two distant servers replace their connections in turn, each before the other has one.
+#[test]
+fn a_distant_peer_gets_time_to_make_its_own_connection() {
+    let mut bench = Bench::new(There::Silence, 7);
+    bench.run(at(900));
+    bench.there = There::Peer;
+    bench.answer();
+    assert_eq!(bench.run(at(5_000)).0, [at(900 + 900 + 3_000)]);
+}
+
 #[test]
 fn a_longer_peer_timeout_allows_a_longer_silence() {
     let mut bench = Bench::new(There::Peer, 7);

@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use raft_cluster::Pid;
-
-use crate::consensus::{Consensus, Write};
-use crate::entry::{LogEntry, Position};
+use crate::consensus::{Raft, Write};
+use crate::entry::LogEntry;
+use crate::id::{LogId, MemberId};
 
 /// Everything that the servers of a cluster have ever decided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Audit {
-    leaders: BTreeMap<u64, Pid>,
+    leaders: BTreeMap<u64, MemberId>,
     /// All entries that were ever in a log, each with the position before it.
-    entries: BTreeMap<Position, (Position, LogEntry)>,
+    entries: BTreeMap<LogId, (LogId, LogEntry)>,
     /// The committed entries, each with the term of the server that was the first to commit it.
     committed: Vec<(LogEntry, u64)>,
+    /// The only member that may be suspected of having lost entries.
+    pub(super) rolled_back: Option<MemberId>,
 }
 
 impl Audit {
@@ -29,49 +30,52 @@ impl Audit {
     }
 
     /// Checks a server. `before` is the last entry that it had committed when it was checked last.
-    pub(super) fn check(&mut self, server: &Consensus, before: u64) {
+    pub(super) fn check(&mut self, server: &Raft, before: u64) {
         self.check_leader(server);
         self.check_commits(server, before);
+        for (id, _) in server.progress().filter(|(_, progress)| progress.has_lost_entries()) {
+            assert_eq!(Some(id), self.rolled_back, "an honest follower looks rolled back");
+        }
     }
 
     /// Each term has at most one leader, and a leader has all entries of earlier terms that were
     /// committed.
-    fn check_leader(&mut self, server: &Consensus) {
-        if !server.is_leader() || self.leaders.get(&server.term()) == Some(&server.me) {
+    fn check_leader(&mut self, server: &Raft) {
+        if !server.is_leader() || self.leaders.get(&server.term()) == Some(&server.id()) {
             return;
         }
-        let (term, me) = (server.term(), server.me);
+        let (term, me) = (server.term(), server.id());
         let other = self.leaders.insert(term, me);
         assert_eq!(other, None, "server {me} leads term {term}, too");
         let earlier = self.committed.iter().rev().find(|(_, committed_in)| *committed_in < term);
         if let Some((entry, _)) =
-            earlier.filter(|(entry, _)| entry.at.index > server.log.start().index)
+            earlier.filter(|(entry, _)| entry.id.index > server.log().start().index)
         {
-            let own = server.log.term(entry.at.index);
+            let own = server.log().term(entry.id.index);
             assert_eq!(
                 own,
-                Some(entry.at.term),
+                Some(entry.id.term),
                 "leader {me} lacks the committed entry {:?}",
-                entry.at
+                entry.id
             );
         }
     }
 
     /// All servers commit the same entries, and never fewer than before.
-    fn check_commits(&mut self, server: &Consensus, before: u64) {
-        let (me, commit) = (server.me, server.commit());
+    fn check_commits(&mut self, server: &Raft, before: u64) {
+        let (me, commit) = (server.id(), server.commit());
         assert!(commit >= before, "server {me} has committed {commit} entries after {before}");
         for index in before + 1..=commit {
             let known = usize::try_from(index).ok().and_then(|index| self.committed.get(index - 1));
-            match (server.log.get(index), known) {
+            match (server.log().get(index), known) {
                 (Some(entry), Some((known, _))) => {
                     assert_eq!(entry, known, "server {me} has committed another entry");
                 }
                 (Some(entry), None) => self.committed.push((entry.clone(), server.term())),
-                (None, Some((known, _))) if index == server.log.start().index => {
+                (None, Some((known, _))) if index == server.log().start().index => {
                     assert_eq!(
-                        server.log.start(),
-                        known.at,
+                        server.log().start(),
+                        known.id,
                         "the log of server {me} begins elsewhere"
                     );
                 }
@@ -81,13 +85,13 @@ impl Audit {
     }
 
     /// If two logs have an entry with the same term and index, all entries before it are the same, too.
-    pub(super) fn check_write(&mut self, server: &Consensus, write: &Write) {
+    pub(super) fn check_write(&mut self, server: &Raft, write: &Write) {
         for entry in &write.entries {
-            let index = entry.at.index - 1;
-            let Some(term) = server.log.term(index) else { continue };
-            let new = (Position { term, index }, entry.clone());
-            let known = self.entries.entry(entry.at).or_insert_with(|| new.clone());
-            assert_eq!(*known, new, "the log of server {} has another entry", server.me);
+            let index = entry.id.index - 1;
+            let Some(term) = server.log().term(index) else { continue };
+            let new = (LogId { term, index }, entry.clone());
+            let known = self.entries.entry(entry.id).or_insert_with(|| new.clone());
+            assert_eq!(*known, new, "the log of server {} has another entry", server.id());
         }
     }
 }

@@ -2,26 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_cluster::Pid;
-
 use super::audit::Audit;
 use super::disk::{Disk, Job};
 use crate::consensus::log::Log;
-use crate::consensus::message::{Body, Message, Sender};
-use crate::consensus::{Consensus, Settings};
-use crate::entry::Timestamp;
-use crate::membership::{ClusterId, DiskId, Member, MemberKind, Membership};
+use crate::consensus::message::{Body, Message};
+use crate::consensus::timer::ElectionTimer;
+use crate::consensus::writes::Writes;
+use crate::consensus::{Config, Raft};
+use crate::id::MemberId;
+use crate::membership::{self, Membership};
 
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
-    pub(super) servers: BTreeMap<Pid, Server>,
+    pub(super) servers: BTreeMap<MemberId, Server>,
     /// The messages on their way, the oldest first.
     pub(super) network: Vec<Envelope>,
     /// The links that lose everything: from the first server to the second one.
-    pub(super) cut: BTreeSet<(Pid, Pid)>,
+    pub(super) cut: BTreeSet<(MemberId, MemberId)>,
     /// Other messages that get lost.
     pub(super) loses: fn(&Body) -> bool,
-    pub(super) settings: Settings,
+    pub(super) config: Config,
     pub(super) audit: Audit,
     /// Makes the commands different, and the random numbers of the servers.
     pub(super) number: u64,
@@ -37,10 +37,10 @@ pub(super) struct Server {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Process {
-    pub(super) consensus: Consensus,
+    pub(super) raft: Raft,
     /// The last committed entry that the audit has seen.
     seen: u64,
-    /// A snapshot of the leader is being installed. Until then, the consensus stands still.
+    /// A snapshot of the leader is being installed. Until then, the protocol stands still.
     pub(super) is_installing: bool,
     /// The reads that wait, each with the last entry that was committed when it began.
     pub(super) reads: BTreeMap<u64, u64>,
@@ -48,8 +48,8 @@ pub(super) struct Process {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Envelope {
-    pub(super) from: Sender,
-    pub(super) to: Pid,
+    pub(super) from: MemberId,
+    pub(super) to: MemberId,
     pub(super) content: Content,
 }
 
@@ -61,48 +61,45 @@ pub(super) enum Content {
     Installed(u64),
 }
 
-pub(super) fn pid(number: u32) -> Pid {
-    Pid::new(number)
+pub(super) fn id(number: u64) -> MemberId {
+    MemberId(number)
 }
 
 /// Returns a membership of these voters.
-pub(super) fn voters(pids: &[u32]) -> Membership {
-    let member = |&number: &u32| {
-        (pid(number), Member { disk: DiskId(u64::from(number)), kind: MemberKind::Voter })
-    };
-    let members = pids.iter().map(member).collect();
-    Membership { cluster: ClusterId(1), members, ..Membership::default() }
+pub(super) fn voters(ids: &[u64]) -> Membership {
+    let pids: Vec<u32> = ids.iter().map(|&id| id as u32).collect();
+    Membership { members: membership::tests::voters(&pids).members, ..Membership::default() }
 }
 
 impl Cluster {
     /// Starts a cluster with the voters from 1 on. Server 1 leads it.
-    pub(super) fn new(size: u32) -> Self {
+    pub(super) fn new(size: u64) -> Self {
         Self::with_seed(size, size, 0)
     }
 
     /// Starts servers, of which the first `size` are voters.
-    pub(super) fn with_seed(size: u32, servers: u32, seed: u64) -> Self {
+    pub(super) fn with_seed(size: u64, servers: u64, seed: u64) -> Self {
         let mut cluster = Self::without_members(servers, seed);
-        let founders: Vec<u32> = (1..=size).collect();
-        cluster.act(1, |server| server.found(voters(&founders), Timestamp(1)));
+        let members: Vec<u64> = (1..=size).collect();
+        cluster.act(1, |server| server.bootstrap(voters(&members)));
         cluster.settle();
         cluster
     }
 
     /// Starts servers with empty disks.
-    pub(super) fn without_members(servers: u32, seed: u64) -> Self {
+    pub(super) fn without_members(servers: u64, seed: u64) -> Self {
         let mut cluster = Self {
             servers: BTreeMap::new(),
             network: Vec::new(),
             cut: BTreeSet::new(),
             loses: |_| false,
-            settings: Settings::default(),
+            config: Config::default(),
             audit: Audit::default(),
             number: seed << 32,
         };
         for number in 1..=servers {
-            let disk = Disk::new(u64::from(number));
-            cluster.servers.insert(pid(number), Server { disk, hangs: false, process: None });
+            let disk = Disk::default();
+            cluster.servers.insert(id(number), Server { disk, hangs: false, process: None });
             cluster.start(number);
         }
         cluster
@@ -110,13 +107,13 @@ impl Cluster {
 
     /// Returns a cluster that has only one of its servers.
     pub(super) fn of(server: Server, audit: Audit) -> Self {
-        let pid = server.process.as_ref().map_or_else(Pid::default, |process| process.consensus.me);
+        let id = server.process.as_ref().expect("the server runs").raft.id();
         Self {
-            servers: [(pid, server)].into(),
+            servers: [(id, server)].into(),
             network: Vec::new(),
             cut: BTreeSet::new(),
             loses: |_| false,
-            settings: Settings::default(),
+            config: Config::default(),
             audit,
             number: 0,
         }
@@ -128,22 +125,18 @@ impl Cluster {
         (self.audit, server, self.network)
     }
 
-    pub(super) fn server(&mut self, number: u32) -> &mut Server {
-        self.servers.get_mut(&pid(number)).expect("no such server")
+    pub(super) fn server(&mut self, number: u64) -> &mut Server {
+        self.servers.get_mut(&id(number)).expect("no such server")
     }
 
-    /// Returns the consensus of a running server.
-    pub(super) fn at(&self, number: u32) -> &Consensus {
-        let process = self.servers[&pid(number)].process.as_ref();
-        &process.expect("the server does not run").consensus
+    /// Returns the protocol state of a running server.
+    pub(super) fn at(&self, number: u64) -> &Raft {
+        let process = self.servers[&id(number)].process.as_ref();
+        &process.expect("the server does not run").raft
     }
 
     /// Changes a server, unless it is down or installs a snapshot, and does what it asks for.
-    pub(super) fn act<R>(
-        &mut self,
-        number: u32,
-        act: impl FnOnce(&mut Consensus) -> R,
-    ) -> Option<R> {
+    pub(super) fn act<R>(&mut self, number: u64, act: impl FnOnce(&mut Raft) -> R) -> Option<R> {
         let result = self.act_quietly(number, act);
         self.collect(number);
         result
@@ -152,41 +145,51 @@ impl Cluster {
     /// Changes a server, without doing what it asks for.
     pub(super) fn act_quietly<R>(
         &mut self,
-        number: u32,
-        act: impl FnOnce(&mut Consensus) -> R,
+        number: u64,
+        act: impl FnOnce(&mut Raft) -> R,
     ) -> Option<R> {
-        let process = self.servers.get_mut(&pid(number))?.process.as_mut()?;
+        let process = self.servers.get_mut(&id(number))?.process.as_mut()?;
         if process.is_installing {
             return None;
         }
-        let result = act(&mut process.consensus);
+        let result = act(&mut process.raft);
         process.check(&mut self.audit);
         Some(result)
     }
 
     /// Does what a server asks for.
-    pub(super) fn collect(&mut self, number: u32) {
-        let Some(server) = self.servers.get_mut(&pid(number)) else { return };
+    pub(super) fn collect(&mut self, number: u64) {
+        let Some(server) = self.servers.get_mut(&id(number)) else { return };
         let Some(process) = server.process.as_mut() else { return };
-        let output = process.consensus.output();
+        let output = process.raft.poll_output();
         process.check(&mut self.audit);
         if let Some(write) = output.write {
-            self.audit.check_write(&process.consensus, &write);
+            self.audit.check_write(&process.raft, &write);
             server.disk.jobs.push_back(Job::Write(write));
         }
-        let snapshot = server.disk.snapshot.clone();
+
         for (to, message) in output.messages {
             self.send(number, to, Content::Message(message));
         }
-        for to in output.snapshots {
+    }
+
+    /// Sends a server's snapshot to the followers that need one.
+    pub(super) fn send_snapshots(&mut self, number: u64) {
+        let Server { disk, process: Some(process), .. } = self.server(number) else { return };
+        let snapshot = disk.snapshot.clone();
+        let behind = process.raft.progress().filter(|(_, progress)| progress.needs_snapshot());
+        for to in behind.map(|(to, _)| to).collect::<Vec<_>>() {
             self.send(number, to, Content::Snapshot(snapshot.clone()));
         }
     }
 
-    fn send(&mut self, from: u32, to: Pid, content: Content) {
-        let from = Sender { pid: pid(from), disk: self.server(from).disk.id };
+    fn send(&mut self, from: u64, to: MemberId, content: Content) {
+        if let Content::Message(message) = &content {
+            assert!(self.server(from).disk.backs(to, message), "disk {from} lacks {message:?}");
+        }
+        let from = id(from);
         let is_lost = matches!(&content, Content::Message(message) if (self.loses)(&message.body));
-        if !is_lost && !self.cut.contains(&(from.pid, to)) {
+        if !is_lost && !self.cut.contains(&(from, to)) {
             self.network.push(Envelope { from, to, content });
         }
     }
@@ -194,20 +197,20 @@ impl Cluster {
     /// Delivers a message. The network does not forget it.
     pub(super) fn deliver(&mut self, envelope: Envelope) {
         let Envelope { from, to, content } = envelope;
-        let to = to.as_u32();
+        let to = to.0;
         match content {
             Content::Message(message) => {
-                self.act_quietly(to, |server| server.receive(from, message));
+                self.act_quietly(to, |server| server.handle_message(from, message));
             }
             Content::Installed(index) => {
-                self.act_quietly(to, |server| server.snapshot_ended(from.pid, Some(index)));
+                self.act_quietly(to, |server| server.handle_snapshot_sent(from, index));
             }
-            Content::Snapshot(log) => self.receive_snapshot(from.pid, to, log),
+            Content::Snapshot(log) => self.receive_snapshot(from, to, log),
         }
     }
 
-    pub(super) fn receive_snapshot(&mut self, from: Pid, to: u32, log: Log) {
-        match self.act_quietly(to, |server| server.needs(log.start())) {
+    pub(super) fn receive_snapshot(&mut self, from: MemberId, to: u64, log: Log) {
+        match self.act_quietly(to, |server| server.needs_snapshot(log.start())) {
             Some(true) => {
                 self.collect(to);
                 let server = self.server(to);
@@ -222,13 +225,13 @@ impl Cluster {
     }
 
     /// Ends the oldest write of a server. Returns whether there was one.
-    pub(super) fn end_write(&mut self, number: u32) -> bool {
-        let Some(server) = self.servers.get_mut(&pid(number)) else { return false };
+    pub(super) fn end_write(&mut self, number: u64) -> bool {
+        let Some(server) = self.servers.get_mut(&id(number)) else { return false };
         let Some(job) = server.disk.end_job() else { return false };
         let Some(process) = &mut server.process else { return true };
         match job {
             Job::Write(write) => {
-                process.consensus.written(write.number);
+                process.raft.handle_written(write.number);
                 process.check(&mut self.audit);
                 for (to, message) in write.then {
                     self.send(number, to, Content::Message(message));
@@ -236,10 +239,10 @@ impl Cluster {
             }
             Job::Install(log) => {
                 let index = log.start().index;
-                process.consensus.install(log);
+                process.raft.install_snapshot(log);
                 process.is_installing = false;
                 process.check(&mut self.audit);
-                if let Some(leader) = process.consensus.leader() {
+                if let Some(leader) = process.raft.leader() {
                     self.send(number, leader, Content::Installed(index));
                 }
             }
@@ -248,28 +251,28 @@ impl Cluster {
     }
 
     /// Kills a server. It loses the writes that have not ended.
-    pub(super) fn crash(&mut self, number: u32) {
+    pub(super) fn crash(&mut self, number: u64) {
         let server = self.server(number);
         server.process = None;
         server.disk.jobs.clear();
     }
 
-    pub(super) fn start_if_down(&mut self, number: u32) {
+    pub(super) fn start_if_down(&mut self, number: u64) {
         if self.server(number).process.is_none() {
             self.start(number);
         }
     }
 
-    pub(super) fn start(&mut self, number: u32) {
+    pub(super) fn start(&mut self, number: u64) {
         self.number += 1;
-        let (settings, seed) = (self.settings.clone(), self.number);
+        let (config, seed) = (self.config.clone(), self.number);
         let server = self.server(number);
         server.disk.starts += 1;
         let (state, log) = server.disk.load();
-        let (seen, start) = (log.start().index, server.disk.starts);
-        let consensus = Consensus::new((pid(number), start), settings, state, log, seed);
+        let (seen, seed) = (log.start().index, seed + (server.disk.starts << 20));
+        let raft = Raft::new(id(number), config, state, log, seed);
         let reads = BTreeMap::new();
-        server.process = Some(Process { consensus, seen, is_installing: false, reads });
+        server.process = Some(Process { raft, seen, is_installing: false, reads });
     }
 
     /// Forgets what does not influence the future, so that equal situations are equal.
@@ -277,30 +280,29 @@ impl Cluster {
         self.number = 0;
         self.audit.forget_entries();
         for Server { disk, process, .. } in self.servers.values_mut() {
-            disk.starts = 0;
-            let Some(process) = process else { continue };
-            let ended = process.consensus.forget_history();
-            for job in &mut disk.jobs {
-                if let Job::Write(write) = job {
-                    write.number -= ended;
-                }
+            let Some(Process { raft, .. }) = process else { continue };
+            raft.timer = ElectionTimer::new(self.config.election_timeout, 0);
+            if disk.jobs.is_empty() {
+                raft.node.writes = Writes::new(raft.node.writes.durable_state(), raft.durable());
             }
         }
     }
 }
 
+impl Envelope {
+    pub(super) fn body(&self) -> Option<&Body> {
+        if let Content::Message(message) = &self.content { Some(&message.body) } else { None }
+    }
+}
+
 impl Process {
     fn check(&mut self, audit: &mut Audit) {
-        audit.check(&self.consensus, self.seen);
-        self.seen = self.consensus.commit();
-        let (answered, index) = self.consensus.answered_read();
+        audit.check(&self.raft, self.seen);
+        self.seen = self.raft.commit();
+        let (answered, index) = self.raft.confirmed_read();
         let waiting = self.reads.split_off(&(answered + 1));
         for (id, committed) in std::mem::replace(&mut self.reads, waiting) {
-            assert!(
-                index >= committed,
-                "read {id} of server {} misses an entry",
-                self.consensus.me
-            );
+            assert!(index >= committed, "read {id} of server {} misses an entry", self.raft.id());
         }
     }
 }

@@ -1,16 +1,14 @@
 //! The disk of a server in the virtual cluster.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
-use crate::consensus::Write;
 use crate::consensus::log::Log;
-use crate::entry::{HardState, LogEntry, Position, Timestamp};
-use crate::membership::DiskId;
+use crate::consensus::{Body, Message, VoteKind, Write};
+use crate::entry::{HardState, LogEntry};
+use crate::id::MemberId;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Disk {
-    pub(super) id: DiskId,
     /// How often a process has started with this disk.
     pub(super) starts: u64,
     state: HardState,
@@ -29,28 +27,17 @@ pub(super) enum Job {
 }
 
 impl Disk {
-    pub(super) fn new(id: u64) -> Self {
-        Self {
-            id: DiskId(id),
-            starts: 0,
-            state: HardState::default(),
-            snapshot: Log::after(Position::default(), Timestamp::default(), Arc::default()),
-            entries: BTreeMap::new(),
-            jobs: VecDeque::new(),
-        }
-    }
-
     /// Ends the first job.
     pub(super) fn end_job(&mut self) -> Option<Job> {
         let job = self.jobs.pop_front()?;
         match &job {
             Job::Write(write) => {
-                self.state = write.state.unwrap_or(self.state);
+                self.state = write.state;
                 if let Some(first) = write.entries.first() {
-                    self.entries.split_off(&first.at.index);
+                    self.entries.split_off(&first.id.index);
                 }
                 self.entries
-                    .extend(write.entries.iter().map(|entry| (entry.at.index, entry.clone())));
+                    .extend(write.entries.iter().map(|entry| (entry.id.index, entry.clone())));
             }
             Job::Install(log) => {
                 self.entries.clear();
@@ -58,6 +45,26 @@ impl Disk {
             }
         }
         Some(job)
+    }
+
+    /// Returns whether the disk has the vote or the entry that a message reports.
+    pub(super) fn backs(&self, to: MemberId, message: &Message) -> bool {
+        match message.body {
+            Body::RequestVoteResponse { kind, term, is_granted: true }
+                if kind != VoteKind::PreVote =>
+            {
+                self.state.term > term || self.state == HardState { term, vote: Some(to) }
+            }
+            Body::AppendEntriesResponse { durable, .. }
+            | Body::HeartbeatResponse { durable, .. }
+                if durable.index > 0 =>
+            {
+                let has_entry = self.snapshot.matches(durable)
+                    || self.entries.get(&durable.index).is_some_and(|entry| entry.id == durable);
+                self.state.term > message.term || (self.state.term == message.term && has_entry)
+            }
+            _ => true,
+        }
     }
 
     /// Loses the last entry, although it was synced.
@@ -71,7 +78,7 @@ impl Disk {
         let after = self.entries.range(log.start().index + 1..);
         for (index, entry) in after {
             // The snapshot can be ahead of the log. Then the log may end with entries that were replaced.
-            if *index != log.last().index + 1 || entry.at.term < log.last().term {
+            if *index != log.last().index + 1 || entry.id.term < log.last().term {
                 break;
             }
             log.push(entry.clone());

@@ -1,15 +1,12 @@
 //! Who leads, and when.
 
-use std::time::Duration;
-
-use super::cluster::{Cluster, pid};
-use crate::consensus::Consensus;
-use crate::consensus::message::Body;
-
-const SECOND: Duration = Duration::from_secs(1);
+use super::SECOND;
+use super::cluster::{Cluster, id};
+use crate::consensus::Raft;
+use crate::consensus::message::{Body, VoteKind};
 
 #[test]
-pub(crate) fn a_short_new_log_beats_a_long_old_one() {
+fn a_short_new_log_beats_a_long_old_one() {
     let mut cluster = Cluster::with_different_logs();
     // Server 3 has fewer entries than server 1, and one of them is committed.
     cluster.crash(2);
@@ -22,19 +19,19 @@ pub(crate) fn a_short_new_log_beats_a_long_old_one() {
 }
 
 #[test]
-pub(crate) fn two_candidates_do_not_get_the_same_vote() {
+fn two_candidates_do_not_get_the_same_vote() {
     let mut cluster = Cluster::new(3);
-    cluster.cut.extend([(pid(2), pid(3)), (pid(3), pid(2))]);
-    cluster.act(2, Consensus::stand_for_transfer);
+    cluster.cut.extend([(id(2), id(3)), (id(3), id(2))]);
+    cluster.act(2, Raft::campaign_now);
     cluster.elect(3);
     assert_eq!((cluster.at(2).term(), cluster.at(3).term()), (2, 2));
     assert!(cluster.at(2).is_leader() && !cluster.at(3).is_leader());
 }
 
 #[test]
-pub(crate) fn a_vote_outlives_a_crash() {
+fn a_vote_outlives_a_crash() {
     let mut cluster = Cluster::new(3);
-    cluster.cut.extend([(pid(2), pid(3)), (pid(3), pid(2))]);
+    cluster.cut.extend([(id(2), id(3)), (id(3), id(2))]);
     cluster.server(1).hangs = true;
     cluster.elect(2);
     cluster.crash(1);
@@ -46,14 +43,14 @@ pub(crate) fn a_vote_outlives_a_crash() {
 }
 
 #[test]
-pub(crate) fn a_leader_that_forgets_its_term_does_not_lead_it_again() {
+fn a_leader_that_forgets_its_term_does_not_lead_it_again() {
     let mut cluster = Cluster::new(3);
-    cluster.act(1, |server| server.transfer(pid(2)));
+    cluster.act(1, |server| server.transfer_leadership(id(2)));
     let request = cluster.network.clone();
     cluster.server(2).hangs = true;
     cluster.deliver_all();
     // The others will vote for server 2. If it leads then, only server 1 gets its entries.
-    cluster.cut.insert((pid(2), pid(3)));
+    cluster.cut.insert((id(2), id(3)));
     cluster.settle();
     cluster.propose(2);
     cluster.settle();
@@ -69,15 +66,15 @@ pub(crate) fn a_leader_that_forgets_its_term_does_not_lead_it_again() {
 }
 
 #[test]
-pub(crate) fn a_server_that_misses_the_leader_does_not_unseat_it() {
+fn a_server_that_misses_the_leader_does_not_unseat_it() {
     let mut cluster = Cluster::new(3);
-    cluster.cut.insert((pid(1), pid(3)));
+    cluster.cut.insert((id(1), id(3)));
     cluster.pass(5 * SECOND);
     assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(1), 1));
 }
 
 #[test]
-pub(crate) fn a_server_that_returns_does_not_unseat_the_leader() {
+fn a_server_that_returns_does_not_unseat_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.pass(5 * SECOND);
@@ -87,7 +84,7 @@ pub(crate) fn a_server_that_returns_does_not_unseat_the_leader() {
 }
 
 #[test]
-pub(crate) fn a_leader_without_a_majority_resigns() {
+fn a_leader_without_a_majority_steps_down() {
     let mut cluster = Cluster::new(5);
     cluster.isolate(&[1, 2]);
     cluster.pass(2 * SECOND);
@@ -95,7 +92,7 @@ pub(crate) fn a_leader_without_a_majority_resigns() {
 }
 
 #[test]
-pub(crate) fn a_leader_whose_disk_hangs_resigns() {
+fn a_leader_whose_disk_hangs_steps_down() {
     let mut cluster = Cluster::new(3);
     cluster.server(1).hangs = true;
     let index = cluster.propose(1);
@@ -106,7 +103,7 @@ pub(crate) fn a_leader_whose_disk_hangs_resigns() {
 }
 
 #[test]
-fn a_server_whose_disk_hangs_does_not_stand() {
+fn a_server_whose_disk_hangs_does_not_campaign() {
     let mut cluster = Cluster::new(3);
     cluster.server(2).hangs = true;
     cluster.propose(1);
@@ -135,7 +132,7 @@ fn a_candidate_with_an_old_term_catches_up() {
 }
 
 #[test]
-pub(crate) fn a_server_with_a_late_term_ends_that_of_the_leader() {
+fn a_server_with_a_late_term_ends_that_of_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.elect(3);
@@ -164,7 +161,7 @@ fn a_killed_leader_is_replaced_within_a_second() {
         cluster.pass(SECOND / 4);
         // Now the transport notices it.
         for number in 2..=3 {
-            cluster.act(number, |server| server.disconnected(pid(1)));
+            cluster.act(number, |server| server.handle_peer_down(id(1)));
         }
         cluster.pass(SECOND * 3 / 4);
         assert!(cluster.leader().is_some(), "seed {seed}");
@@ -172,10 +169,26 @@ fn a_killed_leader_is_replaced_within_a_second() {
 }
 
 #[test]
-fn preliminary_votes_change_nothing() {
+fn pre_votes_change_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
-    cluster.loses = |body| matches!(body, Body::VoteReply(_));
+    cluster.loses = |body| matches!(body, Body::RequestVoteResponse { .. });
     cluster.pass(5 * SECOND);
     assert_eq!((cluster.at(2).term(), cluster.at(3).term()), (1, 1));
+}
+
+#[test]
+fn a_rival_that_cannot_win_does_not_prevent_an_election() {
+    let mut cluster = Cluster::new(3);
+    cluster.crash(3);
+    cluster.crash(1);
+    cluster.start(1);
+    let request = Body::RequestVote { kind: VoteKind::PreVote, last: cluster.at(2).log().last() };
+    for _ in 0..4 {
+        assert_eq!(cluster.leader(), None);
+        cluster.act(2, |server| server.tick(server.poll_timeout()));
+        cluster.inject(3, 2, 1, request.clone());
+        cluster.settle();
+    }
+    assert_eq!(cluster.leader(), Some(2));
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use super::cluster::{Cluster, pid};
-use crate::consensus::Consensus;
+use super::cluster::{Cluster, id};
+use crate::consensus::Raft;
 use crate::entry::Timestamp;
-use crate::membership::{DiskId, Member, MemberKind, Membership};
+use crate::id::MemberId;
+use crate::membership::{Member, Membership, Suffrage};
 
 /// What can happen, besides messages, writes, commands and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Timeout,
-    /// One or two servers stand for election, as if the leader had asked for it.
-    Stand,
+    /// One or two servers campaign, as if the leader had asked for it.
+    Campaign,
     Repeat,
     Lose,
     Crash,
@@ -29,7 +30,7 @@ enum Fault {
 
 const FAULTS: [Fault; 11] = [
     Fault::Timeout,
-    Fault::Stand,
+    Fault::Campaign,
     Fault::Repeat,
     Fault::Lose,
     Fault::Crash,
@@ -45,21 +46,21 @@ struct Exploration {
     seed: u64,
     cluster: Cluster,
     random: Rng,
-    servers: u32,
+    servers: u64,
     /// Each seed has only some of the faults, so that the others get further.
     faults: Vec<Fault>,
     /// One step of this many is a fault.
-    calm: u32,
+    calm: u64,
     /// How often messages overtake others.
-    disorder: u32,
+    disorder: u64,
     /// How often writes are slower than messages.
-    slowness: u32,
+    slowness: u64,
 }
 
 /// Runs one random schedule. Afterwards all faults end, and the cluster must work again.
 fn explore(seed: u64) {
     let mut random = Rng::with_seed(seed);
-    let size = random.u32(1..=5).max(random.u32(1..=3));
+    let size = random.u64(1..=5).max(random.u64(1..=3));
     let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| random.bool()).collect();
     faults.extend([Fault::Timeout, Fault::Start]);
     let servers = if faults.contains(&Fault::Change) { size + 2 } else { size };
@@ -68,11 +69,12 @@ fn explore(seed: u64) {
         cluster: Cluster::with_seed(size, servers, seed),
         servers,
         faults,
-        calm: random.u32(5..=40),
-        disorder: random.u32(0..=10),
-        slowness: random.u32(0..=9),
+        calm: random.u64(5..=40),
+        disorder: random.u64(0..=10),
+        slowness: random.u64(0..=9),
         random,
     };
+    exploration.choose_limits();
     for _ in 0..600 {
         exploration.step();
     }
@@ -80,12 +82,22 @@ fn explore(seed: u64) {
 }
 
 impl Exploration {
+    /// Chooses small limits, so that catching up often takes many messages.
+    fn choose_limits(&mut self) {
+        self.cluster.config.max_append_bytes = self.random.usize(..500);
+        self.cluster.config.max_inflight_bytes = self.random.usize(..1_000);
+        for number in 1..=self.servers {
+            let config = self.cluster.config.clone();
+            self.cluster.act(number, |server| server.node.config = config);
+        }
+    }
+
     fn step(&mut self) {
-        let number = self.random.u32(1..=self.servers);
-        if self.random.u32(..self.calm) == 0 {
+        let number = self.random.u64(1..=self.servers);
+        if self.random.u64(..self.calm) == 0 {
             let fault = self.faults[self.random.usize(..self.faults.len())];
             self.upset(fault, number);
-        } else if self.random.u32(..10) >= self.slowness && self.cluster.end_write(number) {
+        } else if self.random.u64(..10) >= self.slowness && self.cluster.end_write(number) {
         } else if !self.cluster.network.is_empty() {
             let position = self.choose_message();
             let envelope = self.cluster.network.remove(position);
@@ -104,38 +116,39 @@ impl Exploration {
         }
     }
 
-    fn pid(&mut self) -> Pid {
-        pid(self.random.u32(1..=self.servers))
+    fn id(&mut self) -> MemberId {
+        id(self.random.u64(1..=self.servers))
     }
 
     fn choose_message(&mut self) -> usize {
-        let in_order = self.random.u32(..10) >= self.disorder;
+        let in_order = self.random.u64(..10) >= self.disorder;
         if in_order { 0 } else { self.random.usize(..self.cluster.network.len()) }
     }
 
     fn deliver(&mut self, envelope: super::cluster::Envelope) {
-        let to = envelope.to.as_u32();
+        let to = envelope.to.0;
         self.cluster.deliver(envelope);
         if self.random.u8(..4) > 0 {
             self.cluster.collect(to);
         }
     }
 
-    fn pass_time(&mut self, number: u32, milliseconds: u64) {
+    fn pass_time(&mut self, number: u64, milliseconds: u64) {
         let time = Duration::from_millis(milliseconds);
-        self.cluster.act_quietly(number, |server| server.advance(time));
+        self.cluster.act_quietly(number, |server| server.tick(time));
+        self.cluster.send_snapshots(number);
     }
 
-    fn upset(&mut self, fault: Fault, number: u32) {
+    fn upset(&mut self, fault: Fault, number: u64) {
         let has_messages = !self.cluster.network.is_empty();
         match fault {
             Fault::Timeout => {
                 let milliseconds = [300, 600, 1200][self.random.usize(..3)];
                 self.pass_time(number, milliseconds);
             }
-            Fault::Stand => {
-                for number in [number, self.random.u32(1..=self.servers)] {
-                    self.cluster.act_quietly(number, Consensus::stand_for_transfer);
+            Fault::Campaign => {
+                for number in [number, self.random.u64(1..=self.servers)] {
+                    self.cluster.act_quietly(number, Raft::campaign_now);
                 }
             }
             Fault::Repeat if has_messages => {
@@ -156,20 +169,20 @@ impl Exploration {
             }
             Fault::Snapshot => self.cluster.take_snapshot(number),
             Fault::Transfer => {
-                let to = self.pid();
-                self.cluster.act_quietly(number, |server| server.transfer(to));
+                let to = self.id();
+                self.cluster.act_quietly(number, |server| server.transfer_leadership(to));
             }
             Fault::Change => self.change(),
             Fault::Cut => self.cut(number),
             Fault::Disconnect => {
-                let other = self.pid();
-                self.cluster.act_quietly(number, |server| server.disconnected(other));
+                let other = self.id();
+                self.cluster.act_quietly(number, |server| server.handle_peer_down(other));
             }
         }
     }
 
     /// Some of the writes have reached the disk, although the server does not know it yet.
-    fn crash(&mut self, number: u32) {
+    fn crash(&mut self, number: u64) {
         let disk = &mut self.cluster.server(number).disk;
         for _ in 0..self.random.usize(..=disk.jobs.len()) {
             disk.end_job();
@@ -178,15 +191,15 @@ impl Exploration {
     }
 
     /// Cuts a link or splits the cluster, or ends this.
-    fn cut(&mut self, number: u32) {
+    fn cut(&mut self, number: u64) {
         match self.random.u8(..3) {
             0 => self.cluster.cut.clear(),
             1 => {
-                let link = (pid(number), self.pid());
+                let link = (id(number), self.id());
                 self.cluster.cut.insert(link);
             }
             _ => {
-                let part: Vec<u32> = (1..=self.servers).filter(|_| self.random.bool()).collect();
+                let part: Vec<u64> = (1..=self.servers).filter(|_| self.random.bool()).collect();
                 self.cluster.isolate(&part);
             }
         }
@@ -196,12 +209,12 @@ impl Exploration {
     fn change(&mut self) {
         let Some(leader) = self.cluster.leader() else { return };
         let mut next = Membership::clone(self.cluster.at(leader).log().membership());
-        let other = self.pid();
-        let kind = if self.random.bool() { MemberKind::Voter } else { MemberKind::Learner };
+        let other = self.id();
+        let suffrage = if self.random.bool() { Suffrage::Voter } else { Suffrage::Learner };
         if self.random.bool() {
             next.members.remove(&other);
         } else {
-            next.members.insert(other, Member { disk: DiskId(u64::from(other.as_u32())), kind });
+            next.members.insert(other, Member { pid: Pid::new(other.0 as u32), suffrage });
         }
         if next.voters().next().is_some() {
             self.cluster.act_quietly(leader, |server| server.change_membership(next, Timestamp(1)));
@@ -220,17 +233,17 @@ impl Exploration {
         });
         let reads: Vec<_> = (1..=self.servers).map(|number| self.cluster.read(number)).collect();
         self.wait_until(|cluster, _, member| {
-            reads[member as usize - 1] <= Some(cluster.at(member).answered_read().0)
+            reads[member as usize - 1] <= Some(cluster.at(member).confirmed_read().0)
         });
     }
 
     /// Waits until there is a leader, and all members satisfy a condition.
-    fn wait_until(&mut self, condition: impl Fn(&Cluster, u32, u32) -> bool) {
+    fn wait_until(&mut self, condition: impl Fn(&Cluster, u64, u64) -> bool) {
         for _ in 0..200 {
             let cluster = &mut self.cluster;
             let is_reached = cluster.leader().is_some_and(|leader| {
                 let members = cluster.at(leader).log().membership().members.keys();
-                members.map(|pid| pid.as_u32()).all(|member| condition(cluster, leader, member))
+                members.map(|id| id.0).all(|member| condition(cluster, leader, member))
             });
             if is_reached {
                 return;

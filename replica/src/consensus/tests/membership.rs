@@ -1,29 +1,25 @@
 //! Changes of the membership, and of the leader.
 
-use std::time::Duration;
+use super::SECOND;
+use super::cluster::{Cluster, id, voters};
 
-use super::cluster::{Cluster, pid, voters};
-use super::disk::Disk;
 use crate::consensus::message::Body;
+use crate::consensus::{Raft, VoteKind};
 use crate::entry::Timestamp;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::id::LogId;
+use crate::membership::Suffrage;
 
 #[test]
-pub(crate) fn a_founder_that_forgets_its_cluster_has_told_nobody() {
+fn a_bootstrap_is_silent_until_it_is_durable() {
     let mut cluster = Cluster::without_members(3, 0);
-    for time in [1, 2] {
-        cluster.server(1).hangs = true;
-        cluster.act(1, |server| server.found(voters(&[1, 2, 3]), Timestamp(time)));
-        cluster.settle();
-        cluster.crash(1);
-        cluster.audit.forget_entries();
-        cluster.start(1);
-    }
-    cluster.server(1).hangs = false;
-    cluster.act(1, |server| server.found(voters(&[1, 2, 3]), Timestamp(3)));
+    cluster.act(1, |server| server.bootstrap(voters(&[1, 2, 3])));
+    cluster.read(1);
+    cluster.inject(2, 1, 0, Body::RequestVote { kind: VoteKind::PreVote, last: LogId::default() });
+    (0..9).for_each(|_| _ = cluster.act(1, |server| server.tick(SECOND)));
+    assert_eq!(cluster.network, []);
+    assert_eq!(cluster.at(1).poll_timeout(), SECOND / 10);
     cluster.settle();
-    assert_eq!(cluster.at(3).log().last_time(), Timestamp(3));
+    assert_eq!((cluster.leader(), cluster.at(3).term(), cluster.at(3).commit()), (Some(1), 1, 1));
 }
 
 #[test]
@@ -41,7 +37,7 @@ fn servers_are_added_and_removed() {
 
 /// Ongaro found this error in the first description of these changes.
 #[test]
-pub(crate) fn different_majorities_do_not_commit_two_changes() {
+fn different_majorities_do_not_commit_two_changes() {
     let mut cluster = Cluster::with_seed(4, 5, 0);
     // Server 1 adds server 5, but nobody learns of it.
     cluster.isolate(&[1]);
@@ -50,7 +46,7 @@ pub(crate) fn different_majorities_do_not_commit_two_changes() {
     // Server 2 leads, and removes server 1. Server 4 gets none of this.
     cluster.heal();
     cluster.isolate(&[1]);
-    cluster.loses = |body| matches!(body, Body::Append { .. });
+    cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
     cluster.elect(2);
     assert!(cluster.at(2).is_leader());
     cluster.loses = |_| false;
@@ -67,7 +63,7 @@ pub(crate) fn different_majorities_do_not_commit_two_changes() {
 }
 
 #[test]
-pub(crate) fn a_change_waits_for_the_one_before() {
+fn a_change_waits_for_the_one_before() {
     let mut cluster = Cluster::with_seed(3, 5, 0);
     cluster.isolate(&[2, 3]);
     cluster.change(1, &[1, 2, 3, 4]);
@@ -79,7 +75,7 @@ pub(crate) fn a_change_waits_for_the_one_before() {
 }
 
 #[test]
-pub(crate) fn a_change_replaces_no_voter_in_one_step() {
+fn a_change_replaces_no_voter_in_one_step() {
     let mut cluster = Cluster::with_seed(3, 5, 0);
     cluster.isolate(&[2, 3]);
     cluster.change(1, &[1, 4, 5]);
@@ -90,7 +86,7 @@ pub(crate) fn a_change_replaces_no_voter_in_one_step() {
 }
 
 #[test]
-fn a_leader_that_removes_itself_hands_over() {
+fn a_leader_that_removes_itself_transfers_leadership() {
     let mut cluster = Cluster::new(3);
     assert!(cluster.change(1, &[2, 3]));
     cluster.settle();
@@ -121,7 +117,7 @@ fn a_removed_server_does_not_disturb() {
 #[test]
 fn a_new_voter_votes_before_it_knows_that_it_may() {
     let mut cluster = Cluster::with_seed(2, 3, 0);
-    cluster.cut.insert((pid(1), pid(3)));
+    cluster.cut.insert((id(1), id(3)));
     assert!(cluster.change(1, &[1, 2, 3]));
     cluster.settle();
     cluster.crash(1);
@@ -130,55 +126,86 @@ fn a_new_voter_votes_before_it_knows_that_it_may() {
 }
 
 #[test]
-pub(crate) fn the_vote_of_an_empty_disk_does_not_count() {
+fn the_vote_of_an_empty_disk_does_not_count() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
-    cluster.propose(1);
-    cluster.settle();
-    cluster.crash(1);
-    cluster.crash(2);
-    cluster.server(2).disk = Disk::new(22);
-    cluster.start(2);
-    cluster.heal();
     cluster.elect(3);
-    assert_eq!(cluster.leader(), None, "server 3 lacks a committed entry");
+    // Server 2 has lost its disk, and answers with a new id.
+    let vote = Body::RequestVoteResponse { kind: VoteKind::Transfer, term: 2, is_granted: true };
+    cluster.inject(22, 3, 2, vote.clone());
+    assert!(cluster.at(3).is_candidate());
+    cluster.inject(2, 3, 2, vote);
+    assert!(cluster.at(3).is_leader());
 }
 
 #[test]
-fn a_server_that_lost_entries_gets_them_back_before_it_votes() {
-    let mut cluster = Cluster::new(3);
-    cluster.isolate(&[3]);
-    cluster.propose(1);
+fn the_membership_before_the_last_one_is_committed_after_a_restart() {
+    let mut cluster = Cluster::new(4);
+    assert!(cluster.change(1, &[1, 2, 3]));
     cluster.settle();
-    cluster.crash(2);
-    cluster.server(2).disk.lose_entry();
-    cluster.start(2);
-    cluster.act(2, |server| server.allow_votes(false));
+    assert_eq!(**cluster.at(1).committed_membership(), voters(&[1, 2, 3]));
+    cluster.isolate(&[1]);
+    assert!(cluster.change(1, &[1, 2]));
+    cluster.settle();
     cluster.crash(1);
-    cluster.heal();
-    cluster.pass(3 * SECOND);
-    assert_eq!(cluster.leader(), None, "server 2 must not help server 3");
     cluster.start(1);
-    cluster.pass(3 * SECOND);
-    assert_eq!(cluster.leader(), Some(1));
-    assert_eq!(cluster.at(2).log().last(), cluster.at(1).log().last());
+    assert_eq!(**cluster.at(1).committed_membership(), voters(&[1, 2, 3]));
 }
 
 #[test]
-fn leadership_is_handed_over() {
+fn the_last_voter_cannot_be_removed() {
+    assert!(!Cluster::new(1).change(1, &[]));
+}
+
+#[test]
+fn a_replaced_promotion_does_not_prevent_an_election() {
+    let mut cluster = Cluster::new(4);
+    let mut membership = voters(&[1, 2, 3, 4]);
+    membership.members.get_mut(&id(4)).unwrap().suffrage = Suffrage::Learner;
+    cluster.act(1, |server| server.change_membership(membership, Timestamp(1)));
+    cluster.settle();
+    // Only server 1 has the promotion, and only the learner gets the entry that replaces it.
+    cluster.isolate(&[1]);
+    assert!(cluster.change(1, &[1, 2, 3, 4]));
+    cluster.act(2, Raft::campaign_now);
+    cluster.deliver_all();
+    cluster.cut.insert((id(2), id(3)));
+    cluster.settle();
+    assert_eq!(cluster.at(4).log().last().term, 2);
+    cluster.crash(2);
+    cluster.heal();
+    cluster.pass(5 * SECOND);
+    assert!(matches!(cluster.leader(), Some(1 | 3)));
+}
+
+#[test]
+fn a_transfer_to_a_silent_server_does_not_block_proposals() {
     let mut cluster = Cluster::new(3);
-    cluster.act(2, |server| server.transfer(pid(3)));
+    cluster.crash(3);
+    for _ in 0..2 {
+        cluster.act(1, |server| server.transfer_leadership(id(3)));
+        cluster.pass(SECOND / 4);
+    }
+    assert!(cluster.at(1).accepts_proposals());
+    cluster.act(1, |server| server.transfer_leadership(id(3)));
+    assert!(cluster.at(1).accepts_proposals());
+}
+
+#[test]
+fn leadership_is_transferred() {
+    let mut cluster = Cluster::new(3);
+    cluster.act(2, |server| server.transfer_leadership(id(3)));
     cluster.settle();
     assert_eq!((cluster.leader(), cluster.at(3).term()), (Some(3), 2));
 }
 
 #[test]
-fn a_handover_that_fails_changes_nothing() {
+fn a_transfer_that_fails_changes_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.server(3).hangs = true;
     cluster.propose(1);
     cluster.settle();
-    cluster.act(1, |server| server.transfer(pid(3)));
+    cluster.act(1, |server| server.transfer_leadership(id(3)));
     cluster.settle();
     assert_eq!(cluster.propose(1), None, "the successor needs the whole log");
     cluster.pass(SECOND);
@@ -187,13 +214,18 @@ fn a_handover_that_fails_changes_nothing() {
 }
 
 #[test]
-fn requests_for_a_handover_do_not_go_in_circles() {
+fn requests_for_a_transfer_do_not_go_in_circles() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
     // Servers 2 and 3 take each other for the leader.
     for (number, other) in [(2, 3), (3, 2)] {
-        cluster.act(number, |server| server.follow(1, Some(pid(other))));
+        cluster.inject(
+            other,
+            number,
+            2,
+            Body::Heartbeat { round: 1, matched: LogId::default(), commit: 0 },
+        );
     }
-    cluster.act(2, |server| server.transfer(pid(2)));
+    cluster.act(2, |server| server.transfer_leadership(id(2)));
     cluster.settle();
 }

@@ -1,7 +1,7 @@
 //! Checks every state that a small cluster can reach.
 //!
-//! No time passes: servers stand for election at any moment. The network keeps the last messages of
-//! each link, and delivers any of them never, now, later or again.
+//! Servers campaign at any moment. The network keeps the last message of each lane of each link, and delivers it
+//! never, now, later or again. The audit checks each step. `MODEL_SCOPE=large` adds larger scopes.
 //!
 //! The states of a search differ in few parts. So a state only has the numbers of its parts, and each
 //! step of a server is computed once.
@@ -10,30 +10,82 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use stateright::{Checker, Model, Property};
+use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::audit::Audit;
-use super::cluster::{Cluster, Envelope, Server};
-use crate::consensus::{Consensus, Role};
+use super::cluster::{Cluster, Envelope, Server, id};
+use crate::consensus::{Body, Raft};
 
 /// How far a search goes.
 #[derive(Clone, Copy, Debug)]
 struct Scope {
-    servers: u32,
+    servers: u64,
+    /// How many of the servers are members at first.
+    voters: u64,
     /// The last term.
     terms: u64,
-    /// How many commands are proposed.
-    commands: u8,
-    /// How many rounds of heartbeats each leader begins.
-    rounds: u64,
-    /// How many messages the network keeps for each link.
-    messages: usize,
-    /// How often servers crash.
-    crashes: u8,
+    budget: Budget,
+    /// Pairs of servers without a link, the lower number first.
+    cut: &'static [(u8, u8)],
+    /// Whether heartbeats arrive. Only reads and the detection of rollbacks need them.
+    has_heartbeats: bool,
     /// Whether writes take time. Otherwise they end at once.
     has_slow_disks: bool,
+}
+
+/// How often each action may still happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Budget {
+    campaigns: u8,
+    commands: u8,
+    reads: u8,
+    changes: u8,
+    ticks: u8,
+    crashes: u8,
+}
+
+impl Budget {
+    /// Returns the rest after an action, or `None` if the action is used up.
+    fn spend(mut self, action: Action) -> Option<Self> {
+        let count = match action {
+            Action::Campaign => &mut self.campaigns,
+            Action::Propose => &mut self.commands,
+            Action::Read => &mut self.reads,
+            Action::Toggle(_) => &mut self.changes,
+            Action::Tick => &mut self.ticks,
+            Action::Crash => &mut self.crashes,
+            Action::Receive(_) | Action::EndWrite => return Some(self),
+        };
+        *count = count.checked_sub(1)?;
+        Some(self)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Link {
+    from: u8,
+    to: u8,
+    lane: Lane,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Lane {
+    Heartbeats,
+    /// Delivers at most once. Each copy would begin a round of heartbeats, without end.
+    ReadRequests,
+    Other,
+}
+
+impl Link {
+    fn of(envelope: &Envelope) -> Self {
+        let lane = match envelope.body() {
+            Some(Body::Heartbeat { .. } | Body::HeartbeatResponse { .. }) => Lane::Heartbeats,
+            Some(Body::ReadIndex { .. }) => Lane::ReadRequests,
+            _ => Lane::Other,
+        };
+        Self { from: envelope.from.0 as u8, to: envelope.to.0 as u8, lane }
+    }
 }
 
 /// The parts of a state, by their numbers.
@@ -41,19 +93,21 @@ struct Scope {
 struct State {
     servers: Vec<u32>,
     /// The messages with their links, in the order of the links.
-    network: Vec<((u32, u32), u32)>,
+    network: Vec<(Link, u32)>,
     /// `None` if there was an error.
     audit: Option<u32>,
-    commands: u8,
-    crashes: u8,
+    budget: Budget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Action {
-    Stand,
+    Campaign,
     Propose,
-    /// The leader begins a round of heartbeats.
-    Beat,
+    Read,
+    /// The leader adds or removes this voter.
+    Toggle(u64),
+    /// A heartbeat interval passes at the leader.
+    Tick,
     Receive(u32),
     EndWrite,
     /// The server loses what was not written, and starts again.
@@ -61,7 +115,7 @@ enum Action {
 }
 
 /// The result of a step: the audit, the server, and the messages that it sends.
-type Step = Option<(u32, u32, Vec<((u32, u32), u32)>)>;
+type Step = Option<(u32, u32, Vec<(Link, u32)>)>;
 
 struct Search {
     scope: Scope,
@@ -115,8 +169,7 @@ impl Search {
         let result = catch_unwind(AssertUnwindSafe(|| self.act(&mut cluster, action)));
         let step = result.is_ok().then(|| {
             let (audit, server, network) = cluster.into_parts();
-            let link = |envelope: &Envelope| (envelope.from.pid.as_u32(), envelope.to.as_u32());
-            let number = |envelope| (link(&envelope), self.messages.number(envelope));
+            let number = |envelope| (Link::of(&envelope), self.messages.number(envelope));
             let network = network.into_iter().map(number).collect();
             (self.audits.number(audit), self.servers.number(server), network)
         });
@@ -125,16 +178,19 @@ impl Search {
     }
 
     fn act(&self, cluster: &mut Cluster, action: Action) {
-        let number = cluster.servers.keys().next().unwrap().as_u32();
+        let number = cluster.servers.keys().next().unwrap().0;
         match action {
-            Action::Stand => _ = cluster.act(number, Consensus::stand_for_transfer),
+            Action::Campaign => _ = cluster.act(number, Raft::campaign_now),
             Action::Propose => _ = cluster.propose(number),
-            Action::Beat => {
-                cluster.act(number, |server| {
-                    if let Role::Leader(leader) = &mut server.role {
-                        leader.next_heartbeat = Duration::ZERO;
-                    }
-                });
+            Action::Read => _ = cluster.read(number),
+            Action::Toggle(other) => {
+                let membership = cluster.at(number).log().membership();
+                let stays = |&voter: &u64| membership.is_voter(id(voter)) != (voter == other);
+                let next: Vec<u64> = (1..=self.scope.servers).filter(stays).collect();
+                cluster.change(number, &next);
+            }
+            Action::Tick => {
+                _ = cluster.act(number, |raft| raft.tick(raft.node.config.heartbeat_interval()))
             }
             Action::Receive(envelope) => {
                 cluster.deliver(Envelope::clone(&self.messages.get(envelope)));
@@ -160,17 +216,22 @@ impl Search {
         self.servers.get(server).disk.jobs.len() < 2
     }
 
-    /// Adds messages to a network, which keeps the last ones of each link.
-    fn send(&self, network: &mut Vec<((u32, u32), u32)>, sent: Vec<((u32, u32), u32)>) {
+    /// Adds messages to a network, which keeps the last one of each lane.
+    fn send(&self, network: &mut Vec<(Link, u32)>, sent: Vec<(Link, u32)>) {
         for (link, message) in sent {
-            network.retain(|kept| *kept != (link, message));
-            let end = network.partition_point(|(other, _)| *other <= link);
-            network.insert(end, (link, message));
-            let begin = network.partition_point(|(other, _)| *other < link);
-            if end + 1 - begin > self.scope.messages {
-                network.remove(begin);
+            match network.binary_search_by_key(&link, |(link, _)| *link) {
+                _ if link.lane == Lane::Heartbeats && !self.scope.has_heartbeats => {}
+                _ if self.scope.cut.contains(&(link.from.min(link.to), link.from.max(link.to))) => {
+                }
+                Ok(position) => network[position].1 = message,
+                Err(position) => network.insert(position, (link, message)),
             }
         }
+    }
+
+    fn any_server(&self, state: &State, condition: impl Fn(&Raft) -> bool) -> bool {
+        let mut servers = state.servers.iter().map(|&number| self.servers.get(number));
+        servers.any(|server| condition(&server.process.as_ref().unwrap().raft))
     }
 }
 
@@ -179,12 +240,12 @@ impl Model for Search {
     type Action = (usize, Action);
 
     fn init_states(&self) -> Vec<State> {
-        let mut cluster = Cluster::new(self.scope.servers);
+        let mut cluster = Cluster::with_seed(self.scope.voters, self.scope.servers, 0);
         cluster.forget_history();
         let audit = Some(self.audits.number(cluster.audit));
         let servers = cluster.servers.into_values().map(|server| self.servers.number(server));
         let servers = servers.collect();
-        vec![State { servers, network: Vec::new(), audit, commands: 0, crashes: 0 }]
+        vec![State { servers, network: Vec::new(), audit, budget: self.scope.budget }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<(usize, Action)>) {
@@ -193,30 +254,26 @@ impl Model for Search {
         }
         for (position, &number) in state.servers.iter().enumerate() {
             let server = self.servers.get(number);
-            let consensus = &server.process.as_ref().unwrap().consensus;
+            let raft = &server.process.as_ref().unwrap().raft;
             let mut add = |action| actions.push((position, action));
             if !server.disk.jobs.is_empty() {
                 add(Action::EndWrite);
             }
-            if state.crashes < self.scope.crashes {
-                add(Action::Crash);
-            }
+            add(Action::Crash);
             if !self.has_room(number) {
                 continue;
             }
-            if let Role::Leader(leader) = &consensus.role {
-                if state.commands < self.scope.commands {
-                    add(Action::Propose);
-                }
-                if leader.round < self.scope.rounds {
-                    add(Action::Beat);
-                }
-            } else if consensus.term() < self.scope.terms {
-                add(Action::Stand);
+            add(Action::Read);
+            if raft.is_leader() {
+                add(Action::Propose);
+                add(Action::Tick);
+                (1..=self.scope.servers).map(Action::Toggle).for_each(add);
+            } else if raft.term() < self.scope.terms {
+                add(Action::Campaign);
             }
         }
-        for &((_, to), message) in &state.network {
-            let position = to as usize - 1;
+        for &(link, message) in &state.network {
+            let position = usize::from(link.to) - 1;
             if self.has_room(state.servers[position]) {
                 actions.push((position, Action::Receive(message)));
             }
@@ -224,9 +281,11 @@ impl Model for Search {
     }
 
     fn next_state(&self, state: &State, (position, action): (usize, Action)) -> Option<State> {
+        let budget = state.budget.spend(action)?;
         let mut next = state.clone();
-        next.commands += u8::from(action == Action::Propose);
-        next.crashes += u8::from(action == Action::Crash);
+        next.network.retain(|&(link, message)| {
+            link.lane != Lane::ReadRequests || action != Action::Receive(message)
+        });
         match self.step(state.audit?, state.servers[position], action) {
             Some((audit, server, sent)) => {
                 (next.audit, next.servers[position]) = (Some(audit), server);
@@ -234,73 +293,101 @@ impl Model for Search {
             }
             None => next.audit = None,
         }
-        (next != *state).then_some(next)
+        (next != *state).then_some(State { budget, ..next })
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("no error", |_, state: &State| state.audit.is_some()),
-            Property::sometimes("the last term commits", |search: &Self, state: &State| {
-                let commits = |&number: &u32| {
-                    let server = search.servers.get(number);
-                    let consensus = &server.process.as_ref().unwrap().consensus;
-                    consensus.log().term(consensus.commit()) == Some(search.scope.terms)
-                };
-                state.servers.iter().any(commits)
-            }),
+            Property::sometimes(
+                "the last term commits, reads and changes",
+                |search: &Self, state| {
+                    let Scope { terms, budget, .. } = search.scope;
+                    search.any_server(state, |raft| {
+                        raft.log().term(raft.commit()) == Some(terms)
+                            && (budget.reads == 0 || raft.confirmed_read().0 > 0)
+                            && (budget.changes == 0
+                                || (2..=raft.commit()).contains(&raft.log().membership_index()))
+                    })
+                },
+            ),
         ]
-    }
-}
-
-impl Consensus {
-    /// Numbers the writes from 1 on, and makes random numbers equal. Returns how many writes have ended.
-    pub(super) fn forget_history(&mut self) -> u64 {
-        self.seed = 0;
-        let ended = self.writes.renumber();
-        let election = self.settings.election;
-        match &mut self.role {
-            Role::Follower(follower) => follower.patience = election,
-            Role::Candidate(candidate) => {
-                candidate.patience = election;
-                candidate.own_vote = candidate.own_vote.saturating_sub(ended);
-            }
-            Role::Leader(_) => {}
-        }
-        ended
     }
 }
 
 /// Searches a whole scope, and prints its size.
 fn check(scope: Scope) {
-    let checker = Search::new(scope).checker().spawn_bfs().join();
-    let (states, unique) = (checker.state_count(), checker.unique_state_count());
-    println!("{states} states, {unique} of them unique: {scope:?}");
+    let checker =
+        Search::new(scope).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    println!("{} states: {scope:?}", checker.unique_state_count());
     checker.assert_properties();
 }
 
-/// Three servers, of which each stands for election at most once per term.
-const SCOPE: Scope = Scope {
+fn check_if_large(scope: Scope) {
+    if std::env::var_os("MODEL_SCOPE").is_some_and(|value| value == "large") {
+        check(scope);
+    }
+}
+
+const ELECTION: Budget =
+    Budget { campaigns: 1, commands: 0, reads: 0, changes: 0, ticks: 0, crashes: 0 };
+
+const THREE: Scope = Scope {
     servers: 3,
+    voters: 3,
     terms: 2,
-    commands: 1,
-    rounds: 1,
-    messages: 1,
-    crashes: 0,
+    budget: ELECTION,
+    cut: &[],
+    has_heartbeats: false,
     has_slow_disks: false,
 };
 
+const TWO: Scope = Scope { servers: 2, voters: 2, has_heartbeats: true, ..THREE };
+
+/// Server 2 can replace the first leader, which learns of it only from server 3.
+const CHAIN: Scope = Scope { cut: &[(1, 2)], has_heartbeats: true, ..THREE };
+
 #[test]
-fn three_servers_agree() {
-    check(SCOPE);
-    check(Scope { terms: 3, commands: 0, ..SCOPE });
+fn servers_agree() {
+    check(Scope { budget: Budget { campaigns: 2, commands: 1, crashes: 1, ..ELECTION }, ..THREE });
+    check(Scope { terms: 3, budget: Budget { campaigns: 4, ..ELECTION }, ..THREE });
+    check_if_large(Scope {
+        terms: 3,
+        budget: Budget { campaigns: 3, commands: 1, ..ELECTION },
+        ..THREE
+    });
+    check_if_large(Scope {
+        has_slow_disks: true,
+        budget: Budget { commands: 1, ..ELECTION },
+        ..THREE
+    });
 }
 
 #[test]
-fn three_servers_agree_although_one_crashes() {
-    check(Scope { crashes: 1, ..SCOPE });
+fn a_crash_never_looks_like_a_rollback() {
+    let budget = Budget { ticks: 1, crashes: 1, ..ELECTION };
+    check(Scope { budget, has_slow_disks: true, ..TWO });
+    check_if_large(Scope { budget, ..CHAIN });
+    let budget = Budget { campaigns: 2, commands: 1, ..budget };
+    check_if_large(Scope { terms: 3, budget, has_slow_disks: true, ..TWO });
 }
 
 #[test]
-fn two_servers_with_slow_disks_agree_although_one_crashes() {
-    check(Scope { servers: 2, commands: 0, crashes: 1, has_slow_disks: true, ..SCOPE });
+fn reads_are_linearizable() {
+    let budget = Budget { reads: 1, ..ELECTION };
+    check(Scope { budget, ..CHAIN });
+    let budget = Budget { commands: 1, crashes: 1, ..budget };
+    check(Scope { budget, ..TWO });
+    check_if_large(Scope { budget: Budget { reads: 2, ..budget }, ..TWO });
+}
+
+#[test]
+fn servers_agree_while_the_membership_changes() {
+    check(Scope { voters: 2, budget: Budget { changes: 1, ..ELECTION }, ..THREE });
+    let budget = Budget { campaigns: 2, changes: 2, ..ELECTION };
+    check(Scope { budget, ..THREE });
+    check_if_large(Scope { voters: 2, terms: 3, budget, ..THREE });
+    // The changes of two leaders can have disjoint quorums only with four voters.
+    let (budget, cut) = (Budget { campaigns: 3, ..budget }, &[(1, 2), (1, 3), (3, 4)]);
+    check_if_large(Scope { servers: 4, voters: 4, terms: 3, budget, cut, ..THREE });
 }

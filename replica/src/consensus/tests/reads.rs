@@ -1,17 +1,15 @@
 //! Linearizable reads. The audit checks each answer.
 
-use std::time::Duration;
-
-use super::cluster::{Cluster, pid};
+use super::SECOND;
+use super::cluster::{Cluster, id};
+use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 /// Reads on a server, and returns whether there is an answer.
-fn reads(cluster: &mut Cluster, number: u32) -> bool {
-    let id = cluster.read(number);
+fn reads(cluster: &mut Cluster, number: u64) -> bool {
+    let read = cluster.read(number);
     cluster.settle();
-    id <= Some(cluster.at(number).answered_read().0)
+    read <= Some(cluster.at(number).confirmed_read().0)
 }
 
 #[test]
@@ -24,7 +22,7 @@ fn every_server_can_read() {
 }
 
 #[test]
-pub(crate) fn a_former_leader_answers_no_reads() {
+fn a_former_leader_answers_no_reads() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
     cluster.elect(2);
@@ -52,22 +50,23 @@ fn a_late_confirmation_answers_no_later_read() {
     cluster.elect(2);
     cluster.propose(2);
     cluster.settle();
-    let id = cluster.read(1);
+    let read = cluster.read(1);
     cluster.network.extend(answers);
     cluster.settle();
-    assert!(id > Some(cluster.at(1).answered_read().0));
+    assert!(read > Some(cluster.at(1).confirmed_read().0));
 }
 
 #[test]
-pub(crate) fn a_new_leader_sees_what_was_committed_before() {
+fn a_new_leader_sees_what_was_committed_before() {
     let mut cluster = Cluster::new(3);
     // Only server 1 knows that entry 2 is committed.
-    cluster.loses = |body| matches!(body, Body::Append { commit: 2.., .. });
+    cluster.loses = |body| matches!(body, Body::Heartbeat { commit: 2.., .. });
     cluster.propose(1);
     cluster.settle();
     cluster.crash(1);
     // Server 2 leads, and has not committed its first entry yet.
-    cluster.loses = |body| matches!(body, Body::Append { entries, .. } if !entries.is_empty());
+    cluster.loses =
+        |body| matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty());
     cluster.elect(2);
     assert_eq!(cluster.at(2).commit(), 1);
     assert!(!reads(&mut cluster, 2));
@@ -80,16 +79,16 @@ pub(crate) fn a_new_leader_sees_what_was_committed_before() {
 fn lost_requests_and_answers_are_repeated() {
     let mut cluster = Cluster::new(3);
     for loses in [
-        |body: &Body| matches!(body, Body::ReadRequest { .. }),
-        |body: &Body| matches!(body, Body::ReadReply { .. }),
+        |body: &Body| matches!(body, Body::ReadIndex { .. }),
+        |body: &Body| matches!(body, Body::ReadIndexResponse { .. }),
     ] {
         cluster.loses = loses;
-        let id = cluster.read(2);
+        let read = cluster.read(2);
         cluster.settle();
-        assert!(id > Some(cluster.at(2).answered_read().0));
+        assert!(read > Some(cluster.at(2).confirmed_read().0));
         cluster.heal();
         cluster.pass(SECOND);
-        assert!(id <= Some(cluster.at(2).answered_read().0));
+        assert!(read <= Some(cluster.at(2).confirmed_read().0));
     }
 }
 
@@ -99,15 +98,15 @@ fn reads_wait_for_an_election() {
     cluster.read(2);
     cluster.network.clear();
     cluster.crash(1);
-    let id = cluster.read(2);
+    let read = cluster.read(2);
     cluster.pass(3 * SECOND);
-    assert!(id <= Some(cluster.at(2).answered_read().0));
+    assert!(read <= Some(cluster.at(2).confirmed_read().0));
 }
 
 #[test]
-pub(crate) fn the_answer_to_an_earlier_process_does_not_count() {
+fn the_answer_to_an_earlier_process_does_not_count() {
     let mut cluster = Cluster::new(3);
-    cluster.loses = |body| matches!(body, Body::ReadReply { .. });
+    cluster.loses = |body| matches!(body, Body::ReadIndexResponse { .. });
     cluster.read(2);
     cluster.settle();
     cluster.heal();
@@ -116,10 +115,22 @@ pub(crate) fn the_answer_to_an_earlier_process_does_not_count() {
     cluster.settle();
     cluster.crash(2);
     cluster.start(2);
-    cluster.cut.insert((pid(2), pid(1)));
+    cluster.cut.insert((id(2), id(1)));
     cluster.read(2);
-    let id = cluster.read(2);
+    let read = cluster.read(2);
     cluster.network.extend(request);
     cluster.settle();
-    assert!(id > Some(cluster.at(2).answered_read().0));
+    assert!(read > Some(cluster.at(2).confirmed_read().0));
+}
+
+#[test]
+fn a_leader_keeps_a_limited_number_of_reads() {
+    let mut cluster = Cluster::new(3);
+    cluster.isolate(&[1]);
+    (0..=MAX_PENDING_READS).for_each(|_| _ = cluster.read(1));
+    cluster.heal();
+    cluster.pass(SECOND / 5);
+    assert_eq!(cluster.at(1).confirmed_read(), (MAX_PENDING_READS as u64, 1));
+    cluster.pass(SECOND / 2);
+    assert_eq!(cluster.at(1).confirmed_read(), (MAX_PENDING_READS as u64 + 1, 1));
 }

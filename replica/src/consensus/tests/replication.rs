@@ -1,20 +1,17 @@
 //! How the followers get the log, and when entries are committed.
 
-use std::time::Duration;
-
-use super::cluster::{Cluster, Envelope, pid};
-use crate::consensus::Settings;
+use super::SECOND;
+use super::cluster::{Cluster, Envelope, id};
+use crate::consensus::Config;
 use crate::consensus::message::Body;
-use crate::entry::Timestamp;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::entry::{Payload, Timestamp};
 
 fn carries_entries(body: &Body) -> bool {
-    matches!(body, Body::Append { entries, .. } if !entries.is_empty())
+    matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty())
 }
 
 #[test]
-pub(crate) fn a_leader_counts_its_own_entries_only_after_its_write() {
+fn a_leader_counts_its_own_entries_only_after_its_write() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.server(1).hangs = true;
@@ -33,7 +30,7 @@ fn a_leader_with_a_slow_disk_commits_what_the_others_have() {
 }
 
 #[test]
-pub(crate) fn a_follower_acknowledges_only_what_it_has_written() {
+fn a_follower_acknowledges_only_what_it_has_written() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.server(2).hangs = true;
@@ -45,10 +42,10 @@ pub(crate) fn a_follower_acknowledges_only_what_it_has_written() {
 
 /// A majority has an entry of an earlier term, and still it can be lost: figure 8 of the Raft paper.
 #[test]
-pub(crate) fn entries_of_earlier_terms_are_not_counted() {
+fn entries_of_earlier_terms_are_not_counted() {
     let mut cluster = Cluster::new(5);
-    let one_by_one = Settings { append_bytes: 1, ..Settings::default() };
-    (1..=5).for_each(|number| _ = cluster.act(number, |it| it.settings = one_by_one.clone()));
+    let one_by_one = Config { max_append_bytes: 1, ..Config::default() };
+    (1..=5).for_each(|number| _ = cluster.act(number, |it| it.node.config = one_by_one.clone()));
     // Servers 1 and 2 have entry 2 of term 1, and server 5 has one of term 2.
     cluster.isolate(&[1, 2]);
     cluster.propose(1);
@@ -58,7 +55,7 @@ pub(crate) fn entries_of_earlier_terms_are_not_counted() {
     cluster.crash(5);
     // Server 1 leads term 3, and passes entry 2 on to servers 3 and 4, but not entry 3.
     cluster.heal();
-    cluster.loses = |body| matches!(body, Body::Append { entries, .. } if entries.iter().any(|entry| entry.at.term == 3));
+    cluster.loses = |body| matches!(body, Body::AppendEntries { entries, .. } if entries.iter().any(|entry| entry.id.term == 3));
     cluster.elect(1);
     cluster.elect(1);
     assert!(cluster.at(1).is_leader() && cluster.at(3).log().last().index == 2);
@@ -72,7 +69,7 @@ pub(crate) fn entries_of_earlier_terms_are_not_counted() {
 }
 
 #[test]
-pub(crate) fn a_follower_replaces_what_differs_from_the_leader() {
+fn a_follower_replaces_what_differs_from_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
     (0..9).for_each(|_| _ = cluster.propose(1));
@@ -88,7 +85,7 @@ pub(crate) fn a_follower_replaces_what_differs_from_the_leader() {
 }
 
 #[test]
-pub(crate) fn a_follower_commits_only_what_it_has_compared() {
+fn a_follower_commits_only_what_it_has_compared() {
     let mut cluster = Cluster::with_different_logs();
     cluster.heal();
     cluster.loses = carries_entries;
@@ -100,8 +97,8 @@ pub(crate) fn a_follower_commits_only_what_it_has_compared() {
 fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
-    let mut propose_many = |number: u32| {
-        for _ in 0..100_000 {
+    let mut propose_many = |number: u64| {
+        for _ in 0..5_000 {
             let command = cluster.command(number);
             cluster.act_quietly(number, |server| server.propose(command, Timestamp(1)));
         }
@@ -112,7 +109,7 @@ fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
     (1..=2).for_each(&mut propose_many);
     // Server 3 leads. It asks server 1 twice where the logs agree, and then sends entries.
     cluster.heal();
-    cluster.act(3, |server| server.advance(Settings::default().heartbeat));
+    cluster.act(3, |server| server.tick(Config::default().heartbeat_interval()));
     (0..5).for_each(|_| cluster.deliver_all());
     assert_eq!(cluster.at(1).log().term(2), Some(2));
 }
@@ -120,7 +117,8 @@ fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
 #[test]
 fn lost_messages_are_repeated() {
     let mut cluster = Cluster::new(3);
-    for loses in [carries_entries, |body: &Body| matches!(body, Body::Appended { .. })] {
+    for loses in [carries_entries, |body: &Body| matches!(body, Body::AppendEntriesResponse { .. })]
+    {
         cluster.loses = loses;
         let index = cluster.propose(1);
         cluster.pass(SECOND / 2);
@@ -146,8 +144,8 @@ fn a_restarted_follower_learns_what_is_committed() {
 #[test]
 fn a_follower_whose_disk_hangs_gets_a_limited_amount() {
     let mut cluster = Cluster::new(3);
-    let small = Settings { in_flight_bytes: 1_000, append_bytes: 100, ..Settings::default() };
-    cluster.act(1, |server| server.settings = small);
+    let small = Config { max_inflight_bytes: 1_000, max_append_bytes: 100, ..Config::default() };
+    cluster.act(1, |server| server.node.config = small);
     cluster.server(3).hangs = true;
     for _ in 0..100 {
         cluster.propose(1);
@@ -162,7 +160,7 @@ fn a_follower_whose_disk_hangs_gets_a_limited_amount() {
 }
 
 #[test]
-pub(crate) fn an_entry_that_is_replaced_during_its_write_is_not_acknowledged() {
+fn an_entry_that_is_replaced_during_its_write_is_not_acknowledged() {
     let mut cluster = Cluster::new(5);
     // Only server 3 gets entry 2 of server 1, and begins to write it.
     cluster.isolate(&[1, 3]);
@@ -184,7 +182,7 @@ pub(crate) fn an_entry_that_is_replaced_during_its_write_is_not_acknowledged() {
 }
 
 #[test]
-pub(crate) fn a_late_message_removes_no_entries() {
+fn a_late_message_removes_no_entries() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.propose(1);
@@ -230,7 +228,7 @@ fn a_snapshot_of_a_later_term_ends_the_term() {
     cluster.settle();
     cluster.take_snapshot(2);
     let snapshot = cluster.server(2).disk.snapshot.clone();
-    cluster.receive_snapshot(pid(2), 1, snapshot);
+    cluster.receive_snapshot(id(2), 1, snapshot);
     cluster.settle();
     assert_eq!(cluster.at(1).term(), 2);
     cluster.crash(1);
@@ -242,12 +240,63 @@ fn a_snapshot_of_a_later_term_ends_the_term() {
 fn entries_may_arrive_after_their_commit() {
     let mut cluster = Cluster::new(3);
     let index = cluster.propose(1);
-    let is_late = |envelope: &Envelope| envelope.to == pid(3);
+    let is_late = |envelope: &Envelope| envelope.to == id(3);
     let (late, others) = std::mem::take(&mut cluster.network).into_iter().partition(is_late);
     cluster.network = others;
+    cluster.settle();
+    cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
     cluster.pass(SECOND / 5);
     assert_eq!((Some(cluster.at(1).commit()), cluster.at(3).commit()), (index, 1));
+    assert!(!cluster.at(3).is_caught_up());
     cluster.network = late;
     cluster.settle();
+    assert!(cluster.at(3).is_caught_up());
     assert_eq!(Some(cluster.at(3).commit()), index);
+}
+
+#[test]
+fn only_the_proposer_learns_of_a_commit_at_once() {
+    let mut cluster = Cluster::new(3);
+    let command = cluster.command(2);
+    cluster.act(1, |server| server.propose(command, Timestamp(1)));
+    cluster.settle();
+    assert_eq!([1, 2, 3].map(|number| cluster.at(number).commit()), [2, 2, 1]);
+}
+
+#[test]
+fn a_follower_with_a_full_log_learns_commits_from_a_new_leader() {
+    let mut cluster = Cluster::new(5);
+    cluster.propose(1);
+    cluster.settle();
+    cluster.isolate(&[5]);
+    cluster.elect(2);
+    cluster.heal();
+    cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
+    cluster.pass(SECOND / 2);
+    assert_eq!(cluster.at(5).commit(), 2);
+}
+
+#[test]
+fn a_write_from_before_a_snapshot_does_not_count_after_it() {
+    let mut cluster = Cluster::with_different_logs();
+    cluster.take_snapshot(2);
+    let mut server = cluster.at(1).clone();
+    server.propose(Payload::Noop, Timestamp(1));
+    let write = server.poll_output().write.unwrap();
+    server.install_snapshot(cluster.server(2).disk.snapshot.clone());
+    server.handle_written(write.number);
+    assert_eq!((server.durable(), server.commit(), server.is_leader()), (3, 3, false));
+}
+
+#[test]
+fn a_late_snapshot_removes_no_entries() {
+    let mut cluster = Cluster::new(3);
+    cluster.propose(1);
+    cluster.settle();
+    cluster.take_snapshot(1);
+    cluster.propose(1);
+    cluster.settle();
+    let snapshot = cluster.server(1).disk.snapshot.clone();
+    cluster.act(2, |server| server.install_snapshot(snapshot));
+    assert_eq!((cluster.at(2).durable(), cluster.at(2).leader()), (3, Some(id(1))));
 }

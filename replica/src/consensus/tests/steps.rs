@@ -4,27 +4,43 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_cluster::Pid;
 
-use super::cluster::{Cluster, Process, pid, voters};
-use crate::consensus::Consensus;
+use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
-use crate::entry::{Command, SessionId, Timestamp};
-use crate::membership::DiskId;
+use crate::consensus::{Body, Message, Progress, Raft, VoteKind};
+use crate::entry::{Command, Payload, Timestamp};
+use crate::id::{MemberId, SessionId};
+
+impl Raft {
+    /// Campaigns as if the leader had asked for it.
+    pub(super) fn campaign_now(&mut self) {
+        self.campaign(VoteKind::Transfer);
+    }
+}
 
 impl Cluster {
-    /// Lets a server stand for election, as if the leader had asked for it.
-    pub(super) fn elect(&mut self, number: u32) {
-        self.act(number, Consensus::stand_for_transfer);
+    /// Hands a made-up message to a server.
+    pub(super) fn inject(&mut self, from: u64, to: u64, term: u64, body: Body) {
+        self.act(to, |server| server.handle_message(id(from), Message { term, body }));
+    }
+
+    /// Returns what a leader knows of a follower.
+    pub(super) fn progress(&self, leader: u64, follower: u64) -> &Progress {
+        self.at(leader).progress().find(|(id, _)| id.0 == follower).expect("no such follower").1
+    }
+
+    /// Lets a server campaign, as if the leader had asked for it.
+    pub(super) fn elect(&mut self, number: u64) {
+        self.act(number, Raft::campaign_now);
         self.settle();
     }
 
     /// Cuts servers off from the others.
-    pub(super) fn isolate(&mut self, numbers: &[u32]) {
-        let all: Vec<u32> = self.servers.keys().map(|pid| pid.as_u32()).collect();
+    pub(super) fn isolate(&mut self, numbers: &[u64]) {
+        let all: Vec<u64> = self.servers.keys().map(|id| id.0).collect();
         for &other in all.iter().filter(|other| !numbers.contains(other)) {
             for &number in numbers {
-                self.cut.extend([(pid(number), pid(other)), (pid(other), pid(number))]);
+                self.cut.extend([(id(number), id(other)), (id(other), id(number))]);
             }
         }
     }
@@ -36,16 +52,21 @@ impl Cluster {
     }
 
     /// Makes these servers the voters. Returns whether the server accepts the change.
-    pub(super) fn change(&mut self, leader: u32, pids: &[u32]) -> bool {
-        let change = |server: &mut Consensus| server.change_membership(voters(pids), Timestamp(1));
-        self.act(leader, change).is_some_and(|change| change.is_ok())
+    pub(super) fn change(&mut self, leader: u64, ids: &[u64]) -> bool {
+        let change = |server: &mut Raft| server.change_membership(voters(ids), Timestamp(1));
+        self.act(leader, change).flatten().is_some()
     }
 
     /// Returns a new command.
-    pub(super) fn command(&mut self, number: u32) -> Command {
+    pub(super) fn command(&mut self, number: u64) -> Payload {
         self.number += 1;
-        let session = SessionId { disk: DiskId(u64::from(number)), start: 1 };
-        Command { session, number: self.number, answered: 0, bytes: Bytes::new() }
+        let session = SessionId { member: id(number), nonce: 1 };
+        Payload::Command(Command {
+            session,
+            sequence: self.number,
+            acknowledged: 0,
+            bytes: Bytes::new(),
+        })
     }
 
     /// Server 1 is cut off, and has nine entries that the others lack. Server 2 leads them, and has committed one.
@@ -60,21 +81,18 @@ impl Cluster {
     }
 
     /// Proposes a command. Returns its index, or `None` if the server does not accept it.
-    pub(super) fn propose(&mut self, number: u32) -> Option<u64> {
+    pub(super) fn propose(&mut self, number: u64) -> Option<u64> {
         let command = self.command(number);
         self.act(number, |server| {
-            let accepts = server.accepts_commands();
-            accepts.then(|| {
-                server.propose(command, Timestamp::default());
-                server.log().last().index
-            })
+            let accepts = server.accepts_proposals();
+            accepts.then(|| server.propose(command, Timestamp::default()))
         })?
     }
 
     /// Begins a read. Returns its number.
-    pub(super) fn read(&mut self, number: u32) -> Option<u64> {
+    pub(super) fn read(&mut self, number: u64) -> Option<u64> {
         let committed = self.audit.committed();
-        let id = self.act_quietly(number, Consensus::begin_read)?;
+        let id = self.act_quietly(number, Raft::read_index)?;
         if let Some(process) = &mut self.server(number).process {
             process.reads.insert(id, committed);
         }
@@ -83,23 +101,23 @@ impl Cluster {
     }
 
     /// Takes a snapshot of what a server has committed, and forgets the entries.
-    pub(super) fn take_snapshot(&mut self, number: u32) {
+    pub(super) fn take_snapshot(&mut self, number: u64) {
         let server = self.server(number);
         let Some(process) = server.process.as_mut().filter(|process| !process.is_installing) else {
             return;
         };
-        let log = process.consensus.log();
-        let commit = process.consensus.commit();
+        let log = process.raft.log();
+        let commit = process.raft.commit();
         let Some(entry) = log.get(commit) else { return };
         let membership = Arc::clone(log.membership_at(commit));
-        server.disk.snapshot = Log::after(entry.at, entry.time, membership);
-        process.consensus.compact(commit, 0);
+        server.disk.snapshot = Log::after(entry.id, entry.time, membership);
+        process.raft.compact(commit, 0);
     }
 
     /// Delivers the messages that are on their way now.
     pub(super) fn deliver_all(&mut self) {
         for envelope in std::mem::take(&mut self.network) {
-            let to = envelope.to.as_u32();
+            let to = envelope.to.0;
             self.deliver(envelope);
             self.collect(to);
         }
@@ -107,7 +125,7 @@ impl Cluster {
 
     /// Delivers all messages and ends all writes, until nothing more happens.
     pub(super) fn settle(&mut self) {
-        let numbers: Vec<u32> = self.servers.keys().map(|pid| pid.as_u32()).collect();
+        let numbers: Vec<u64> = self.servers.keys().map(|id| id.0).collect();
         for _ in 0..10_000 {
             assert!(self.network.len() < 10_000, "the messages multiply");
             let mut is_quiet = self.network.is_empty();
@@ -135,36 +153,31 @@ impl Cluster {
 
     /// Lets time pass on all servers, and then delivers all messages.
     pub(super) fn tick(&mut self, time: Duration) {
-        let pids: Vec<Pid> = self.servers.keys().copied().collect();
-        for pid in pids {
-            self.act(pid.as_u32(), |server| {
-                server.advance(time);
-                // No message is on its way, so these attempts have failed.
-                let in_snapshot = server.progress().filter(|(_, peer)| peer.is_in_snapshot());
-                let failed: Vec<Pid> = in_snapshot.map(|(pid, _)| pid).collect();
-                failed.into_iter().for_each(|pid| server.snapshot_ended(pid, None));
-            });
+        let ids: Vec<MemberId> = self.servers.keys().copied().collect();
+        for id in ids {
+            self.act(id.0, |server| server.tick(time));
+            self.send_snapshots(id.0);
         }
         self.settle();
     }
 
     /// Returns the running server that leads the latest term.
-    pub(super) fn leader(&self) -> Option<u32> {
+    pub(super) fn leader(&self) -> Option<u64> {
         let running = self.servers.values().filter_map(|server| server.process.as_ref());
-        let leaders = running.map(|process| &process.consensus).filter(|server| server.is_leader());
-        leaders.max_by_key(|server| server.term()).map(|server| server.me.as_u32())
+        let leaders = running.map(|process| &process.raft).filter(|server| server.is_leader());
+        leaders.max_by_key(|server| server.term()).map(|server| server.id().0)
     }
 
     /// Describes the running servers for an error message.
     pub(super) fn describe(&self) -> String {
         let mut text = String::new();
-        for (pid, server) in &self.servers {
-            let Some(Process { consensus, .. }) = &server.process else { continue };
-            let (term, role, leader) = (consensus.term(), consensus.role(), consensus.leader());
-            let (commit, last) = (consensus.commit(), consensus.log().last());
-            let members = &consensus.log().membership().members;
+        for (id, server) in &self.servers {
+            let Some(Process { raft, .. }) = &server.process else { continue };
+            let (term, role, leader) = (raft.term(), &raft.role, raft.leader());
+            let (commit, last) = (raft.commit(), raft.log().last());
+            let members = &raft.log().membership().members;
             text += &format!(
-                "\n{pid}: term {term}, {role:?} of {leader:?}, committed {commit} of {last:?}, {members:?}"
+                "\n{id}: term {term}, {role:?} of {leader:?}, committed {commit} of {last:?}, {members:?}"
             );
         }
         text

@@ -1,27 +1,10 @@
 //! After a crash at any moment, a server finds everything that was synced.
 
-use std::io;
-use std::ops::Range;
-
-use super::super::simulated::{Fault, SimulatedDisk};
-use super::{Action, Expected, Server, at, entries, voted};
+use super::{Action, Expected, POWER_CUTS, Server, at, entries, voted};
+use crate::storage::{Fault, OpenError, SimulatedDisk, WriteError};
 
 /// Small, so that most actions begin a new segment.
 const SEGMENT: u64 = 1024;
-
-/// Which part of an unsynced change the disk has after a power cut.
-type Survives = fn(usize) -> Range<usize>;
-
-/// What happens after a crash. Without a power cut, the page cache survives.
-const POWER_CUTS: [Option<Survives>; 6] = [
-    None,
-    Some(|_| 0..0),
-    Some(|size| 0..size),
-    Some(|size| 0..size / 2),
-    Some(|size| size / 2..size),
-    // Only the changes of the folder.
-    Some(|size| 0..usize::from(size == 1)),
-];
 
 /// Everything that a server does to its disk.
 fn actions() -> Vec<Action> {
@@ -59,7 +42,7 @@ fn work_without_upkeep(disk: &SimulatedDisk, actions: &[Action]) -> Vec<Expected
 fn work_and(
     disk: &SimulatedDisk,
     actions: &[Action],
-    after_each: fn(&mut Server) -> io::Result<()>,
+    after_each: fn(&mut Server) -> Result<(), WriteError>,
 ) -> Vec<Expected> {
     let mut expected = Expected::default();
     let Ok((mut server, _)) = Server::start(disk) else { return vec![expected] };
@@ -85,7 +68,7 @@ fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
     disk.cut_power(|_| 0..0);
     let (mut server, again) = Server::start(disk).unwrap();
     assert_eq!(Expected::from(again), found, "after a power cut");
-    let last = found.entries.last().map_or(found.snapshot, |entry| entry.at);
+    let last = found.last();
     let action = Action::Write(None, entries(9, last.index + 1..last.index + 9));
     server.do_action(&action).unwrap();
     disk.cut_power(|_| 0..0);
@@ -94,7 +77,7 @@ fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
 }
 
 #[test]
-pub(crate) fn a_crash_at_any_operation_loses_nothing() {
+fn a_crash_at_any_operation_loses_nothing() {
     let disk = SimulatedDisk::new(SEGMENT);
     let complete = work(&disk, &actions());
     let changes = disk.changes();
@@ -113,6 +96,42 @@ pub(crate) fn a_crash_at_any_operation_loses_nothing() {
                 check_restart(&disk, &expected);
             }
         }
+    }
+}
+
+#[test]
+fn any_operation_can_be_retried_after_a_full_disk() {
+    let disk = SimulatedDisk::new(SEGMENT);
+    let expected = work(&disk, &actions());
+    for change in Server::new(SEGMENT).0.changes()..disk.changes() {
+        println!("full at operation {change}");
+        let (disk, mut server) = Server::new(SEGMENT);
+        disk.inject(change, Fault::Full);
+        for action in actions() {
+            server.do_action(&action).or_else(|_| server.do_action(&action)).unwrap();
+            assert!(!matches!(server.run_upkeep(), Err(WriteError::Failed(_))));
+        }
+        disk.cut_power(|_| 0..0);
+        check_restart(&disk, &expected);
+    }
+}
+
+#[test]
+fn repeated_faults_never_tear_both_notes() {
+    let (torn, mut server) = Server::new(SEGMENT);
+    server.write(&entries(1, [1])).unwrap();
+    torn.inject(torn.changes() + 1, Fault::Crash);
+    assert!(server.upkeep.run().is_err());
+    torn.cut_power(|size| 0..size / 4);
+    for (first, second) in (0..10).flat_map(|first| (0..10).map(move |second| (first, second))) {
+        let disk = torn.copy();
+        for (change, fault) in [(first, Fault::Error), (second, Fault::Crash)] {
+            disk.inject(disk.changes() + change, fault);
+            assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))));
+            disk.cancel_faults();
+        }
+        disk.cut_power(|size| 0..size / 4);
+        check_restart(&disk, &[Expected { entries: entries(1, [1]), ..Expected::default() }]);
     }
 }
 
@@ -157,13 +176,13 @@ fn a_crash_during_a_restart_loses_nothing() {
 fn a_batch_that_is_torn_at_any_byte_is_cut_off() {
     let actions = [Action::Write(None, entries(1, 1..4)), Action::Write(None, entries(1, 4..7))];
     let disk = SimulatedDisk::new(1 << 14);
-    work(&disk, &actions);
+    work_without_upkeep(&disk, &actions);
     let sync = disk.changes() - 1;
     for byte in 0..800 {
         for keeps_begin in [true, false] {
             let disk = SimulatedDisk::new(1 << 14);
             disk.inject(sync, Fault::Crash);
-            let expected = work(&disk, &actions);
+            let expected = work_without_upkeep(&disk, &actions);
             let part =
                 |size: usize| if keeps_begin { 0..byte.min(size) } else { byte.min(size)..size };
             disk.cut_power(part);
@@ -186,7 +205,9 @@ fn random_work(random: &mut fastrand::Rng) {
     let mut possible = vec![Expected::default()];
     let mut term = 1;
     for _ in 0..random.usize(1..6) {
-        disk.inject(disk.changes() + random.u64(0..80), Fault::Crash);
+        for fault in [Fault::Crash, Fault::Error, Fault::Full] {
+            disk.inject(disk.changes() + random.u64(0..150), fault);
+        }
         if let Ok((mut server, found)) = Server::start(&disk) {
             let mut expected = Expected::from(found);
             assert!(possible.contains(&expected), "{possible:#?}, found {expected:#?}");
@@ -218,16 +239,20 @@ fn random_work(random: &mut fastrand::Rng) {
 
 /// Returns an action that Raft allows: entries up to the snapshot are committed, and are not
 /// replaced.
-fn random_action(random: &mut fastrand::Rng, before: &Expected, term: &mut u64) -> Action {
+pub(super) fn random_action(
+    random: &mut fastrand::Rng,
+    before: &Expected,
+    term: &mut u64,
+) -> Action {
     let first = before.snapshot.index + 1;
     let end = first + before.entries.len() as u64;
     match random.u32(0..10) {
-        0 if end > first => Action::Create(random.choice(&before.entries).unwrap().at),
+        0 if end > first => Action::Create(random.choice(&before.entries).unwrap().id),
         1 => {
             *term += 1;
             Action::Receive(at(*term, random.u64(first..end + 10)))
         }
-        2 => Action::Write(Some(voted(*term, random.u32(..))), vec![]),
+        2 => Action::Write(Some(voted(*term, random.u64(..))), vec![]),
         3 => {
             *term += 1;
             let begin = random.u64(first..=end);

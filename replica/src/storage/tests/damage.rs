@@ -1,179 +1,158 @@
-//! A damaged or incomplete log is noticed, and a server that lost entries does not forget it.
+//! Damage to any file makes the server a new member.
 
-use super::super::Recovered;
-use super::super::simulated::{Fault, SimulatedDisk};
-use super::{Action, Server, at, entries, voted};
-use crate::entry::{LogEntry, Position};
+use super::{Action, FIRST, PID, Server, at, contents, entries, owner, restart, segment, voted};
+use crate::entry::HardState;
+use crate::storage::names::Name;
+use crate::storage::{
+    Damage, Fault, OpenError, Owner, Recovered, SimulatedDisk, batch, inspect, open,
+};
 
-const SEGMENT: u64 = 1 << 13;
+/// Checks all that follows from damage, and returns the damage.
+fn check_damage(disk: &SimulatedDisk) -> Damage {
+    let (changes, files) = (disk.changes(), contents(disk, &FIRST.to_string()));
+    let readable = inspect(disk.start_process()).unwrap().recovered;
+    let alone = open(disk.start_process(), &Owner { listed_servers: 1, ..owner(1) });
+    assert!(matches!(alone, Err(OpenError::OnlyCopy(_))));
+    assert_eq!(disk.changes(), changes);
 
-/// The batches in the log, and the byte where each one ends.
-fn batches() -> Vec<(Action, usize)> {
-    let actions = [
-        Action::Write(Some(voted(1, 2)), entries(1, 1..4)),
-        Action::Write(None, entries(1, 4..6)),
-        Action::Write(Some(voted(2, 3)), entries(2, 6..9)),
-    ];
-    let disk = SimulatedDisk::new(SEGMENT);
-    let (mut server, _) = Server::start(&disk).unwrap();
-    let write = |action: Action| {
-        server.do_action(&action).unwrap();
-        let end = usize::try_from(server.storage.segment.end).unwrap();
-        (action, end)
-    };
-    actions.map(write).into()
+    let found = restart(disk);
+    assert!(found.member != FIRST && found.is_join_only && found.entries.is_empty());
+    assert_eq!((found.cluster, found.state, found.snapshot), (None, HardState::default(), None));
+    assert_eq!(found.damage, readable.damage);
+    disk.cut_power(|_| 0..0);
+    assert_eq!(restart(disk), Recovered { damage: None, ..found });
+    assert!(contents(disk, &FIRST.to_string()) == files, "the old files have changed");
+    assert_eq!(inspect(disk.start_process()).unwrap().recovered.entries, readable.entries);
+    found.damage.unwrap()
 }
 
-/// Returns the disk of a server that has written these batches.
-fn worked(last_noted: usize) -> SimulatedDisk {
-    let disk = SimulatedDisk::new(SEGMENT);
-    let (mut server, _) = Server::start(&disk).unwrap();
-    for (number, (action, _)) in batches().into_iter().enumerate() {
-        server.do_action(&action).unwrap();
-        if number < last_noted {
-            server.run_upkeep().unwrap();
+/// Returns a server that has written three batches with one entry each, and has noted none.
+fn with_three_batches() -> (SimulatedDisk, Server) {
+    let (disk, mut server) = Server::new(1024);
+    (1..=3).for_each(|index| server.write(&entries(1, [index])).unwrap());
+    (disk, server)
+}
+
+/// Returns each used byte of that log, with the number and the offset of its batch.
+fn bytes_of_three_batches() -> impl Iterator<Item = (usize, u64, u64)> {
+    let batches = batch::decode(&with_three_batches().0.content(&segment(1)).unwrap(), FIRST);
+    assert_eq!(batches.len(), 4);
+    batches.into_iter().flat_map(|(batch, _)| {
+        batch.range.clone().map(move |byte| (byte, batch.header.number, batch.range.start as u64))
+    })
+}
+
+#[test]
+fn a_noted_log_that_is_changed_or_cut_at_any_byte_is_damaged() {
+    for (byte, batch, offset) in bytes_of_three_batches() {
+        for damage in [Vec::truncate, |content: &mut Vec<u8>, byte: usize| content[byte] ^= 1] {
+            let (disk, mut server) = with_three_batches();
+            server.upkeep.run().unwrap();
+            disk.damage(&segment(1), |content| damage(content, byte));
+            let readable = inspect(disk.start_process()).unwrap().recovered.entries;
+            assert_eq!(readable, entries(1, 1..batch));
+            assert_eq!(check_damage(&disk), Damage { path: segment(1).into(), offset });
         }
     }
-    disk
-}
-
-fn positions(entries: &[LogEntry]) -> Vec<Position> {
-    entries.iter().map(|entry| entry.at).collect()
-}
-
-/// Checks that the server knows what it has lost, also after further restarts, until it has
-/// everything.
-fn check_loss(disk: &SimulatedDisk, found: &Recovered, kept: &[Position]) {
-    assert!(found.has_lost_entries);
-    assert_eq!(positions(&found.entries), kept);
-    assert_eq!(found.state, voted(2, 3), "the vote is forgotten");
-    disk.cut_power(|_| 0..0);
-    let (mut server, again) = Server::start(disk).unwrap();
-    assert!(again.has_lost_entries && again.damage.is_none());
-    assert_eq!((positions(&again.entries), again.state), (kept.to_vec(), found.state));
-
-    let next = kept.last().map_or(1, |last| last.index + 1);
-    server.do_action(&Action::Write(None, entries(3, next..12))).unwrap();
-    let (mut server, again) = Server::start(disk).unwrap();
-    assert!(again.has_lost_entries);
-    server.storage.end_loss();
-    server.do_action(&Action::Write(None, entries(3, 12..13))).unwrap();
-    let (_, again) = Server::start(disk).unwrap();
-    assert!(!again.has_lost_entries);
-    assert_eq!(again.entries.len(), 12);
-    let names = disk.names();
-    assert!(!names.iter().any(|name| name.ends_with(".damaged")), "{names:?}");
 }
 
 #[test]
-pub(crate) fn damage_at_any_byte_is_reported() {
-    let batches = batches();
-    let kept = [0, 3, 5].map(|count| (1..=count).map(|index| at(1, index)).collect::<Vec<_>>());
-    for (byte, last_noted) in (0..batches[2].1).flat_map(|byte| [(byte, 3), (byte, 0)]) {
-        let disk = worked(last_noted);
-        let mut original = Vec::new();
-        disk.damage("00000001.log", |content| {
-            content[byte] ^= 0xff;
-            original.clone_from(content);
-        });
-        let (_, found) = Server::start(&disk).unwrap();
-        let batch = batches.iter().position(|(_, end)| byte < *end).unwrap();
-        let Some(damage) = &found.damage else {
-            // Zeros between two batches, or the last batch, which looks torn unless it was noted.
-            let is_torn = batch == 2 && last_noted == 0;
-            assert!(
-                is_torn || found.entries.len() == 8 && batches[batch].1 - byte < 8,
-                "byte {byte}"
-            );
-            continue;
-        };
-        let offset = if batch == 0 { 0 } else { batches[batch - 1].1 };
-        assert_eq!((damage.path.to_str(), damage.offset), (Some("00000001.log"), offset as u64));
-        let mut was_kept = false;
-        disk.damage("00000001.log.damaged", |content| was_kept = *content == original);
-        assert!(was_kept, "the damaged file was changed or deleted");
-        check_loss(&disk, &found, &kept[batch]);
+fn without_a_note_only_the_last_batch_counts_as_torn() {
+    for (byte, batch, _) in bytes_of_three_batches() {
+        let (disk, _) = with_three_batches();
+        disk.damage(&segment(1), |content| content[byte] ^= 1);
+        assert_eq!(restart(&disk).damage.is_none(), batch == 3, "byte {byte}");
     }
 }
 
 #[test]
-pub(crate) fn a_log_that_ends_too_early_is_reported() {
-    let batches = batches();
-    for length in (0..batches[2].1).step_by(8) {
-        let disk = worked(3);
-        disk.damage("00000001.log", |content| content.truncate(length));
-        let (_, found) = Server::start(&disk).unwrap();
-        let kept = if length < batches[0].1 {
-            0
-        } else if length < batches[1].1 {
-            3
-        } else {
-            5
-        };
-        check_loss(&disk, &found, &(1..=kept).map(|index| at(1, index)).collect::<Vec<_>>());
+fn a_start_notes_the_last_batch() {
+    let (disk, _) = with_three_batches();
+    restart(&disk);
+    disk.damage(&segment(1), |content| content[100..].fill(0));
+    check_damage(&disk);
+}
+
+#[test]
+fn any_flipped_bit_of_the_identity_is_damage() {
+    for bit in 0..8 * with_three_batches().0.content("identity").unwrap().len() {
+        let (disk, _) = with_three_batches();
+        disk.damage("identity", |content| content[bit / 8] ^= 1 << (bit % 8));
+        let found = inspect(disk.start_process()).unwrap();
+        assert_eq!((found.pid, found.recovered.entries.len()), (None, 3));
+        assert_eq!(check_damage(&disk).path.to_str(), Some("identity"));
     }
 }
 
 #[test]
-fn missing_files_are_reported() {
-    let write = |server: &mut Server, entries| {
-        server.do_action(&Action::Write(Some(voted(2, 3)), entries)).unwrap();
-        server.run_upkeep().unwrap();
-    };
-    for missing in ["00000001.log", "00000002.log", "00000003.log"] {
-        let disk = SimulatedDisk::new(1024);
-        let (mut server, _) = Server::start(&disk).unwrap();
-        (0..9).for_each(|index| write(&mut server, entries(1, [index + 1])));
-        let last = server.storage.segment.number;
-        assert!(last >= 3, "only {last} segments");
-        disk.remove(missing);
-        let (_, found) = Server::start(&disk).unwrap();
-        assert!(found.damage.is_some() && found.has_lost_entries, "{missing}");
-        assert!(found.entries.len() < 9);
-        assert_eq!(found.state, voted(2, 3));
+fn a_missing_truncated_or_zeroed_file_is_damage() {
+    let damages: [fn(&SimulatedDisk, &str); 3] = [
+        SimulatedDisk::remove,
+        |disk, name| disk.damage(name, |content| content.truncate(content.len() / 10)),
+        |disk, name| disk.damage(name, |content| content.fill(0)),
+    ];
+    let others = [Name::Notes.of(FIRST), Name::Snapshot(at(1, 2)).of(FIRST), "identity".into()];
+    for name in (1..=4).map(segment).chain(others) {
+        for damage in damages {
+            println!("{name}");
+            let (disk, _) = Server::with_data();
+            damage(&disk, &name);
+            check_damage(&disk);
+        }
     }
 }
 
 #[test]
-fn without_its_snapshot_a_log_needs_all_entries() {
-    for (snapshot, is_complete) in [(6, true), (10, false)] {
-        let disk = SimulatedDisk::new(1024);
-        let (mut server, _) = Server::start(&disk).unwrap();
-        server.do_action(&Action::Write(None, entries(1, 1..9))).unwrap();
-        server.do_action(&Action::Write(None, entries(1, 9..20))).unwrap();
-        assert!(server.storage.segments.len() >= 2);
-        server.do_action(&Action::Create(at(1, snapshot))).unwrap();
-        server.run_upkeep().unwrap();
-        disk.remove(&super::super::snapshot_file::name(at(1, snapshot)));
-        let (_, found) = Server::start(&disk).unwrap();
-        assert_eq!(found.has_lost_entries, !is_complete);
-        assert_eq!(found.entries.len(), if is_complete { 19 } else { 0 });
+fn a_missing_log_is_damage_before_the_first_note() {
+    let (disk, mut server) = Server::new(1024);
+    server.do_action(&Action::Write(Some(voted(2, 3)), vec![])).unwrap();
+    disk.remove(&segment(1));
+    check_damage(&disk);
+}
+
+#[test]
+fn a_missing_installed_snapshot_is_damage_and_leaves_the_old_log_readable() {
+    for later in [vec![], entries(2, [10])] {
+        let (disk, mut server) = with_three_batches();
+        server.do_action(&Action::Receive(at(2, 9))).unwrap();
+        server.write(&later).unwrap();
+        server.upkeep.write_note().unwrap();
+        disk.remove(&Name::Snapshot(at(2, 9)).of(FIRST));
+        let found = inspect(disk.start_process()).unwrap();
+        assert_eq!((found.pid, found.recovered.entries), (Some(PID), entries(1, 1..=3)));
+        assert_eq!(check_damage(&disk).path.extension().unwrap(), "snapshot");
     }
 }
 
 #[test]
-fn damage_is_reported_although_a_snapshot_covers_it() {
-    let disk = worked(3);
-    let (mut server, _) = Server::start(&disk).unwrap();
-    server.do_action(&Action::Create(at(1, 5))).unwrap();
-    disk.damage("00000001.log", |content| content[0] ^= 0xff);
-    let (_, found) = Server::start(&disk).unwrap();
-    // Without the first batch, nothing shows that the later ones are complete.
-    assert!(found.has_lost_entries && found.damage.is_some());
-    assert_eq!((found.entries.len(), found.state), (0, voted(2, 3)));
+fn a_segment_from_a_clone_of_the_server_is_damage() {
+    let (disk, mut server) = Server::new(1024);
+    let clone = disk.copy();
+    Server::start(&clone).unwrap().0.write(&entries(1, [1])).unwrap();
+    server.write(&entries(2, [1])).unwrap();
+    server.run_upkeep().unwrap();
+    disk.put(&segment(1), &clone.content(&segment(1)).unwrap());
+    check_damage(&disk);
 }
 
 #[test]
 fn a_torn_note_leaves_the_one_before() {
-    let disk = SimulatedDisk::new(SEGMENT);
-    let (mut server, _) = Server::start(&disk).unwrap();
-    server.do_action(&Action::Write(None, entries(1, 1..3))).unwrap();
-    server.run_upkeep().unwrap();
-    server.do_action(&Action::Write(None, entries(1, 3..5))).unwrap();
+    let (disk, mut server) = with_three_batches();
+    server.upkeep.run().unwrap();
+    server.write(&entries(1, [4])).unwrap();
     disk.inject(disk.changes() + 1, Fault::Crash);
     assert!(server.upkeep.run().is_err());
     disk.cut_power(|size| 0..size / 2);
-    disk.remove("00000001.log");
-    let (_, found) = Server::start(&disk).unwrap();
-    assert!(found.has_lost_entries);
+    disk.damage(&segment(1), |content| content[100..].fill(0));
+    assert_eq!(check_damage(&disk).path.extension().unwrap(), "log");
+}
+
+#[test]
+fn a_missing_segment_is_damage_although_the_indexes_have_no_gap() {
+    let (disk, mut server) = Server::new(256);
+    for batch in [entries(1, 1..8), entries(2, 2..8), entries(2, 8..16)] {
+        server.write(&batch).unwrap();
+    }
+    disk.remove(&segment(3));
+    check_damage(&disk);
 }

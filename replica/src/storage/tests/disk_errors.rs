@@ -2,45 +2,42 @@
 
 use std::io::ErrorKind;
 
-use super::super::WriteError;
-use super::super::simulated::{Fault, SimulatedDisk};
-use super::{Action, Expected, Server, at, entries};
+use super::{Action, Expected, Server, at, entries, restart, segment};
+use crate::storage::{Fault, OpenError, SimulatedDisk, WriteError};
 
 const SEGMENT: u64 = 1 << 14;
 
 #[test]
 fn a_full_disk_delays_the_log() {
-    let disk = SimulatedDisk::new(SEGMENT);
-    let (mut server, _) = Server::start(&disk).unwrap();
+    let (disk, mut server) = Server::new(SEGMENT);
     disk.limit_space(Some(disk.used_space()));
     let mut index = 1;
     let error = loop {
-        match server.storage.write(None, &entries(1, [index])) {
+        match server.write(&entries(1, [index])) {
             Ok(()) => index += 1,
             Err(error) => break error,
         }
     };
     let is_full = |error: &std::io::Error| error.kind() == ErrorKind::StorageFull;
-    assert!(matches!(&error, WriteError::NoRoom(error) if is_full(error)), "{error}");
+    assert!(matches!(&error, WriteError::Retry(error) if is_full(error)), "{error}");
     assert!(index > 10, "only {index} entries");
-    assert!(server.upkeep.run().is_err());
+    assert!(matches!(server.upkeep.run(), Err(WriteError::Retry(_))));
 
     disk.limit_space(None);
-    server.storage.write(None, &entries(1, [index])).unwrap();
+    server.write(&entries(1, [index])).unwrap();
     let (_, found) = Server::start(&disk).unwrap();
     assert_eq!(Expected::from(found).entries.len() as u64, index);
 }
 
 #[test]
-pub(crate) fn after_a_failed_sync_nothing_is_written() {
-    let disk = SimulatedDisk::new(SEGMENT);
-    let (mut server, _) = Server::start(&disk).unwrap();
-    server.storage.write(None, &entries(1, 1..3)).unwrap();
+fn after_a_failed_sync_nothing_is_written() {
+    let (disk, mut server) = Server::new(SEGMENT);
+    server.write(&entries(1, 1..3)).unwrap();
     disk.inject(disk.changes() + 1, Fault::Error);
-    let failed = server.storage.write(None, &entries(1, 3..5));
+    let failed = server.write(&entries(1, 3..5));
     assert!(matches!(failed, Err(WriteError::Failed(_))));
     let changes = disk.changes();
-    let failed = server.storage.write(None, &entries(1, 3..5));
+    let failed = server.write(&entries(1, 3..5));
     assert!(matches!(failed, Err(WriteError::Failed(_))));
     assert_eq!(disk.changes(), changes);
     // The page cache has the batch, and the disk does not. The next process writes it again.
@@ -52,15 +49,14 @@ pub(crate) fn after_a_failed_sync_nothing_is_written() {
 
 #[test]
 fn a_write_never_waits_for_a_new_segment() {
-    let disk = SimulatedDisk::new(1024);
-    let (mut server, _) = Server::start(&disk).unwrap();
+    let (disk, mut server) = Server::new(1024);
     for index in 1..50 {
         server.run_upkeep().unwrap();
         let changes = disk.changes();
-        server.storage.write(None, &entries(1, [index])).unwrap();
+        server.write(&entries(1, [index])).unwrap();
         assert_eq!(disk.changes(), changes + 2, "a write and a sync");
     }
-    assert!(server.storage.segment.number > 5);
+    assert!(disk.names().contains(&segment(7)));
 }
 
 #[test]
@@ -69,12 +65,117 @@ fn the_log_takes_bounded_space() {
     for index in 1..200 {
         // The server crashes after each write.
         let (mut server, _) = Server::start(&disk).unwrap();
-        server.storage.write(None, &entries(1, [index])).unwrap();
+        server.write(&entries(1, [index])).unwrap();
         if index % 10 == 0 {
             server.do_action(&Action::Create(at(1, index))).unwrap();
         }
         server.run_upkeep().unwrap();
         let used = disk.used_space();
-        assert!(used < 20_000, "{used} bytes after entry {index}: {:?}", disk.names());
+        assert!(used < 12_000, "{used} bytes after entry {index}: {:?}", disk.names());
     }
+}
+
+#[test]
+fn a_full_copy_on_write_disk_delays_a_growing_batch() {
+    for attempts in 1..20 {
+        let (disk, mut server) = Server::new(1024);
+        disk.use_copy_on_write();
+        disk.limit_space(Some(0));
+        for last in 1..=attempts {
+            assert!(matches!(server.write(&entries(1, 1..=last)), Err(WriteError::Retry(_))));
+        }
+        assert_eq!(restart(&disk.durable_copy()).entries, []);
+        disk.limit_space(None);
+        let all = entries(1, 1..=attempts + 1);
+        server.write(&all).unwrap();
+        assert_eq!(restart(&disk.durable_copy()).entries, all);
+        assert_eq!(restart(&disk.copy()).entries, all);
+    }
+}
+
+#[test]
+fn released_segments_are_deleted_although_the_note_finds_no_room() {
+    let (disk, mut server) = Server::with_data();
+    super::create_snapshot(&server.snapshots, at(1, 15)).unwrap();
+    disk.use_copy_on_write();
+    disk.limit_space(Some(0));
+    // This batch begins a segment, but does not reach the disk. So the segment before has to stay.
+    assert!(matches!(server.write(&entries(1, 16..22)), Err(WriteError::Retry(_))));
+    server.wal.release(at(1, 15));
+    assert!(matches!(server.run_upkeep(), Err(WriteError::Retry(_))));
+    assert!(!disk.names().contains(&segment(1)));
+    disk.cut_power(|size| 0..size);
+    assert_eq!(Expected::from(restart(&disk)).last(), at(1, 15));
+}
+
+#[test]
+fn a_server_starts_on_a_full_disk() {
+    let (disk, mut server) = Server::with_data();
+    server.write(&entries(1, [16])).unwrap();
+    let copy_on_write = disk.copy();
+    disk.limit_space(Some(0));
+    assert_eq!(Expected::from(restart(&disk)).last(), at(1, 16));
+    // The last batch is written again, into the space of the spare segment.
+    copy_on_write.use_copy_on_write();
+    copy_on_write.limit_space(Some(copy_on_write.used_space()));
+    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 16));
+    // A noted batch needs no space at all.
+    copy_on_write.limit_space(Some(0));
+    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 16));
+}
+
+#[test]
+fn missing_descriptors_delay_the_log() {
+    let (disk, mut server) = Server::new(1024);
+    disk.exhaust_descriptors();
+    let Err(WriteError::Retry(error)) = server.write(&entries(1, 1..20)) else { panic!() };
+    assert_ne!(error.kind(), ErrorKind::StorageFull);
+    let named = crate::storage::error::with_path::<()>("file".as_ref(), Err(error)).unwrap_err();
+    assert!(matches!(named.into(), WriteError::Retry(_)));
+    assert!(matches!(server.upkeep.run(), Err(WriteError::Retry(_))));
+    disk.restore_descriptors();
+    server.write(&entries(1, 1..20)).unwrap();
+    assert_eq!(restart(&disk).entries, entries(1, 1..20));
+}
+
+#[test]
+fn a_read_error_is_no_damage() {
+    let (disk, _) = Server::with_data();
+    let intact = disk.copy();
+    let expected = restart(&intact);
+    for read in 0..intact.reads() {
+        let disk = disk.copy();
+        disk.inject_read_error(read);
+        assert!(matches!(Server::start(&disk), Err(OpenError::Io(_))), "read {read}");
+        assert_eq!(restart(&disk), expected);
+    }
+}
+
+#[test]
+fn a_file_that_is_replaced_while_in_use_stops_the_server() {
+    for name in ["identity".into(), segment(1)] {
+        let (disk, mut server) = Server::new(1024);
+        disk.put(&name, &disk.content(&name).unwrap());
+        server.write(&entries(1, [1])).unwrap();
+        let Err(WriteError::Failed(error)) = server.upkeep.run() else { panic!("{name}") };
+        assert!(error.to_string().starts_with(&name), "{error}");
+        assert_eq!(restart(&disk).damage.is_some(), name == segment(1));
+    }
+}
+
+#[test]
+fn a_deleted_spare_segment_takes_no_batch() {
+    let (disk, mut server) = Server::new(1024);
+    server.run_upkeep().unwrap();
+    disk.remove(&segment(2));
+    assert!(matches!(server.write(&entries(1, 1..20)), Err(WriteError::Failed(_))));
+}
+
+#[test]
+fn an_idle_server_writes_nothing() {
+    let (disk, mut server) = Server::with_data();
+    let changes = disk.changes();
+    server.write(&[]).unwrap();
+    server.run_upkeep().unwrap();
+    assert_eq!(disk.changes(), changes);
 }

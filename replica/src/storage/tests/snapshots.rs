@@ -1,25 +1,23 @@
 //! Snapshots are complete, or they are not used.
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, Read, Write};
 
-use super::super::Files;
-use super::super::simulated::SimulatedDisk;
-use super::{Server, Snapshots, at, create_snapshot, header, read_snapshot, receive_snapshot};
+use super::{
+    FIRST, Server, at, create_snapshot, read_snapshot, receive_snapshot, restart, snapshot_file,
+};
+use crate::id::SnapshotId;
+use crate::storage::Fault;
+use crate::storage::names::Name;
+use crate::storage::snapshot_file::{BLOCK, SYNC_INTERVAL};
 
 /// Large enough for several blocks.
 const LARGE: u64 = 600_000;
 
-fn server() -> (SimulatedDisk, Server) {
-    let disk = SimulatedDisk::new(1024);
-    let (server, _) = Server::start(&disk).unwrap();
-    (disk, server)
-}
-
 #[test]
 fn a_snapshot_returns_what_was_written() {
-    let (_, server) = server();
-    let snapshots = server.storage.snapshots();
-    for index in [0, 1, LARGE] {
+    let (_, server) = Server::new(1024);
+    let snapshots = server.snapshots;
+    for index in [0, 1, BLOCK as u64 - 1, BLOCK as u64, LARGE] {
         create_snapshot(&snapshots, at(1, index)).unwrap();
         let state = read_snapshot(&snapshots, at(1, index)).unwrap();
         assert!(state == vec![7; usize::try_from(index).unwrap()]);
@@ -28,10 +26,10 @@ fn a_snapshot_returns_what_was_written() {
 
 #[test]
 fn damage_at_any_byte_of_a_snapshot_is_reported() {
-    let (disk, server) = server();
-    let snapshots = server.storage.snapshots();
-    let size = create_snapshot(&snapshots, at(1, 50)).unwrap();
-    let name = "000000000050-1.snapshot";
+    let (disk, server) = Server::new(1024);
+    let snapshots = server.snapshots;
+    let size = create_snapshot(&snapshots, at(1, 50)).unwrap().size;
+    let name = &Name::Snapshot(at(1, 50)).of(FIRST);
     for byte in 0..usize::try_from(size).unwrap() {
         disk.damage(name, |content| content[byte] ^= 1);
         let error = read_snapshot(&snapshots, at(1, 50)).unwrap_err();
@@ -49,69 +47,106 @@ fn damage_at_any_byte_of_a_snapshot_is_reported() {
 }
 
 #[test]
-fn a_new_snapshot_replaces_older_ones_but_not_during_a_transfer() {
-    let (disk, server) = server();
-    let snapshots = server.storage.snapshots();
-    let size = create_snapshot(&snapshots, at(1, 50)).unwrap();
-    let outgoing = snapshots.send(at(1, 50)).unwrap();
+fn a_new_snapshot_replaces_older_ones_but_not_for_their_readers() {
+    let (disk, server) = Server::new(1024);
+    let snapshots = server.snapshots;
+    create_snapshot(&snapshots, at(1, 50)).unwrap();
+    let mut reader = snapshots.open(at(1, 50)).unwrap();
     create_snapshot(&snapshots, at(2, 60)).unwrap();
     assert_eq!(snapshots.open(at(1, 50)).unwrap_err().kind(), ErrorKind::NotFound);
-    assert_eq!(outgoing.read(0, usize::MAX).unwrap().len() as u64, size);
+    assert_eq!(reader.read_to_end(&mut Vec::new()).unwrap(), 50);
     // A late one does not replace a newer one.
     receive_snapshot(&snapshots, at(2, 55)).unwrap();
     read_snapshot(&snapshots, at(2, 55)).unwrap();
     Server::start(&disk).unwrap();
     let found = disk.names().into_iter().filter(|name| name.contains("snapshot"));
-    assert_eq!(found.collect::<Vec<_>>(), ["000000000060-2.snapshot"]);
+    assert_eq!(found.collect::<Vec<_>>(), [Name::Snapshot(at(2, 60)).of(FIRST)]);
 }
 
 #[test]
 fn an_abandoned_snapshot_leaves_nothing() {
-    let (disk, server) = server();
+    let (disk, server) = Server::new(1024);
     let used = disk.used_space();
-    let mut writer = server.storage.snapshots().create(&header(at(1, 5))).unwrap();
+    let mut writer = server.snapshots.create(at(1, 5)).unwrap();
     writer.write_all(&[0; 1 << 20]).unwrap();
     drop(writer);
     assert_eq!(disk.used_space(), used);
 }
 
 #[test]
-pub(crate) fn a_transfer_continues_after_a_restart() {
-    let (_, sender) = server();
-    create_snapshot(&sender.storage.snapshots(), at(1, LARGE)).unwrap();
-    let outgoing = sender.storage.snapshots().send(at(1, LARGE)).unwrap();
-    let (disk, receiver) = server();
-    let mut incoming = receiver.storage.snapshots().receive(at(1, LARGE), outgoing.size()).unwrap();
-    incoming.write(&outgoing.read(0, 300_000).unwrap()).unwrap();
+fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
+    let (id, file) = snapshot_file(at(1, SYNC_INTERVAL + 100));
+    let (disk, server) = Server::new(1024);
+    let mut incoming = server.snapshots.receive(id).unwrap();
+    disk.inject(disk.changes() + 1, Fault::Error);
+    assert!(incoming.write(&file).is_err());
 
-    let (receiver, found) = Server::start(&disk).unwrap();
-    assert!(found.snapshot.is_none(), "an incomplete snapshot was used");
-    let snapshots = receiver.storage.snapshots();
-    let mut incoming = snapshots.receive(at(1, LARGE), outgoing.size()).unwrap();
-    assert_eq!(incoming.received(), 300_000);
-    incoming.write(&outgoing.read(300_000, usize::MAX).unwrap()).unwrap();
+    let (server, found) = Server::start(&disk).unwrap();
+    assert_eq!(found.snapshot, None);
+    let mut incoming = server.snapshots.receive(id).unwrap();
+    assert_eq!((incoming.id(), incoming.received()), (id, SYNC_INTERVAL));
+    incoming.write(&file[SYNC_INTERVAL as usize..]).unwrap();
+    assert_eq!(incoming.write(&[0]).unwrap_err().kind(), ErrorKind::InvalidData);
     incoming.finish().unwrap();
-    read_snapshot(&snapshots, at(1, LARGE)).unwrap();
+    disk.cut_power(|_| 0..0);
+    assert_eq!(restart(&disk).snapshot, Some(id));
 }
 
 #[test]
-fn a_mix_of_two_snapshots_is_refused_and_begins_again() {
+fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
     // Two servers have the same state in another order, as with a `HashMap`.
     let create = |bytes: [u8; 2]| {
-        let (_, server) = server();
-        let snapshots = server.storage.snapshots();
-        let mut writer = snapshots.create(&header(at(1, 5))).unwrap();
-        bytes.iter().for_each(|byte| writer.write_all(&[*byte; 300_000]).unwrap());
-        writer.finish().unwrap();
-        snapshots.send(at(1, 5)).unwrap()
+        let snapshots = Server::new(1024).1.snapshots;
+        let mut writer = snapshots.create(at(1, 5)).unwrap();
+        bytes.iter().for_each(|byte| writer.write_all(&[*byte; BLOCK]).unwrap());
+        let id = writer.finish().unwrap();
+        snapshots.read_chunk(id, 0, id.size).unwrap()
     };
     let (first, second) = (create([1, 2]), create([2, 1]));
-    let (disk, _) = server();
-    let snapshots = Snapshots::new(disk.start_process());
-    let mut incoming = snapshots.receive(at(1, 5), first.size()).unwrap();
-    incoming.write(&first.read(0, 262_200).unwrap()).unwrap();
-    incoming.write(&second.read(262_200, usize::MAX).unwrap()).unwrap();
-    assert_eq!(incoming.finish().unwrap_err().kind(), ErrorKind::InvalidData);
-    assert_eq!(snapshots.receive(at(1, 5), first.size()).unwrap().received(), 0);
-    assert!(disk.start_process().list().unwrap().iter().all(|name| !name.ends_with(".snapshot")));
+    let mixed = [&first[..BLOCK + 8], &second[BLOCK + 8..]].concat();
+    for (last, file) in
+        [(at(1, 5), &mixed[..]), (at(1, 5), &first[..BLOCK + 8]), (at(2, 5), &first)]
+    {
+        let (disk, server) = Server::new(1024);
+        let id = SnapshotId { last, size: file.len() as u64 };
+        let mut incoming = server.snapshots.receive(id).unwrap();
+        incoming.write(file).unwrap();
+        assert_eq!(incoming.finish().unwrap_err().kind(), ErrorKind::InvalidData);
+        assert_eq!(server.snapshots.receive(id).unwrap().received(), 0);
+        assert!(disk.names().iter().all(|name| !name.ends_with(".snapshot")));
+    }
+}
+
+#[test]
+fn an_ignored_write_error_fails_the_snapshot() {
+    let (disk, server) = Server::new(1024);
+    let names = disk.names();
+    let mut writer = server.snapshots.create(at(1, 5)).unwrap();
+    disk.inject(disk.changes(), Fault::Full);
+    assert!(writer.write_all(&[0; BLOCK]).is_err());
+    assert_eq!(writer.finish().unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!(disk.names(), names);
+}
+
+#[test]
+fn an_ignored_read_error_fails_later_reads() {
+    let (disk, server) = Server::with_data();
+    let mut reader = server.snapshots.open(at(1, 2)).unwrap();
+    disk.inject_read_error(disk.reads());
+    for _ in 0..2 {
+        assert_ne!(reader.read(&mut [0]).unwrap_err().kind(), ErrorKind::InvalidData);
+    }
+}
+
+#[test]
+fn a_damaged_snapshot_can_be_written_again() {
+    let (disk, server) = Server::new(1024);
+    let id = create_snapshot(&server.snapshots, at(1, 50)).unwrap();
+    let read = |offset, length| server.snapshots.read_chunk(id, offset, length);
+    assert_eq!(read(1, u64::MAX).unwrap_err().kind(), ErrorKind::UnexpectedEof);
+    disk.damage(&Name::Snapshot(id.last).of(FIRST), |content| content.truncate(20));
+    assert_eq!(read(1, 2).unwrap_err().kind(), ErrorKind::InvalidData);
+    create_snapshot(&server.snapshots, id.last).unwrap();
+    assert_eq!(read(1, 2).unwrap()[..], [7, 7]);
+    assert_eq!(restart(&disk).snapshot, Some(id));
 }

@@ -1,26 +1,26 @@
-//! What happens to the processes, in the order of the virtual time.
+//! Runs the threads of all processes, in the order of the virtual time.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use crate::engine::packet::Packet;
+use super::Cluster;
 use crate::machine::StateMachine;
-use crate::testing::cluster::{Cluster, RECONNECTION};
+use crate::membership::Key;
 use crate::testing::network::vary;
-use crate::testing::process::Worker;
+use crate::testing::process::{Exit, Input, Worker};
 
 /// Something that happens to a server.
 #[derive(Debug)]
 pub(super) enum Act {
-    /// A message arrives from a peer. It may have been meant for an earlier process.
-    Receive(Pid, Bytes),
+    /// A packet arrives from a peer that uses this key. It may have been sent to an earlier process.
+    Receive(Pid, Option<Key>, Bytes),
     Turn,
     /// A worker of the process with this start number ends a job.
     Work(u64, Worker),
-    /// The transport notices which connections work.
-    NoticeLinks,
+    /// The transport notices the state of its link with a peer.
+    NoticeLink(Pid),
 }
 
 impl<M: StateMachine> Cluster<M> {
@@ -28,149 +28,121 @@ impl<M: StateMachine> Cluster<M> {
         let now = self.now();
         let Some(server) = self.servers.get_mut(&pid) else { return };
         let Some(process) = &mut server.process else { return };
-        if server.suspended > now {
-            return self.agenda.plan(server.suspended - now, (pid, act));
+        if server.suspended_until > now {
+            return self.agenda.plan(server.suspended_until - now, (pid, act));
         }
         match act {
-            Act::Receive(from, message) => {
-                process.receive(from, message);
-                self.turn(pid);
+            Act::Receive(from, key, bytes) if process.accepts(from, key.as_ref()) => {
+                self.push(pid, Input::Packet(from, bytes));
             }
-            Act::NoticeLinks => self.update_links(pid),
-            Act::Turn if server.next_turn <= now => {
-                server.next_turn = Duration::MAX;
-                match process.next_turn().checked_sub(now).filter(|left| !left.is_zero()) {
-                    Some(left) => self.plan_turn(pid, left),
-                    None => self.turn(pid),
+            Act::NoticeLink(peer) => self.update_link(pid, peer),
+            Act::Turn if server.planned_turn <= now => {
+                server.planned_turn = Duration::MAX;
+                if process.next_turn <= now {
+                    self.turn(pid);
                 }
+                self.plan_turn(pid);
             }
             Act::Work(start, worker) if start == server.starts => self.work(pid, worker),
-            // An earlier turn has replaced this one, or the process has ended.
-            Act::Turn | Act::Work(..) => {}
+            Act::Receive(..) | Act::Turn | Act::Work(..) => {}
         }
     }
 
-    /// Returns whether the heartbeats of one transport reach another one.
-    fn reaches(&self, from: Pid, to: Pid) -> bool {
-        let sender = &self.servers[&from];
-        let knows = sender.process.as_ref().is_some_and(|process| process.knows(to));
-        knows && sender.suspended <= self.now() && self.network.connects(from, to)
-    }
-
-    fn update_links(&mut self, pid: Pid) {
-        for peer in self.pids().into_iter().filter(|peer| *peer != pid) {
-            let is_up = self.reaches(pid, peer) && self.reaches(peer, pid);
-            let start = is_up.then_some(self.servers[&peer].starts);
-            let server = self.server(pid);
-            let Some(process) = &mut server.process else { return };
-            if server.links.get(&peer).copied() == start {
-                continue;
-            }
-            if server.links.remove(&peer).is_some() {
-                process.engine.disconnected(peer);
-            }
-            if let Some(start) = start {
-                server.links.insert(peer, start);
-                process.engine.connected(peer);
-            }
+    /// Passes an input to the engine of a server, if it runs.
+    pub(super) fn push(&mut self, pid: Pid, input: Input) {
+        if let Some(process) = &mut self.server(pid).process {
+            process.inputs.push(input);
             self.wake(pid);
         }
     }
 
-    /// Gives the engine of a server a turn.
-    fn turn(&mut self, pid: Pid) {
+    /// Gives the engine a turn soon.
+    pub(in crate::testing) fn wake(&mut self, pid: Pid) {
         let now = self.now();
         let server = self.server(pid);
-        let clock = server.clock(now);
+        if let Some(process) = &mut server.process {
+            process.next_turn = process.next_turn.min(now + server.turn_delay);
+            self.plan_turn(pid);
+        }
+    }
+
+    pub(super) fn end_process(&mut self, pid: Pid, exit: Exit) {
+        // A process that stops by itself says goodbye.
+        let delay = if exit == Exit::Killed {
+            self.settings.peer_timeout() / 4
+        } else {
+            2 * self.network.delay
+        };
+        let server = self.server(pid);
+        if server.process.take().is_some() {
+            server.exits.push(exit);
+            self.notice_links(pid, delay);
+        }
+    }
+
+    fn turn(&mut self, pid: Pid) {
+        let now = self.now();
+        let Some(server) = self.servers.get_mut(&pid) else { return };
+        let wall_clock = server.wall_clock(now);
         let Some(process) = &mut server.process else { return };
-        let turn = process.turn(now, clock);
-        let is_excluded = process.engine.exclusion().is_some();
-        let next = process.next_turn() - now;
-        server.note_reads();
-        self.send(pid, turn.packets);
-        if is_excluded {
-            return self.kill(pid);
+        let output = process.turn(now, wall_clock);
+        let stop = process.parts.engine.stopped();
+        server.events.extend(output.events);
+        for (id, result) in output.replies {
+            self.results.insert(process.calls.remove(&id).expect("a call has one result"), result);
         }
-        if turn.has_other_peers {
-            self.notice_links(RECONNECTION);
+        if let Some(peers) = output.peers {
+            self.set_peers(pid, peers);
         }
-        for worker in turn.workers.into_iter().flatten() {
-            self.plan_work(pid, worker, Duration::ZERO);
+        self.send(pid, output.packets);
+        if let (Some(stop), Some(process)) = (stop, &mut self.server(pid).process) {
+            // As in the runtime, only the first cause is reported.
+            drop(process.finish());
+            return self.end_process(pid, Exit::Stopped(stop));
         }
-        self.plan_turn(pid, next.max(Duration::from_micros(1)));
+        self.plan_work(pid, &Worker::ALL, Duration::ZERO);
     }
 
     fn work(&mut self, pid: Pid, worker: Worker) {
-        let server = self.server(pid);
-        let start = server.starts;
-        let Some(process) = &mut server.process else { return };
-        let work = match process.work(worker) {
-            Ok(work) => work,
-            // The server stops when its disk fails.
-            Err(_) if worker == Worker::Log => return self.kill(pid),
-            Err(error) => panic!("server {pid} cannot restore its snapshot: {error}"),
-        };
-        let responses = work.responses.into_iter();
-        server.responses.extend(responses.map(|(number, bytes)| ((start, number), bytes)));
-        if work.has_more {
-            self.plan_work(pid, worker, work.pause);
-        }
-        self.send(pid, work.packets);
-        if work.is_urgent {
-            self.turn(pid);
-        }
-    }
-
-    fn send(&mut self, from: Pid, packets: Vec<(Pid, Packet)>) {
-        let now = self.now();
-        let server = self.servers.get_mut(&from);
+        let server = self.servers.get_mut(&pid);
         let Some(process) = server.and_then(|server| server.process.as_mut()) else { return };
-        for (to, packet) in packets {
-            let bytes = packet.to_bytes();
-            let size = if packet.is_bulk() { bytes.len() } else { 0 };
-            let wait = self.network.queue((from, to), size, now).filter(|_| process.knows(to));
-            let Some(wait) = wait else {
-                process.engine.returned(to);
-                continue;
-            };
-            let copies = self.network.copies(from, to, &mut self.random);
-            for bytes in std::iter::repeat_n(bytes, copies) {
-                let delay = wait + self.network.latency(&mut self.random);
-                self.agenda.plan(delay, (to, Act::Receive(from, bytes)));
+        let work = match process.end_work(worker) {
+            Ok(work) => work,
+            Err(Exit::MachineFailed(error)) if !self.expects_machine_failures => {
+                panic!("server {pid} has stopped: {error}")
             }
-            #[cfg(test)]
-            self.network.count(&packet, copies);
+            Err(exit) => return self.end_process(pid, exit),
+        };
+        for outcome in work.outcomes {
+            self.outcomes
+                .insert(process.commands.pop_front().expect("an outcome has a command"), outcome);
+        }
+        self.plan_work(pid, &[worker], work.pause);
+        if worker != Worker::Upkeep {
+            self.send(pid, work.packets);
+        }
+        if work.is_urgent {
+            self.wake(pid);
         }
     }
 
-    fn plan_work(&mut self, pid: Pid, worker: Worker, pause: Duration) {
+    fn plan_work(&mut self, pid: Pid, workers: &[Worker], pause: Duration) {
+        let Some(server) = self.servers.get_mut(&pid) else { return };
+        for &worker in workers {
+            if server.process.as_mut().is_some_and(|process| process.begin_work(worker)) {
+                let delay = pause + vary(server.delay(worker), &mut self.random);
+                self.agenda.plan(delay, (pid, Act::Work(server.starts, worker)));
+            }
+        }
+    }
+
+    /// Puts the next turn into the agenda, unless an earlier one is there.
+    fn plan_turn(&mut self, pid: Pid) {
         let server = self.server(pid);
-        let (start, delay) = (server.starts, server.delay(worker));
-        self.agenda.plan(pause + vary(delay, &mut self.random), (pid, Act::Work(start, worker)));
-    }
-
-    /// Gives the engine a turn at once.
-    pub(in crate::testing) fn wake(&mut self, pid: Pid) {
-        if let Some(process) = &mut self.server(pid).process {
-            process.wake();
-            self.plan_turn(pid, Duration::ZERO);
-        }
-    }
-
-    /// Looks after a delay, or earlier, whether the engine needs a turn.
-    fn plan_turn(&mut self, pid: Pid, delay: Duration) {
-        let at = self.now() + delay;
-        let server = self.server(pid);
-        if at < server.next_turn {
-            server.next_turn = at;
-            self.agenda.plan(delay, (pid, Act::Turn));
-        }
-    }
-
-    /// Lets the transport of all servers notice which connections work.
-    pub(super) fn notice_links(&mut self, delay: Duration) {
-        for &pid in self.servers.keys() {
-            self.agenda.plan(delay, (pid, Act::NoticeLinks));
+        let next = server.process.as_ref().map_or(Duration::MAX, |process| process.next_turn);
+        if next < server.planned_turn {
+            server.planned_turn = next;
+            self.agenda.plan(next.saturating_sub(self.now()), (pid, Act::Turn));
         }
     }
 }

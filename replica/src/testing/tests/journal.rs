@@ -4,8 +4,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 
-use crate::entry::Entry;
-use crate::machine::{Snapshot, StateMachine};
+use crate::machine::{Entry, Snapshot, StateMachine};
 
 /// The ids of the applied commands, in order.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,34 @@
+//! The settings of the protocol.
+
+use std::time::Duration;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Config {
+    /// A follower campaigns after one to two such times without a leader. All other intervals follow from it.
+    pub election_timeout: Duration,
+    /// The limit for the entries of one message. A larger entry travels alone.
+    pub max_append_bytes: usize,
+    /// The limit for the entries that a follower has not acknowledged. A larger entry travels alone.
+    pub max_inflight_bytes: usize,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            election_timeout: Duration::from_millis(500),
+            max_append_bytes: 256 << 10,
+            max_inflight_bytes: 1 << 20,
+        }
+    }
+}
+
+impl Config {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.election_timeout / 5
+    }
+
+    /// Returns how long a leader waits for a quorum, for its disk, or for the target of a transfer.
+    pub(super) fn leader_timeout(&self) -> Duration {
+        2 * self.election_timeout
+    }
+}

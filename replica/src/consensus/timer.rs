@@ -1,0 +1,57 @@
+//! The randomized election timeout (Ongaro's thesis, §3.4).
+
+use std::time::Duration;
+
+/// Failed elections double the random part of the timeout at most this often.
+const MAX_DOUBLINGS: u32 = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ElectionTimer {
+    timeout: Duration,
+    remaining: Duration,
+    /// The terms since the last leader. A failed `PreVote` begins no term, so a partition causes no back-off.
+    elections: u32,
+    seed: u64,
+}
+
+impl ElectionTimer {
+    pub(super) fn new(timeout: Duration, seed: u64) -> Self {
+        Self { timeout, remaining: timeout, elections: 0, seed }
+    }
+
+    pub(super) fn remaining(&self) -> Duration {
+        self.remaining
+    }
+
+    /// Lets time pass. Returns whether the timer has expired.
+    pub(super) fn tick(&mut self, elapsed: Duration) -> bool {
+        self.remaining = self.remaining.saturating_sub(elapsed);
+        self.remaining.is_zero()
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.remaining = self.timeout + self.jitter();
+    }
+
+    /// Makes the timer expire soon.
+    pub(super) fn shorten(&mut self) {
+        self.remaining = self.remaining.min(self.jitter() / 4);
+    }
+
+    pub(super) fn handle_new_term(&mut self) {
+        self.elections = self.elections.saturating_add(1);
+    }
+
+    /// Restarts the timer, and ends the back-off.
+    pub(super) fn handle_leader(&mut self) {
+        self.elections = 0;
+        self.reset();
+    }
+
+    fn jitter(&mut self) -> Duration {
+        let mut random = fastrand::Rng::with_seed(self.seed);
+        self.seed = random.u64(..);
+        let doublings = self.elections.saturating_sub(1).min(MAX_DOUBLINGS);
+        self.timeout.mul_f64(random.f64()) * (1 << doublings)
+    }
+}

@@ -1,0 +1,97 @@
+//! Tracks the committed entries on their way to the state machine, and the reads that wait for them.
+
+use std::collections::VecDeque;
+
+use super::output::ApplyJob;
+use crate::consensus::Raft;
+use crate::entry::LogEntry;
+use crate::machine::{Sessions, StoredSnapshot};
+
+/// Beyond this many confirmed reads, a read waits together with the next one.
+const MAX_READS: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub(super) struct ApplyQueue {
+    /// The last entry that was passed to the state machine.
+    dispatched: u64,
+    /// The sessions after that entry.
+    sessions: Sessions,
+    applied: u64,
+    /// The last entry of the last snapshot that was passed to the state machine.
+    restored: u64,
+    /// The numbers of the confirmed reads, with their read indexes.
+    reads: VecDeque<(u64, u64)>,
+    ready_reads: u64,
+}
+
+impl ApplyQueue {
+    pub(super) fn dispatched(&self) -> u64 {
+        self.dispatched
+    }
+
+    pub(super) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    pub(super) fn is_restoring(&self) -> bool {
+        self.applied < self.restored
+    }
+
+    pub(super) fn handle_applied(&mut self, index: u64) {
+        self.applied = index;
+    }
+
+    /// Continues after a snapshot.
+    pub(super) fn restore(&mut self, snapshot: StoredSnapshot) -> ApplyJob {
+        self.restored = snapshot.id.last.index;
+        self.dispatched = self.restored;
+        self.sessions = snapshot.header.sessions.clone();
+        ApplyJob::Restore(snapshot)
+    }
+
+    /// Returns the entries that were committed since the last call.
+    pub(super) fn poll_entries(&mut self, raft: &Raft) -> Option<Vec<LogEntry>> {
+        let entries = raft.log().entries_from(self.dispatched + 1);
+        let entries: Vec<LogEntry> =
+            entries.take_while(|entry| entry.id.index <= raft.commit()).cloned().collect();
+        self.dispatched = entries.last()?.id.index;
+        for entry in &entries {
+            self.sessions.apply(&entry.payload);
+        }
+        Some(entries)
+    }
+
+    /// Takes the number and the read index of the last confirmed read. Returns the last read that may run
+    /// (Ongaro's thesis, §6.4).
+    pub(super) fn poll_reads(&mut self, (number, index): (u64, u64)) -> u64 {
+        if number > self.reads.back().map_or(self.ready_reads, |(last, _)| *last) {
+            self.reads.truncate(MAX_READS);
+            self.reads.push_back((number, index));
+        }
+        let count = self.reads.partition_point(|(_, index)| *index <= self.applied);
+        if let Some((number, _)) = self.reads.drain(..count).next_back() {
+            self.ready_reads = number;
+        }
+        self.ready_reads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_waits_for_its_own_index_and_not_for_later_ones() {
+        let mut queue = ApplyQueue::default();
+        queue.handle_applied(6);
+        assert_eq!([(1, 7), (2, 9)].map(|read| queue.poll_reads(read)), [0, 0]);
+        queue.handle_applied(7);
+        assert_eq!(queue.poll_reads((2, 9)), 1);
+        queue.handle_applied(9);
+        assert_eq!(queue.poll_reads((3, 9)), 3);
+    }
+}

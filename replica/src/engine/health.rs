@@ -1,0 +1,159 @@
+//! Notices work that does not move, and names the cause.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use super::context::Context;
+use super::settings::Settings;
+use super::snapshots::Snapshots;
+use super::timer::Timer;
+use crate::consensus::Raft;
+use crate::event::Event;
+use crate::id::MemberId;
+use crate::status::Problem;
+
+/// For how many election timeouts a follower waits for a snapshot while the cluster works without it.
+const MAX_SNAPSHOT_WAIT: u32 = 120;
+
+#[derive(Debug)]
+pub(super) struct Health {
+    settings: Settings,
+    commit: Stall,
+    apply: Stall,
+    snapshot: Stall,
+    /// How long the snapshot may stall at present.
+    snapshot_limit: Duration,
+    /// Why the log cannot be written at present.
+    write_error: Option<String>,
+    /// The last follower that was asked to take over.
+    successor: Option<MemberId>,
+    next_transfer: Timer,
+}
+
+/// Measures how long a stage has not moved although it has work.
+#[derive(Debug, Default)]
+struct Stall {
+    /// Where the stage waits, or `None` if it has no work.
+    at: Option<u64>,
+    time: Duration,
+}
+
+impl Stall {
+    fn tick(&mut self, elapsed: Duration, at: Option<u64>) {
+        self.time =
+            if at.is_some() && at == self.at { self.time + elapsed } else { Duration::ZERO };
+        self.at = at;
+    }
+}
+
+impl Health {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            commit: Stall::default(),
+            apply: Stall::default(),
+            snapshot: Stall::default(),
+            snapshot_limit: Duration::MAX,
+            write_error: None,
+            successor: None,
+            next_transfer: Timer::default(),
+        }
+    }
+
+    /// Lets time pass. `pending` commands of this process are not committed.
+    pub(super) fn tick(
+        &mut self,
+        elapsed: Duration,
+        cx: &Context,
+        snapshots: &Snapshots,
+        pending: usize,
+    ) {
+        let (commit, applied) = (cx.raft.commit(), cx.applying.applied());
+        let is_commit_awaited = commit < cx.raft.log().last().index || pending > 0;
+        self.commit.tick(elapsed, is_commit_awaited.then_some(commit));
+        self.apply.tick(elapsed, (applied < commit).then_some(applied));
+        self.snapshot.tick(elapsed, snapshots.awaited(&cx.raft));
+        self.next_transfer.tick(elapsed);
+        let is_log_full = snapshots.compaction().is_log_full(cx.raft.log());
+        self.snapshot_limit = if is_log_full || self.is_stalled(self.commit.time) {
+            self.settings.peer_timeout()
+        } else {
+            self.settings.election_timeouts(MAX_SNAPSHOT_WAIT)
+        };
+    }
+
+    pub(super) fn handle_written(&mut self) {
+        self.write_error = None;
+    }
+
+    /// Returns an event for the first error in a row.
+    pub(super) fn handle_write_error(&mut self, error: &io::Error) -> Option<Event> {
+        let event = match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Event::DiskFull,
+            _ => Event::WriteFailed,
+        };
+        self.write_error.replace(error.to_string()).is_none().then(|| event(error.to_string()))
+    }
+
+    /// Returns each follower in turn, while the snapshot of this leader is overdue. Without a leadership transfer,
+    /// its state machine or its disk would stop the others.
+    pub(super) fn poll_successor(&mut self, raft: &Raft) -> Option<MemberId> {
+        // A leader ignores the request during another transfer, so that follower would miss its turn.
+        if !self.is_snapshot_overdue()
+            || !raft.accepts_proposals()
+            || !self.next_transfer.fire(self.settings.peer_timeout())
+        {
+            return None;
+        }
+        // A follower that waits for the snapshot cannot take over.
+        let followers =
+            || raft.progress().filter(|(_, peer)| !peer.needs_snapshot()).map(|(id, _)| id);
+        self.successor =
+            followers().filter(|id| Some(*id) > self.successor).min().or(followers().min());
+        self.successor
+    }
+
+    /// Returns what is wrong with this server itself.
+    pub(super) fn own_problem(&self, cx: &Context) -> Option<Problem> {
+        if let Some(error) = &self.write_error {
+            Some(Problem::WriteFailed(error.clone()))
+        } else if self.is_stalled(cx.raft.disk_stalled_for()) {
+            Some(Problem::DiskStalled)
+        } else if !self.is_stalled(self.apply.time) {
+            self.is_snapshot_overdue().then_some(Problem::SnapshotOverdue)
+        } else if cx.applying.is_restoring() {
+            Some(Problem::Restoring)
+        } else {
+            Some(Problem::StateMachineStalled)
+        }
+    }
+
+    /// Returns what this member lacks from the others.
+    pub(super) fn cluster_problem(&self, cx: &Context) -> Option<Problem> {
+        let membership = cx.raft.log().membership();
+        let reaches = |id| cx.router.pid_of(id).is_some_and(|pid| cx.router.reaches(pid));
+        Some(match cx.leader() {
+            None if membership.members.is_empty() || membership.has_quorum(reaches) => {
+                Problem::NoLeader
+            }
+            None => Problem::Unreachable(
+                membership.pids(membership.voters().filter(|id| !reaches(*id))),
+            ),
+            Some(_) if !self.is_stalled(self.commit.time) => return None,
+            Some(leader) if !cx.raft.is_leader() => Problem::LeaderStalled(leader),
+            Some(_) => {
+                let voters = cx.raft.progress().filter(|(id, _)| membership.is_voter(*id));
+                let behind = voters.filter(|(_, peer)| peer.matched() < cx.raft.log().last().index);
+                Problem::NoMajority(membership.pids(behind.map(|(id, _)| id)))
+            }
+        })
+    }
+
+    fn is_snapshot_overdue(&self) -> bool {
+        self.snapshot.time >= self.snapshot_limit
+    }
+
+    fn is_stalled(&self, time: Duration) -> bool {
+        time >= self.settings.peer_timeout()
+    }
+}

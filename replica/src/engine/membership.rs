@@ -1,0 +1,253 @@
+//! The life of a server in its cluster: bootstrap, joining, reconfiguration and addresses.
+
+mod addresses;
+mod applicants;
+mod joining;
+mod plan;
+mod reconfigurer;
+pub(super) mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use raft_cluster::Pid;
+
+use self::addresses::AddressBook;
+pub(crate) use self::addresses::Link;
+use self::applicants::Applicants;
+use self::joining::Joining;
+use self::reconfigurer::{Decision, Reconfigurer};
+use super::context::Context;
+use super::output::LogJob;
+use super::packet::{Content, Eviction, JoinRequest, JoinResponse, PeerIdentity, SetTarget};
+use super::settings::{Settings, Setup};
+use super::timer::Timer;
+use crate::consensus::Raft;
+use crate::entry::Payload;
+use crate::event::Event;
+use crate::id::ClusterId;
+use crate::membership::Membership;
+use crate::status::{Problem, Waiting};
+
+/// For how many election timeouts the answer to a challenge counts as fresh.
+const CHALLENGE_LIFETIME: u32 = 8;
+
+/// Carries out the decisions of the parts in this module.
+#[derive(Debug)]
+pub(super) struct Members {
+    settings: Settings,
+    /// The id of the cluster, if this server bootstraps it.
+    new_cluster: ClusterId,
+    addresses: AddressBook,
+    joining: Joining,
+    applicants: Applicants,
+    reconfigurer: Reconfigurer,
+    /// The last committed membership that was handled.
+    committed: Arc<Membership>,
+    /// Removed servers stay peers until this expires, so that they learn of their removal.
+    departure: Timer,
+    /// Paces the packets to members that have lost entries.
+    eviction: Timer,
+}
+
+impl Members {
+    pub(super) fn new(setup: &Setup, raft: &Raft, mut random: Rng) -> Self {
+        let settings = setup.settings.clone();
+        Self {
+            new_cluster: ClusterId(random.u64(..)),
+            addresses: AddressBook::new(setup, Arc::clone(raft.log().membership())),
+            joining: Joining::new(setup, PeerIdentity { pid: setup.pid, member: raft.id() }),
+            applicants: Applicants::new(settings.election_timeouts(CHALLENGE_LIFETIME), random),
+            reconfigurer: Reconfigurer::new(settings.clone()),
+            committed: Arc::default(),
+            departure: Timer::default(),
+            eviction: Timer::default(),
+            settings,
+        }
+    }
+
+    pub(super) fn addresses(&self) -> &AddressBook {
+        &self.addresses
+    }
+
+    /// Returns why this server is not part of the cluster of the others.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        self.joining.problem()
+    }
+
+    /// Returns what the next step of a change waits for.
+    pub(super) fn waiting(&self, raft: &Raft) -> Option<Waiting> {
+        let decision = raft.is_leader().then(|| self.reconfigurer.decide(raft, &self.applicants));
+        match decision {
+            Some(Decision::Wait(waiting)) => Some(waiting),
+            _ => plan::waiting(raft.log().membership()).or_else(|| plan::waiting(&self.committed)),
+        }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.addresses.tick(elapsed);
+        self.joining.tick(elapsed);
+        self.applicants.tick(elapsed);
+        self.reconfigurer.tick(elapsed);
+        self.departure.tick(elapsed);
+        self.eviction.tick(elapsed);
+    }
+
+    pub(super) fn handle_link(&mut self, pid: Pid, link: Link, cx: &mut Context) {
+        // The report may be older than the removal of the peer.
+        if self.addresses.keys(pid).is_none() {
+            return;
+        }
+        self.addresses.handle_link(pid, link);
+        if link == Link::Up {
+            cx.router.handle_connected(pid);
+        } else {
+            self.joining.handle_disconnected(pid);
+            cx.handle_disconnected(pid);
+        }
+    }
+
+    /// Handles a join request. `cluster` is that of the sender.
+    pub(super) fn handle_join_request(
+        &mut self,
+        (from, cluster): (PeerIdentity, Option<ClusterId>),
+        request: &JoinRequest,
+        cx: &mut Context,
+    ) {
+        let membership = cx.raft.log().membership();
+        let may_join = if cx.router.cluster().is_none() {
+            cluster.is_none() && self.joining.handle_request(from.pid, request)
+        } else if membership.members.contains_key(&from.member) {
+            false
+        } else {
+            let response = match cx.raft.leader() {
+                None => JoinResponse::NoLeader,
+                Some(_) if membership.target.contains_key(&from.pid) => JoinResponse::Pending,
+                Some(_) => JoinResponse::NotListed,
+            };
+            cx.router.respond(from, Content::JoinResponse(response));
+            cx.raft.is_leader() && response == JoinResponse::Pending
+        };
+        if !may_join {
+            return;
+        }
+        if let Some(challenge) = self.applicants.handle_request(from, request.challenge) {
+            cx.router.respond(from, Content::JoinResponse(JoinResponse::Challenge(challenge)));
+        }
+    }
+
+    pub(super) fn handle_join_response(
+        &mut self,
+        from: PeerIdentity,
+        response: JoinResponse,
+        cx: &mut Context,
+    ) {
+        if let Some(answer) = self.joining.handle_response(from.pid, response) {
+            cx.router.respond(from, Content::JoinRequest(answer));
+        }
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context) {
+        self.join(cx);
+        self.handle_committed(cx);
+        if cx.raft.is_leader() {
+            self.evict_rolled_back(cx);
+        }
+        if cx.raft.can_change_membership() && cx.raft.accepts_proposals() {
+            self.reconfigure(cx);
+        }
+        self.addresses.handle_membership(cx.raft.log().membership());
+        if cx.raft.is_caught_up() {
+            self.addresses.handle_caught_up();
+        }
+        if let Some((peers, dropped)) = self.addresses.poll_peers() {
+            cx.output.peers = Some(peers);
+            dropped.into_iter().for_each(|pid| cx.handle_disconnected(pid));
+        }
+    }
+
+    fn join(&mut self, cx: &mut Context) {
+        if cx.router.cluster().is_some() {
+            self.joining.handle_joined();
+        } else if let Some(members) = self.joining.poll_bootstrap(&self.applicants) {
+            let (cluster, target) = (self.new_cluster, self.addresses.file().clone());
+            cx.raft.bootstrap(Membership { cluster, members, target, ..Membership::default() });
+        }
+        if cx.raft.leader().is_some() {
+            self.joining.handle_leader();
+        } else if let Some(request) = self.joining.poll_request() {
+            for pid in self.addresses.pids() {
+                cx.router.send_to_pid(pid, Content::JoinRequest(request.clone()));
+            }
+        }
+    }
+
+    fn handle_committed(&mut self, cx: &mut Context) {
+        let committed = cx.raft.committed_membership();
+        if Arc::ptr_eq(&self.committed, committed) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.committed, Arc::clone(committed));
+        for &id in before.members.keys().filter(|id| committed.removed.contains(id)) {
+            cx.router.send(id, Content::Evict(Eviction::Removed));
+            self.departure = Timer::after(self.settings.peer_timeout());
+        }
+        if committed.is_voter(cx.raft.id()) && !before.is_voter(cx.raft.id()) {
+            cx.output.log.push(LogJob::DeleteFormerFiles(committed.cluster));
+        }
+        if committed.voters().ne(before.voters()) {
+            cx.output.events.push(Event::Members(committed.pids(committed.voters())));
+        }
+    }
+
+    /// Stops members that have lost entries, without waiting for their removal. Their votes could elect a leader
+    /// that lacks these entries.
+    fn evict_rolled_back(&mut self, cx: &mut Context) {
+        let mut lost = cx.raft.progress().filter(|(_, peer)| peer.has_lost_entries()).peekable();
+        if lost.peek().is_some() && self.eviction.fire(self.settings.heartbeat_interval()) {
+            lost.for_each(|(id, _)| cx.router.send(id, Content::Evict(Eviction::LostEntries)));
+        }
+    }
+
+    fn reconfigure(&mut self, cx: &mut Context) {
+        let current = cx.raft.log().membership();
+        let has_left = |pid: &Pid| self.departure.has_expired() || !cx.router.reaches(*pid);
+        let addresses = target::without_departed(current)
+            .filter(|_| current.leaving.keys().all(has_left))
+            .or_else(|| target::with_first_keys(current, self.addresses.file()));
+        if let Some(next) = addresses {
+            return append(next, cx);
+        }
+        match self.reconfigurer.decide(&cx.raft, &self.applicants) {
+            Decision::Done => self.reconfigurer.handle_done(),
+            Decision::Wait(_) => {}
+            Decision::Probe => {
+                let now = cx.entry_time();
+                cx.raft.propose(Payload::Noop, now);
+                self.reconfigurer.handle_probe(cx.raft.log().last());
+            }
+            Decision::Step(next) => {
+                append(next, cx);
+                self.reconfigurer.handle_step(cx.raft.log().last());
+            }
+        }
+    }
+}
+
+/// Appends a new target, if this server leads. The sender repeats its request until the membership changes.
+pub(super) fn handle_set_target(request: SetTarget, cx: &mut Context) {
+    let current = cx.raft.log().membership();
+    if cx.raft.can_change_membership()
+        && current.version == request.replaces
+        && !request.servers.is_empty()
+    {
+        append(target::with_target(current, request.servers), cx);
+    }
+}
+
+fn append(next: Membership, cx: &mut Context) {
+    let now = cx.entry_time();
+    let index = cx.raft.change_membership(next, now);
+    debug_assert!(index.is_some(), "the caller has checked that a change is possible");
+}

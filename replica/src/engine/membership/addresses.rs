@@ -1,0 +1,358 @@
+//! Decides which peers the transport has, with which urls and keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use crate::engine::settings::{Settings, Setup};
+use crate::membership::{Address, Key, Membership, Servers};
+
+/// How many keys the transport accepts for one peer.
+const MAX_KEYS: usize = 2;
+
+/// For how many election timeouts a url is tried if the peer is heard, and if it is not. The first time is shorter,
+/// so the server with the wrong url changes it before its peer gives up the right one.
+const ONE_WAY_TRIAL: u32 = 3;
+const SILENT_TRIAL: u32 = 8;
+
+/// The state of the connections with a peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Link {
+    Up,
+    /// This server hears the peer, but the peer does not hear this server.
+    OneWay,
+    #[default]
+    Down,
+}
+
+/// Combines the configuration file and the log. Either can be out of date.
+///
+/// Both urls of a peer are tried in turn, until one works. For keys the log is the authority.
+#[derive(Debug)]
+pub(in crate::engine) struct AddressBook {
+    settings: Settings,
+    me: Pid,
+    file: Servers,
+    log: Arc<Membership>,
+    /// This process has once had everything that was committed. From then on, the file adds no keys.
+    has_caught_up: bool,
+    peers: BTreeMap<Pid, Peer>,
+    /// The list that the transport has, or `None` before the first one.
+    published: Option<Servers>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    candidates: Vec<String>,
+    keys: Vec<Key>,
+    /// The url in use. It is `None` while other peers have all candidates: the transport allows no duplicates.
+    url: Option<String>,
+    link: Link,
+    /// The time since the url was chosen, or since the link went down.
+    tried_for: Duration,
+    /// How long the link has been one-way with this url. Time before the start of the peer must not count, since a
+    /// distant peer is heard well before the connection to it is made.
+    one_way_for: Duration,
+}
+
+impl AddressBook {
+    pub(super) fn new(setup: &Setup, log: Arc<Membership>) -> Self {
+        let peer = |address: &Address| Peer { url: Some(address.url.clone()), ..Peer::default() };
+        let mut book = Self {
+            settings: setup.settings.clone(),
+            me: setup.pid,
+            file: setup.listed.clone(),
+            log,
+            has_caught_up: false,
+            peers: setup.listed.iter().map(|(pid, address)| (*pid, peer(address))).collect(),
+            published: None,
+        };
+        book.update_peers();
+        book
+    }
+
+    pub(super) fn file(&self) -> &Servers {
+        &self.file
+    }
+
+    pub(super) fn pids(&self) -> impl Iterator<Item = Pid> {
+        self.listed().map(|(pid, ..)| pid)
+    }
+
+    /// Returns the keys of a peer, or `None` if the server is not a peer.
+    pub(in crate::engine) fn keys(&self, pid: Pid) -> Option<&[Key]> {
+        self.peers.get(&pid).filter(|peer| peer.url.is_some()).map(|peer| &peer.keys[..])
+    }
+
+    /// Returns the servers that the file describes differently than the log.
+    pub(in crate::engine) fn mismatches(&self) -> Vec<Pid> {
+        let pids: BTreeSet<&Pid> = self.file.keys().chain(self.log.target.keys()).collect();
+        let differs = |pid: &Pid| self.file.get(pid) != self.log.target.get(pid);
+        pids.into_iter()
+            .copied()
+            .filter(|pid| !self.log.target.is_empty() && differs(pid))
+            .collect()
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        for peer in self.peers.values_mut() {
+            peer.tried_for += elapsed;
+            if peer.link == Link::OneWay {
+                peer.one_way_for += elapsed;
+            }
+        }
+    }
+
+    pub(super) fn handle_link(&mut self, pid: Pid, link: Link) {
+        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        if std::mem::replace(&mut peer.link, link) != Link::Down && link == Link::Down {
+            peer.tried_for = Duration::ZERO;
+        }
+    }
+
+    /// Takes the latest membership in the log, committed or not.
+    pub(super) fn handle_membership(&mut self, log: &Arc<Membership>) {
+        if !Arc::ptr_eq(&self.log, log) {
+            self.log = Arc::clone(log);
+            self.update_peers();
+        }
+    }
+
+    pub(super) fn handle_caught_up(&mut self) {
+        if !std::mem::replace(&mut self.has_caught_up, true) {
+            self.update_peers();
+        }
+    }
+
+    /// Returns the peers if they have changed, and the servers that are no longer among them.
+    pub(super) fn poll_peers(&mut self) -> Option<(Servers, Vec<Pid>)> {
+        self.try_other_urls();
+        if self.published.as_ref().is_some_and(|published| self.matches(published)) {
+            return None;
+        }
+        let address = |(pid, url, keys): (Pid, &String, &[Key])| {
+            (pid, Address { url: url.clone(), keys: keys.iter().cloned().collect() })
+        };
+        let peers: Servers = self.listed().map(address).collect();
+        let before = self.published.replace(peers.clone()).into_iter().flat_map(Servers::into_keys);
+        let dropped = before.filter(|pid| !peers.contains_key(pid)).collect();
+        Some((peers, dropped))
+    }
+
+    fn listed(&self) -> impl Iterator<Item = (Pid, &String, &[Key])> {
+        self.peers.iter().filter_map(|(pid, peer)| Some((*pid, peer.url.as_ref()?, &peer.keys[..])))
+    }
+
+    fn matches(&self, servers: &Servers) -> bool {
+        let mut pairs = self.listed().zip(servers.values());
+        self.pids().eq(servers.keys().copied())
+            && pairs.all(|((_, url, keys), other)| *url == other.url && other.keys.iter().eq(keys))
+    }
+
+    fn update_peers(&mut self) {
+        let Some(own) = self.file.get(&self.me) else { return };
+        let mut before = std::mem::take(&mut self.peers);
+        let in_log = self.log.addresses().map(|(pid, _)| pid);
+        for pid in self.file.keys().copied().chain(in_log).collect::<BTreeSet<Pid>>() {
+            let (candidates, keys) = (self.urls_of(pid, own), self.keys_of(pid, own));
+            if pid != self.me && !candidates.is_empty() && keys.is_empty() == own.keys.is_empty() {
+                let peer = Peer { candidates, keys, ..before.remove(&pid).unwrap_or_default() };
+                self.peers.insert(pid, peer);
+            }
+        }
+    }
+
+    fn urls_of(&self, pid: Pid, own: &Address) -> Vec<String> {
+        let in_log = self.log.address(pid);
+        // An old file may name a former server whose url a member has now.
+        let is_replaced = |file: &&Address| {
+            let is_taken = self.log.addresses().any(|(_, other)| other.url == file.url);
+            self.has_caught_up && in_log.is_none() && is_taken
+        };
+        let in_file = self.file.get(&pid).filter(|file| !is_replaced(file));
+        let urls = in_file.into_iter().chain(in_log).map(|address| address.url.clone());
+        urls.filter(|url| *url != own.url).collect()
+    }
+
+    fn keys_of(&self, pid: Pid, own: &Address) -> Vec<Key> {
+        let in_log = self.log.address(pid).map(|address| &address.keys);
+        let trusts_file = !self.has_caught_up || in_log.is_some_and(BTreeSet::is_empty);
+        let in_file = self.file.get(&pid).filter(|_| trusts_file).map(|address| &address.keys);
+        let is_valid = |key: &&Key| {
+            let is_taken = self.log.owner(key).is_some_and(|owner| owner != pid);
+            !is_taken && !self.log.revoked.contains(key) && !own.keys.contains(key)
+        };
+        let mut keys = BTreeSet::new();
+        for key in in_file.into_iter().chain(in_log).flatten().filter(is_valid) {
+            if keys.len() < MAX_KEYS {
+                keys.insert(key.clone());
+            }
+        }
+        keys.into_iter().collect()
+    }
+
+    /// Gives each peer whose url has failed its next candidate, unless another peer still tries or uses that.
+    fn try_other_urls(&mut self) {
+        let mut due: Vec<(bool, Pid)> = (self.peers.iter())
+            .filter(|(_, peer)| self.has_failed(peer))
+            .map(|(pid, peer)| (peer.url.is_some(), *pid))
+            .collect();
+        // Peers without a url come first, so that each one gets its turn.
+        due.sort_unstable();
+        for (_, pid) in due {
+            let Some(url) = self.next_url(&self.peers[&pid]).cloned() else { continue };
+            for (other, peer) in &mut self.peers {
+                if *other == pid {
+                    (peer.url, peer.tried_for) = (Some(url.clone()), Duration::ZERO);
+                    peer.one_way_for = Duration::ZERO;
+                    // The other candidate comes first next time.
+                    peer.candidates.sort_by_key(|candidate| *candidate == url);
+                } else if peer.url.as_ref() == Some(&url) {
+                    (peer.url, peer.link) = (None, Link::Down);
+                }
+            }
+        }
+    }
+
+    fn next_url<'a>(&self, peer: &'a Peer) -> Option<&'a String> {
+        let is_free = |url: &String| {
+            self.peers
+                .values()
+                .all(|other| other.url.as_ref() != Some(url) || self.has_failed(other))
+        };
+        peer.candidates.iter().find(|url| peer.url.as_ref() != Some(url) && is_free(url))
+    }
+
+    fn has_failed(&self, peer: &Peer) -> bool {
+        let (elapsed, trial) = match peer.link {
+            Link::Up => return false,
+            Link::OneWay => (peer.one_way_for, ONE_WAY_TRIAL),
+            Link::Down => (peer.tried_for, SILENT_TRIAL),
+        };
+        peer.url.as_ref().is_none_or(|url| !peer.candidates.contains(url))
+            || elapsed >= self.settings.election_timeouts(trial)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{INSTANT, at, election_timeouts, keyed, keys, pids, reached, setup};
+
+    const TWO: Pid = Pid::new(2);
+    const THREE: Pid = Pid::new(3);
+
+    fn book(file: Servers, log: Servers) -> AddressBook {
+        let log = Membership { revoked: keys("r"), ..reached(log) };
+        let mut book = AddressBook::new(&setup(1, file), log.into());
+        assert!(book.poll_peers().is_some());
+        book
+    }
+
+    /// Lets time pass. Returns the pids and urls of the peers, or nothing if they have not changed.
+    fn change_after(book: &mut AddressBook, time: Duration) -> String {
+        book.tick(time);
+        let peers = book.poll_peers().into_iter().flat_map(|(peers, _)| peers);
+        peers.map(|(pid, address)| pid.to_string() + &address.url).collect()
+    }
+
+    #[test]
+    fn the_urls_of_file_and_log_are_tried_in_turn() {
+        for (link, trial) in [(Link::Down, SILENT_TRIAL), (Link::OneWay, ONE_WAY_TRIAL)] {
+            let mut book = book(at("af"), at("al"));
+            book.handle_link(TWO, link);
+            for next in ["2l", "2f", "2l"] {
+                assert_eq!(change_after(&mut book, election_timeouts(trial) - INSTANT), "");
+                book.handle_link(TWO, link);
+                assert_eq!(change_after(&mut book, INSTANT), next);
+            }
+        }
+    }
+
+    #[test]
+    fn a_url_gets_a_full_trial_after_its_peer_has_started() {
+        let mut book = book(at("af"), at("al"));
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL) - INSTANT), "");
+        book.handle_link(TWO, Link::OneWay);
+        assert_eq!(change_after(&mut book, election_timeouts(ONE_WAY_TRIAL) - INSTANT), "");
+        assert_eq!(change_after(&mut book, INSTANT), "2l");
+    }
+
+    #[test]
+    fn a_working_url_stays_and_gets_a_full_trial_after_a_disconnect() {
+        let mut book = book(at("af"), at("al"));
+        book.handle_link(TWO, Link::Up);
+        assert_eq!(change_after(&mut book, election_timeouts(100)), "");
+        book.handle_link(TWO, Link::Down);
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL) - INSTANT), "");
+        assert_eq!(change_after(&mut book, INSTANT), "2l");
+    }
+
+    #[test]
+    fn a_url_that_neither_file_nor_log_has_is_dropped_with_its_link() {
+        let mut book = book(at("a"), at("ab"));
+        book.handle_link(TWO, Link::Up);
+        book.handle_membership(&reached(at("ac")).into());
+        assert_eq!(change_after(&mut book, INSTANT), "");
+        book.handle_link(TWO, Link::Down);
+        assert_eq!(change_after(&mut book, INSTANT), "2c");
+    }
+
+    #[test]
+    fn peers_take_turns_with_a_shared_url_and_never_get_the_own_one() {
+        let (mut book, trial) = (book(at("ab"), at("xab")), election_timeouts(SILENT_TRIAL));
+        for next in ["3b", "2b", "3b"] {
+            assert_eq!(change_after(&mut book, trial), next);
+        }
+        book.handle_link(THREE, Link::Up);
+        assert_eq!(change_after(&mut book, trial), "");
+        assert_eq!(book.keys(TWO), None);
+    }
+
+    #[test]
+    fn a_former_server_gives_its_url_to_a_member_once_the_log_is_current() {
+        let mut book = book(at("abcd"), at("ac"));
+        book.handle_caught_up();
+        assert_eq!(book.poll_peers().unwrap().1, [THREE]);
+    }
+
+    #[test]
+    fn members_that_have_swapped_their_urls_keep_those_of_the_file() {
+        let mut book = book(at("abc"), at("acb"));
+        book.handle_caught_up();
+        assert_eq!(change_after(&mut book, INSTANT), "");
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL)), "2c3b");
+    }
+
+    #[test]
+    fn the_file_adds_keys_only_until_the_server_has_caught_up() {
+        let mut book = book(keyed(&["a", "f"]), keyed(&["a", "lm"]));
+        assert_eq!(book.keys(TWO).unwrap(), keys::<Vec<_>>("fl"));
+        book.handle_caught_up();
+        assert_eq!(book.poll_peers().unwrap().0[&TWO].keys, keys("lm"));
+    }
+
+    #[test]
+    fn the_file_adds_no_revoked_key_and_no_key_of_another_server() {
+        for (key, is_accepted) in [("x", true), ("r", false), ("b", false), ("o", false)] {
+            let book = book(keyed(&["o", "b", key]), keyed(&["a", "b"]));
+            assert_eq!(book.keys(THREE).is_some(), is_accepted, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_member_without_keys_in_the_log_keeps_those_of_the_file() {
+        let mut book = book(keyed(&["a", "b", "c"]), keyed(&["", ""]));
+        book.handle_caught_up();
+        assert!(book.pids().eq([TWO]));
+    }
+
+    #[test]
+    fn mismatches_are_the_servers_that_file_and_log_describe_differently() {
+        assert_eq!(book(at("axc"), at("ab")).mismatches(), pids(&[2, 3]));
+        assert_eq!(book(at("a"), at("ab")).mismatches(), [TWO]);
+        assert_eq!(book(at("a"), at("")).mismatches(), []);
+    }
+}

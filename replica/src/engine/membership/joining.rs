@@ -1,0 +1,247 @@
+//! A server without a leader asks the others to let it join, or to bootstrap a cluster with it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::applicants::Applicants;
+use crate::engine::packet::{JoinRequest, JoinResponse, PeerIdentity};
+use crate::engine::settings::{Settings, Setup};
+use crate::engine::timer::Timer;
+use crate::id::MemberId;
+use crate::membership::{Member, Suffrage};
+use crate::status::Problem;
+
+#[derive(Debug)]
+pub(in crate::engine) struct Joining {
+    settings: Settings,
+    me: PeerIdentity,
+    /// The pids in the configuration file, in order.
+    listed: Vec<Pid>,
+    state: State,
+    /// The last message from each listed server, since this one had a leader.
+    heard: BTreeMap<Pid, Heard>,
+    timer: Timer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The server has never belonged to a cluster. If that holds for all listed servers, and they have the same
+    /// list, the one with the lowest pid bootstraps a cluster.
+    MayBootstrap,
+    /// The server waits for an existing cluster.
+    JoinOnly,
+    Joined,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Heard {
+    SameList,
+    OtherList,
+    JoinOnly,
+    Member(JoinResponse),
+}
+
+impl Joining {
+    pub(super) fn new(setup: &Setup, me: PeerIdentity) -> Self {
+        Self {
+            settings: setup.settings.clone(),
+            me,
+            listed: setup.listed.keys().copied().collect(),
+            state: if setup.is_join_only { State::JoinOnly } else { State::MayBootstrap },
+            heard: BTreeMap::new(),
+            timer: Timer::default(),
+        }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.timer.tick(elapsed);
+    }
+
+    pub(super) fn handle_joined(&mut self) {
+        self.state = State::Joined;
+    }
+
+    pub(super) fn handle_leader(&mut self) {
+        self.heard.clear();
+        self.timer = Timer::after(self.settings.election_timeouts(1));
+    }
+
+    pub(super) fn handle_disconnected(&mut self, pid: Pid) {
+        self.heard.remove(&pid);
+    }
+
+    /// Handles the request of another server without a cluster. Returns whether this server would bootstrap a
+    /// cluster with it.
+    pub(super) fn handle_request(&mut self, from: Pid, request: &JoinRequest) -> bool {
+        let heard = match &request.bootstrap {
+            Some(listed) if *listed == self.listed => Heard::SameList,
+            Some(_) => Heard::OtherList,
+            None => Heard::JoinOnly,
+        };
+        self.hear(from, heard);
+        self.leads_bootstrap() && self.heard.get(&from) == Some(&Heard::SameList)
+    }
+
+    /// Returns the answer if the response is a challenge.
+    pub(super) fn handle_response(
+        &mut self,
+        from: Pid,
+        response: JoinResponse,
+    ) -> Option<JoinRequest> {
+        if let JoinResponse::Challenge(challenge) = response {
+            return Some(self.request(Some(challenge)));
+        }
+        self.hear(from, Heard::Member(response));
+        None
+    }
+
+    /// Returns a request for all peers, if one is due.
+    pub(super) fn poll_request(&mut self) -> Option<JoinRequest> {
+        let interval = match self.state {
+            State::Joined => self.settings.election_timeouts(1),
+            State::MayBootstrap | State::JoinOnly => self.settings.heartbeat_interval(),
+        };
+        self.timer.fire(interval).then(|| self.request(None))
+    }
+
+    /// Returns the first members, if this server must bootstrap the cluster now.
+    pub(super) fn poll_bootstrap(
+        &self,
+        applicants: &Applicants,
+    ) -> Option<BTreeMap<MemberId, Member>> {
+        if !self.leads_bootstrap()
+            || !self.others(|heard| heard != Some(Heard::SameList)).is_empty()
+        {
+            return None;
+        }
+        let voter = |&pid: &Pid| {
+            let id =
+                if pid == self.me.pid { self.me.member } else { applicants.verified(pid)?.member };
+            Some((id, Member { pid, suffrage: Suffrage::Voter }))
+        };
+        self.listed.iter().map(voter).collect()
+    }
+
+    /// Returns why this server is not part of the cluster of the others.
+    pub(in crate::engine) fn problem(&self) -> Option<Problem> {
+        let said = |what| Some(self.others(|heard| heard == what)).filter(|pids| !pids.is_empty());
+        let member_said = |response| said(Some(Heard::Member(response)));
+        if self.state == State::Joined {
+            return member_said(JoinResponse::ForeignCluster).map(Problem::ForeignCluster);
+        }
+        let waits_for_cluster =
+            self.state == State::JoinOnly || said(Some(Heard::JoinOnly)).is_some();
+        (member_said(JoinResponse::Pending).map(|_| Problem::Joining))
+            .or_else(|| member_said(JoinResponse::NoLeader).map(|_| Problem::NoLeaderToJoin))
+            .or_else(|| member_said(JoinResponse::NotListed).map(|_| Problem::NotListed))
+            .or_else(|| said(None).map(Problem::Missing))
+            .or_else(|| waits_for_cluster.then_some(Problem::NoClusterToJoin))
+            .or_else(|| said(Some(Heard::OtherList)).map(Problem::OtherConfiguration))
+            .or(Some(Problem::Joining))
+    }
+
+    fn leads_bootstrap(&self) -> bool {
+        self.state == State::MayBootstrap && self.listed.first() == Some(&self.me.pid)
+    }
+
+    fn request(&self, challenge: Option<u64>) -> JoinRequest {
+        let bootstrap = (self.state == State::MayBootstrap).then(|| self.listed.clone());
+        JoinRequest { challenge, bootstrap }
+    }
+
+    fn hear(&mut self, from: Pid, heard: Heard) {
+        if self.listed.contains(&from) {
+            self.heard.insert(from, heard);
+        }
+    }
+
+    /// Returns the other listed servers whose last message satisfies the condition.
+    fn others(&self, condition: impl Fn(Option<Heard>) -> bool) -> Vec<Pid> {
+        let others = self.listed.iter().copied().filter(|pid| *pid != self.me.pid);
+        others.filter(|pid| condition(self.heard.get(pid).copied())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{election_timeouts, peer, pids, setup};
+    use crate::membership::tests::{servers, voters};
+
+    const ALL: &[u32] = &[1, 2, 3];
+
+    fn server(pid: u32) -> Joining {
+        Joining::new(&setup(pid, servers(ALL)), peer(pid, pid.into()))
+    }
+
+    fn hear(joining: &mut Joining, from: u32, list: Option<&[u32]>) -> bool {
+        joining.handle_request(
+            Pid::new(from),
+            &JoinRequest { challenge: None, bootstrap: list.map(pids) },
+        )
+    }
+
+    fn verified(pids: &[u32]) -> Applicants {
+        let mut applicants = Applicants::new(Duration::MAX, fastrand::Rng::with_seed(0));
+        for from in pids.iter().map(|&pid| peer(pid, pid.into())) {
+            let challenge = applicants.handle_request(from, None);
+            applicants.handle_request(from, challenge);
+        }
+        applicants
+    }
+
+    #[test]
+    fn a_bootstrap_needs_all_listed_servers_verified_and_with_the_same_list() {
+        let mut first = server(1);
+        assert_eq!([2, 3, 4].map(|pid| hear(&mut first, pid, Some(ALL))), [true, true, false]);
+        assert_eq!(first.poll_bootstrap(&verified(&[2])), None);
+        assert_eq!(first.poll_bootstrap(&verified(&[2, 3])), Some(voters(ALL).members));
+        for list in [None, Some(&ALL[1..])] {
+            assert!(!hear(&mut first, 3, list));
+            assert_eq!(first.poll_bootstrap(&verified(&[2, 3])), None);
+        }
+    }
+
+    #[test]
+    fn only_the_lowest_pid_bootstraps_and_not_if_it_is_join_only() {
+        let join_only = Setup { is_join_only: true, ..setup(1, servers(ALL)) };
+        for mut joining in [server(2), Joining::new(&join_only, peer(1, 1))] {
+            assert!(!ALL.iter().any(|&pid| hear(&mut joining, pid, Some(ALL))));
+            assert_eq!(joining.poll_bootstrap(&verified(ALL)), None);
+        }
+    }
+
+    #[test]
+    fn a_member_asks_only_after_an_election_timeout_without_a_leader() {
+        let mut joining = server(2);
+        assert_eq!(joining.poll_request().unwrap().bootstrap, Some(pids(ALL)));
+        joining.handle_joined();
+        joining.handle_leader();
+        for expected in [None, Some(JoinRequest { challenge: None, bootstrap: None }), None] {
+            joining.tick(election_timeouts(1) / 2);
+            assert_eq!(joining.poll_request(), expected);
+        }
+    }
+
+    #[test]
+    fn the_problem_follows_the_last_messages() {
+        let mut joining = server(2);
+        hear(&mut joining, 1, Some(&[1, 2]));
+        hear(&mut joining, 3, Some(ALL));
+        assert_eq!(joining.problem(), Some(Problem::OtherConfiguration(pids(&[1]))));
+        hear(&mut joining, 3, None);
+        assert_eq!(joining.problem(), Some(Problem::NoClusterToJoin));
+        joining.handle_disconnected(Pid::new(3));
+        assert_eq!(joining.problem(), Some(Problem::Missing(pids(&[3]))));
+        for (response, problem) in [
+            (JoinResponse::NotListed, Problem::NotListed),
+            (JoinResponse::NoLeader, Problem::NoLeaderToJoin),
+            (JoinResponse::Pending, Problem::Joining),
+        ] {
+            joining.handle_response(Pid::new(1), response);
+            assert_eq!(joining.problem(), Some(problem));
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Chooses the next step towards the target, one server at a time (Ongaro's thesis, §4.1).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft_cluster::Pid;
+
+use crate::id::MemberId;
+use crate::membership::{Member, Membership, Suffrage};
+use crate::status::Waiting;
+
+/// The leader's view of the servers.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub leader: MemberId,
+    /// The members that have written the leader's probe, and still answer.
+    pub fit: BTreeSet<MemberId>,
+    /// The members that are silent, or have not written the probe in time. The others may still become fit.
+    pub unfit: BTreeSet<MemberId>,
+    /// The members that have lost entries, or whose pid a new server has taken.
+    pub lost: BTreeSet<MemberId>,
+    /// The servers that ask to join.
+    pub applicants: BTreeMap<Pid, MemberId>,
+}
+
+/// Returns the membership after the next step, or `None` if the target is reached.
+///
+/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted. Then the
+/// other unlisted servers are removed, the leader last. Each step leaves a quorum of fit voters.
+pub(super) fn next_step(
+    current: &Membership,
+    survey: &Survey,
+) -> Result<Option<Membership>, Waiting> {
+    let mut unlisted: Vec<MemberId> = unlisted(current).collect();
+    unlisted.sort_by_key(|id| (*id == survey.leader, survey.fit.contains(id)));
+    let is_useless = |id: &&MemberId| survey.unfit.contains(id) || !current.is_voter(**id);
+    let next = if let Some(id) = survey.lost.iter().chain(unlisted.iter().filter(is_useless)).next()
+    {
+        without(current, *id)
+    } else if let Some((pid, id)) =
+        missing(current).find_map(|pid| survey.applicants.get_key_value(&pid))
+    {
+        with(current, *id, Member { pid: *pid, suffrage: Suffrage::Learner })
+    } else if let Some(id) = learners(current).find(|id| survey.fit.contains(id)) {
+        with(current, id, Member { suffrage: Suffrage::Voter, ..current.members[&id] })
+    } else {
+        match (waiting(current), unlisted.first()) {
+            (Some(Waiting::ToLeave(_)), Some(id)) => without(current, *id),
+            (Some(Waiting::ToLeave(_)) | None, _) => return Ok(None),
+            (Some(waiting), _) => return Err(waiting),
+        }
+    };
+    let is_fit = |id| survey.fit.contains(&id);
+    if current.has_quorum(is_fit) && next.has_quorum(is_fit) {
+        Ok(Some(next))
+    } else {
+        Err(Waiting::ForQuorum(current.pids(current.voters().filter(|id| !is_fit(*id)))))
+    }
+}
+
+/// Returns what a change waits for, as far as the membership itself shows that.
+pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
+    let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
+    (any(missing(current).collect()).map(Waiting::ToJoin))
+        .or_else(|| any(current.pids(learners(current))).map(Waiting::ToCatchUp))
+        .or_else(|| any(current.leaving.keys().copied().collect()).map(Waiting::ToLeave))
+}
+
+/// Returns the servers of the target that are no members.
+fn missing(current: &Membership) -> impl Iterator<Item = Pid> {
+    current.target.keys().copied().filter(|pid| current.member_at(*pid).is_none())
+}
+
+/// Returns the servers of the target that need a promotion.
+fn learners(current: &Membership) -> impl Iterator<Item = MemberId> {
+    current
+        .target
+        .keys()
+        .filter_map(|pid| current.member_at(*pid))
+        .filter(|id| !current.is_voter(*id))
+}
+
+/// Returns the members that the target does not have.
+fn unlisted(current: &Membership) -> impl Iterator<Item = MemberId> {
+    current.leaving.keys().filter_map(|pid| current.member_at(*pid))
+}
+
+fn with(current: &Membership, id: MemberId, member: Member) -> Membership {
+    let mut next = Membership { version: current.version.wrapping_add(1), ..current.clone() };
+    next.members.insert(id, member);
+    next
+}
+
+fn without(current: &Membership, id: MemberId) -> Membership {
+    let mut next = Membership { version: current.version.wrapping_add(1), ..current.clone() };
+    next.members.remove(&id);
+    next.removed.insert(id);
+    next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::membership::target::with_target;
+    use crate::engine::tests::pids;
+    use crate::membership::tests::{servers, voters};
+
+    fn ids(ids: &[u64]) -> BTreeSet<MemberId> {
+        ids.iter().copied().map(MemberId).collect()
+    }
+
+    /// Returns the view of leader 1, while server 4 asks to join.
+    fn survey(fit: &[u64], unfit: &[u64]) -> Survey {
+        let applicants = [(Pid::new(4), MemberId(4))].into();
+        Survey { leader: MemberId(1), fit: ids(fit), unfit: ids(unfit), lost: ids(&[]), applicants }
+    }
+
+    fn three_towards(target: &[u32]) -> Membership {
+        with_target(&voters(&[1, 2, 3]), servers(target))
+    }
+
+    /// Takes all possible steps. Returns the members after each one, with learners in parentheses, and the obstacle.
+    fn plan(mut current: Membership, mut survey: Survey) -> (String, Option<Waiting>) {
+        let mut steps = Vec::new();
+        while let Ok(Some(next)) = next_step(&current, &survey) {
+            assert!(steps.len() < 10 && next.version == current.version + 1);
+            let name = |id: &MemberId| {
+                if next.is_voter(*id) { id.0.to_string() } else { format!("({})", id.0) }
+            };
+            steps.push(next.members.keys().map(name).collect::<String>());
+            survey.lost.retain(|id| !next.removed.contains(id));
+            current = next;
+        }
+        (steps.join(" "), next_step(&current, &survey).err())
+    }
+
+    #[test]
+    fn a_new_server_learns_and_votes_before_a_fit_one_is_removed() {
+        let steps = plan(three_towards(&[1, 2, 4]), survey(&[1, 2, 3, 4], &[]));
+        assert_eq!(steps, ("123(4) 1234 124".into(), None));
+    }
+
+    #[test]
+    fn an_unfit_server_is_removed_before_its_successor_is_added() {
+        let steps = plan(three_towards(&[1, 2, 4]), survey(&[1, 2, 4], &[3]));
+        assert_eq!(steps, ("12 12(4) 124".into(), None));
+    }
+
+    #[test]
+    fn doubtful_servers_are_removed_first_and_the_leader_last() {
+        let steps = plan(three_towards(&[4]), survey(&[1, 2, 4], &[]));
+        assert_eq!(steps, ("123(4) 1234 124 14 4".into(), None));
+    }
+
+    #[test]
+    fn a_lost_member_is_replaced_under_its_pid() {
+        let applicants = [(Pid::new(3), MemberId(9))].into();
+        let survey = Survey { lost: ids(&[3]), applicants, ..survey(&[1, 2, 9], &[]) };
+        assert_eq!(plan(voters(&[1, 2, 3]), survey), ("12 12(9) 129".into(), None));
+    }
+
+    #[test]
+    fn fit_voters_stay_until_their_successors_vote() {
+        let steps = |target| plan(three_towards(target), survey(&[1, 2, 3], &[]));
+        assert_eq!(steps(&[1, 2, 5]), (String::new(), Some(Waiting::ToJoin(pids(&[5])))));
+        assert_eq!(steps(&[1, 2, 4]), ("123(4)".into(), Some(Waiting::ToCatchUp(pids(&[4])))));
+    }
+
+    #[test]
+    fn an_unlisted_learner_is_removed_at_once() {
+        let learner = Member { pid: Pid::new(3), suffrage: Suffrage::Learner };
+        let current = with(&three_towards(&[1, 2, 5]), MemberId(3), learner);
+        assert_eq!(plan(current, survey(&[1, 2, 3], &[])).0, "12");
+    }
+
+    #[test]
+    fn a_step_needs_a_fit_quorum_before_and_after_it() {
+        let waits = (String::new(), Some(Waiting::ForQuorum(pids(&[2]))));
+        assert_eq!(plan(three_towards(&[1, 2]), survey(&[1, 3], &[2])), waits);
+        assert_eq!(plan(with_target(&voters(&[1, 2]), servers(&[1])), survey(&[1], &[2])), waits);
+    }
+}

@@ -1,0 +1,255 @@
+//! Collects the evidence that a leader needs for each step of a membership change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::applicants::Applicants;
+use super::plan::{Survey, next_step};
+use crate::consensus::Raft;
+use crate::engine::settings::Settings;
+use crate::id::LogId;
+use crate::membership::Membership;
+use crate::status::Waiting;
+
+/// For how many election timeouts a probe counts as recent: at first, and at most.
+const MIN_LIFETIME: u32 = 4;
+const MAX_LIFETIME: u32 = 128;
+
+/// Allows a step only if a quorum of the next voters has written a *probe*: a recent entry of this leader.
+/// Heartbeats are no evidence, since a server whose disk hangs answers them too.
+#[derive(Debug)]
+pub(super) struct Reconfigurer {
+    settings: Settings,
+    probe: Option<Probe>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    entry: LogId,
+    age: Duration,
+    lifetime: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Done,
+    Wait(Waiting),
+    /// Append an empty entry, and pass it to [`Reconfigurer::handle_probe`].
+    Probe,
+    /// Append this membership, and pass its entry to [`Reconfigurer::handle_step`].
+    Step(Membership),
+}
+
+impl Reconfigurer {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self { settings, probe: None }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        if let Some(probe) = &mut self.probe {
+            probe.age += elapsed;
+        }
+    }
+
+    /// Notes a new probe. It lives twice as long as an expired one, so slow servers pass in the end.
+    pub(super) fn handle_probe(&mut self, entry: LogId) {
+        let [min, max] =
+            [MIN_LIFETIME, MAX_LIFETIME].map(|count| self.settings.election_timeouts(count));
+        let expired = self.probe.filter(|probe| probe.age >= probe.lifetime && probe.age < max);
+        let lifetime = expired.map_or(min, |probe| max.min(2 * probe.lifetime));
+        self.probe = Some(Probe { entry, age: Duration::ZERO, lifetime });
+    }
+
+    /// Notes a step. Its entry is the probe for the next step.
+    pub(super) fn handle_step(&mut self, entry: LogId) {
+        self.probe = self.probe.map(|probe| Probe { entry, age: Duration::ZERO, ..probe });
+    }
+
+    /// Forgets the probe, since there is nothing to do.
+    pub(super) fn handle_done(&mut self) {
+        self.probe = None;
+    }
+
+    /// Returns what a leader does next.
+    pub(super) fn decide(&self, raft: &Raft, applicants: &Applicants) -> Decision {
+        let current = raft.log().membership();
+        let has_loss = raft.progress().any(|(_, progress)| progress.has_lost_entries());
+        if current.has_reached_target() && applicants.is_empty() && !has_loss {
+            return Decision::Done;
+        }
+        let probe = self.probe.filter(|Probe { entry, .. }| {
+            entry.term == raft.term() && entry.index >= raft.log().membership_index()
+        });
+        match (next_step(current, &self.survey(raft, applicants, probe)), probe) {
+            (Ok(None), _) => Decision::Done,
+            (Ok(Some(next)), Some(probe)) if probe.age < probe.lifetime => Decision::Step(next),
+            (Err(waiting), Some(_)) => Decision::Wait(waiting),
+            (Ok(Some(_)) | Err(_), _) => Decision::Probe,
+        }
+    }
+
+    fn survey(&self, raft: &Raft, applicants: &Applicants, probe: Option<Probe>) -> Survey {
+        let (current, leader) = (raft.log().membership(), raft.id());
+        let applicant = |pid| {
+            let is_new = |id| !current.members.contains_key(&id) && !current.removed.contains(&id);
+            applicants.verified(pid).filter(|applicant| is_new(applicant.member))
+        };
+        let [mut fit, mut unfit, mut lost] = [const { BTreeSet::new() }; 3];
+        let has_probe = |durable| probe.is_some_and(|probe| durable >= probe.entry.index);
+        let is_late = probe.is_some_and(|probe| probe.age >= probe.lifetime / 2);
+        fit.extend(has_probe(raft.durable()).then_some(leader));
+        for (id, progress) in raft.progress() {
+            let silent_for = progress.since_last_contact();
+            let is_silent = silent_for >= self.settings.peer_timeout();
+            // The new server has answered a challenge that was made after the old one fell silent.
+            let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
+            let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
+            if is_replaced || progress.has_lost_entries() {
+                lost.insert(id);
+            } else if !is_silent && has_probe(progress.matched()) {
+                fit.insert(id);
+            } else if is_silent || is_late {
+                unfit.insert(id);
+            }
+        }
+        let applicants: BTreeMap<_, _> =
+            current.target.keys().filter_map(|&pid| Some((pid, applicant(pid)?.member))).collect();
+        Survey { leader, fit, unfit, lost, applicants }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::{Body, Message};
+    use crate::engine::membership::target::with_target;
+    use crate::engine::tests::{election_timeouts, flush, leader, peer, pids};
+    use crate::entry::{Payload, Timestamp};
+    use crate::id::MemberId;
+    use crate::membership::tests::{servers, voters};
+
+    /// The leader of the voters 1, 2 and 3.
+    struct Leader {
+        raft: Raft,
+        reconfigurer: Reconfigurer,
+        applicants: Applicants,
+    }
+
+    impl Leader {
+        fn towards(target: &[u32]) -> Self {
+            Self {
+                raft: leader(with_target(&voters(&[1, 2, 3]), servers(target))),
+                reconfigurer: Reconfigurer::new(Settings::default()),
+                applicants: Applicants::new(Duration::MAX, fastrand::Rng::with_seed(0)),
+            }
+        }
+
+        fn decide(&self) -> Decision {
+            self.reconfigurer.decide(&self.raft, &self.applicants)
+        }
+
+        fn removes(&self, member: u64) -> bool {
+            matches!(self.decide(), Decision::Step(next) if next.removed.contains(&MemberId(member)))
+        }
+
+        fn probe(&mut self) {
+            assert_eq!(self.decide(), Decision::Probe);
+            self.raft.propose(Payload::Noop, Timestamp(0));
+            self.reconfigurer.handle_probe(self.raft.log().last());
+        }
+
+        fn acknowledge(&mut self, member: u64, durable: LogId) {
+            let body = Body::AppendEntriesResponse { received: durable.index, durable };
+            self.raft.handle_message(MemberId(member), Message { term: 1, body });
+            flush(&mut self.raft);
+        }
+
+        fn replicate_to(&mut self, member: u64) {
+            self.acknowledge(member, LogId::default());
+            self.acknowledge(member, self.raft.log().last());
+        }
+
+        /// Lets election timeouts pass, in which some members answer without writing anything.
+        fn wait(&mut self, count: u32, answering: &[u64]) {
+            for _ in 0..count {
+                self.raft.tick(election_timeouts(1));
+                self.reconfigurer.tick(election_timeouts(1));
+                self.applicants.tick(election_timeouts(1));
+                answering.iter().for_each(|&id| self.acknowledge(id, LogId::default()));
+            }
+        }
+
+        fn verify_as_server_3(&mut self, member: u64) {
+            let challenge = self.applicants.handle_request(peer(3, member), None);
+            self.applicants.handle_request(peer(3, member), challenge);
+        }
+    }
+
+    #[test]
+    fn a_step_waits_until_the_next_quorum_has_written_a_probe_and_still_answers() {
+        let (mut leader, waits) =
+            (Leader::towards(&[1, 2]), Decision::Wait(Waiting::ForQuorum(pids(&[2]))));
+        leader.replicate_to(2);
+        leader.probe();
+        leader.replicate_to(3);
+        assert_eq!(leader.decide(), waits);
+        leader.replicate_to(2);
+        assert!(leader.removes(3));
+        leader.wait(2, &[3]);
+        assert_eq!(leader.decide(), waits);
+    }
+
+    #[test]
+    fn each_probe_lives_twice_as_long_as_the_expired_one_up_to_a_limit() {
+        let mut leader = Leader::towards(&[1, 2]);
+        for lifetime in [4, 8, 16, 32, 64, 128, 4] {
+            leader.probe();
+            leader.replicate_to(2);
+            leader.wait(lifetime - 1, &[2]);
+            assert!(leader.removes(3));
+            leader.wait(1, &[2]);
+        }
+    }
+
+    #[test]
+    fn a_probe_of_another_term_membership_or_change_is_no_evidence() {
+        let mut leader = Leader::towards(&[1, 2]);
+        leader.replicate_to(2);
+        for (term, index) in [(0, 1), (1, 0)] {
+            leader.reconfigurer.handle_probe(LogId { term, index });
+            assert_eq!(leader.decide(), Decision::Probe);
+        }
+        leader.wait(MIN_LIFETIME, &[2]);
+        leader.reconfigurer.handle_step(leader.raft.log().last());
+        assert!(leader.removes(3));
+        leader.reconfigurer.handle_done();
+        assert_eq!(leader.decide(), Decision::Probe);
+    }
+
+    #[test]
+    fn a_member_that_answers_but_does_not_write_becomes_unfit() {
+        let mut leader = Leader::towards(&[1, 2, 4]);
+        leader.probe();
+        leader.replicate_to(2);
+        for is_unfit in [false, true] {
+            leader.wait(1, &[2, 3]);
+            assert_eq!(leader.removes(3), is_unfit);
+        }
+    }
+
+    #[test]
+    fn a_member_is_replaced_only_by_a_new_id_that_was_challenged_during_its_silence() {
+        let mut leader = Leader::towards(&[1, 2, 3]);
+        leader.verify_as_server_3(8);
+        assert_eq!(leader.decide(), Decision::Done, "the member is not silent");
+        leader.wait(1, &[2, 3]);
+        leader.wait(2, &[2]);
+        assert_eq!(leader.decide(), Decision::Done, "the member has answered after the challenge");
+        leader.verify_as_server_3(2);
+        assert_eq!(leader.decide(), Decision::Done, "the id is not new");
+        leader.verify_as_server_3(9);
+        leader.probe();
+        leader.replicate_to(2);
+        assert!(leader.removes(3));
+    }
+}

@@ -1,0 +1,105 @@
+//! The work that the engine hands out, and the reports that it gets back.
+
+use std::io;
+
+use bytes::Bytes;
+use raft_cluster::Pid;
+
+use super::calls::{CallError, CallId};
+use super::packet::{Chunk, ChunkResult, Packet};
+use crate::entry::{HardState, LogEntry};
+use crate::event::Event;
+use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
+use crate::machine::{Applied, CapturedSnapshot, StoredSnapshot};
+use crate::membership::Servers;
+
+/// The result of a turn. Each list is in order.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// The new peers of the transport, without this server.
+    pub peers: Option<Servers>,
+    /// Packets, each with the peer that gets it next.
+    pub packets: Vec<(Pid, Packet)>,
+    pub log: Vec<LogJob>,
+    pub apply: Vec<ApplyJob>,
+    pub snapshots: Vec<SnapshotJob>,
+    /// The reads up to this number may run.
+    pub ready_reads: u64,
+    pub replies: Vec<(CallId, Result<(), CallError>)>,
+    pub events: Vec<Event>,
+}
+
+#[derive(Debug)]
+pub(crate) enum LogJob {
+    Write(LogWrite),
+    /// Deletes the entries that a durable snapshot replaces.
+    Compact(LogId),
+    /// Deletes the files of former members, since this one is a voter of the cluster.
+    DeleteFormerFiles(ClusterId),
+    /// Makes the next process start as a new member.
+    Retire,
+}
+
+#[derive(Debug)]
+pub(crate) struct LogWrite {
+    pub number: u64,
+    pub cluster: ClusterId,
+    pub state: HardState,
+    pub entries: Vec<LogEntry>,
+    /// Packets to send when the write is durable.
+    pub then: Vec<(Pid, Packet)>,
+    /// The engine itself waits for the write, and not only the receivers of the packets.
+    pub is_awaited: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum ApplyJob {
+    Apply(Vec<LogEntry>),
+    Capture,
+    Restore(StoredSnapshot),
+}
+
+#[derive(Debug)]
+pub(crate) enum SnapshotJob {
+    Write(CapturedSnapshot),
+    ReadChunk { to: MemberId, chunk: Chunk, length: u64 },
+    WriteChunk { from: MemberId, chunk: Chunk, data: Bytes },
+}
+
+/// The result of a job.
+#[derive(Debug)]
+pub(crate) enum Report {
+    /// All writes up to this number are durable.
+    Written {
+        number: u64,
+        is_awaited: bool,
+    },
+    /// A write has failed, and the worker tries it again.
+    WriteDelayed(io::Error),
+    Retired,
+    Applied(Applied),
+    Snapshot(SnapshotReport),
+}
+
+#[derive(Debug)]
+pub(crate) enum SnapshotReport {
+    Captured(CapturedSnapshot),
+    Written(io::Result<SnapshotId>),
+    ChunkRead { to: MemberId, chunk: Chunk, data: io::Result<Bytes> },
+    ChunkWritten { from: MemberId, chunk: Chunk, result: io::Result<Receipt> },
+}
+
+#[derive(Debug)]
+pub(crate) enum Receipt {
+    /// There is nothing to install.
+    Respond(ChunkResult),
+    /// The whole snapshot is checked and durable.
+    Complete(StoredSnapshot),
+}
+
+impl Report {
+    /// Returns whether the engine needs a turn now. `Applied` is urgent too while reads wait.
+    pub(crate) fn is_urgent(&self) -> bool {
+        !matches!(self, Self::Written { is_awaited: false, .. } | Self::Applied(_))
+    }
+}

@@ -1,0 +1,305 @@
+//! The session of this process, and its commands until they are committed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::encoding::Slice;
+use crate::engine::packet::{Commands, Proposal, Retransmit};
+use crate::engine::settings::Settings;
+use crate::engine::timer::Timer;
+use crate::entry::{ENTRY_OVERHEAD, OpenSession};
+use crate::id::SessionId;
+use crate::machine::Sessions;
+
+/// Sends commands to the leader with a sliding window. It retransmits only when the leader reports a gap
+/// (go-back-N).
+#[derive(Debug)]
+pub(in crate::engine) struct Proposer {
+    settings: Settings,
+    session: SessionId,
+    state: State,
+    /// The sequence number of the last committed command.
+    committed: u64,
+    /// The commands after it.
+    pending: VecDeque<Bytes>,
+    /// How many of them were sent.
+    sent: usize,
+    in_flight_bytes: usize,
+    attempt: u64,
+    /// This process has the responses up to this sequence number.
+    answered: u64,
+    /// The term of the leader that got the last proposal.
+    term: u64,
+    /// Expires if nothing is committed for a while.
+    timer: Timer,
+}
+
+#[derive(Debug)]
+enum State {
+    Opening(OpenSession),
+    /// The log says that this process has the responses up to `acknowledged`.
+    Open {
+        acknowledged: u64,
+    },
+    /// Commands never change their session, since they may have been applied.
+    Ended,
+}
+
+impl Proposer {
+    pub(in crate::engine) fn new(open: OpenSession, settings: Settings) -> Self {
+        Self {
+            settings,
+            session: open.session,
+            state: State::Opening(open),
+            committed: 0,
+            pending: VecDeque::new(),
+            sent: 0,
+            in_flight_bytes: 0,
+            attempt: 0,
+            answered: 0,
+            term: 0,
+            timer: Timer::default(),
+        }
+    }
+
+    pub(in crate::engine) fn session(&self) -> SessionId {
+        self.session
+    }
+
+    pub(in crate::engine) fn has_ended(&self) -> bool {
+        matches!(self.state, State::Ended)
+    }
+
+    /// Returns how many commands are not committed.
+    pub(in crate::engine) fn pending(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(in crate::engine) fn push(&mut self, command: Bytes) {
+        self.pending.push_back(command);
+    }
+
+    pub(in crate::engine) fn tick(&mut self, elapsed: Duration) {
+        self.timer.tick(elapsed);
+    }
+
+    pub(in crate::engine) fn handle_answered(&mut self, sequence: u64) {
+        self.answered = sequence;
+    }
+
+    /// Takes the sessions after the last committed entry.
+    pub(in crate::engine) fn handle_committed(&mut self, sessions: &Sessions) {
+        let proposed = self.committed + self.pending.len() as u64;
+        match (sessions.get(self.session), &mut self.state) {
+            (Some(session), State::Opening(_) | State::Open { .. }) if session.last <= proposed => {
+                self.state = State::Open { acknowledged: session.acknowledged };
+                (self.committed..session.last).for_each(|_| self.commit_next());
+            }
+            (None, State::Opening(open)) => {
+                let current = sessions.of(self.session.member).map(|session| session.id);
+                if std::mem::replace(&mut open.replaces, current) != current {
+                    self.timer = Timer::default();
+                }
+            }
+            _ => self.state = State::Ended,
+        }
+    }
+
+    fn commit_next(&mut self) {
+        self.committed += 1;
+        if let Some(command) = self.pending.pop_front().filter(|_| self.sent > 0) {
+            self.sent -= 1;
+            self.in_flight_bytes -= size(&command);
+        }
+        // The next command usually acknowledges the responses, which saves an entry.
+        self.timer = Timer::after(match self.sent {
+            0 => self.settings.peer_timeout(),
+            _ => self.settings.heartbeat_interval(),
+        });
+    }
+
+    pub(in crate::engine) fn handle_retransmit(&mut self, request: Retransmit) {
+        if (request.session, request.attempt) != (self.session, self.attempt) {
+            return;
+        }
+        let arrived = usize::try_from(request.last.saturating_sub(self.committed));
+        self.attempt += 1;
+        self.sent = self.sent.min(arrived.unwrap_or(usize::MAX));
+        self.in_flight_bytes = self.pending.range(..self.sent).map(size).sum();
+    }
+
+    /// Returns the next proposal for the leader of a term.
+    pub(in crate::engine) fn poll_proposal(&mut self, term: u64) -> Option<Proposal> {
+        let is_due = std::mem::replace(&mut self.term, term) != term || self.timer.has_expired();
+        let proposal = match &self.state {
+            State::Opening(open) if is_due => Proposal::OpenSession(open.clone()),
+            &State::Open { acknowledged } => {
+                let commands = self.next_commands();
+                if !commands.commands.is_empty() || is_due && self.sent > 0 {
+                    Proposal::Commands(commands)
+                } else if is_due && acknowledged < self.answered {
+                    Proposal::Acknowledge { session: self.session, sequence: self.answered }
+                } else {
+                    return None;
+                }
+            }
+            State::Opening(_) | State::Ended => return None,
+        };
+        self.timer = Timer::after(self.settings.heartbeat_interval());
+        Some(proposal)
+    }
+
+    /// Takes the unsent commands that fit into one packet and into the window. A larger command travels alone.
+    fn next_commands(&mut self) -> Commands {
+        let previous = self.committed + self.sent as u64;
+        let (mut commands, mut packet_bytes) = (Vec::new(), 0);
+        for command in self.pending.range(self.sent..) {
+            let fits = |used, limit| used == 0 || used + size(command) <= limit;
+            if !fits(packet_bytes, self.settings.raft.max_append_bytes)
+                || !fits(self.in_flight_bytes, self.settings.raft.max_inflight_bytes)
+            {
+                break;
+            }
+            packet_bytes += size(command);
+            self.in_flight_bytes += size(command);
+            commands.push(Slice(command.clone()));
+        }
+        self.sent += commands.len();
+        let Self { session, attempt, answered: acknowledged, .. } = *self;
+        Commands { session, attempt, previous, acknowledged, commands }
+    }
+}
+
+fn size(command: &Bytes) -> usize {
+    ENTRY_OVERHEAD + command.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::election_timeouts;
+    use crate::entry::{Command, Payload};
+    use crate::id::MemberId;
+    use crate::membership::tests::voters;
+
+    const OWN: SessionId = SessionId { member: MemberId(1), nonce: 7 };
+    const OTHER: SessionId = SessionId { nonce: 8, ..OWN };
+
+    fn opening(session: SessionId, replaces: Option<SessionId>) -> OpenSession {
+        OpenSession { session, replaces, key: None }
+    }
+
+    /// Returns the table after a session has committed `count` commands.
+    fn committed(session: SessionId, count: u64) -> Sessions {
+        let mut sessions = Sessions::default();
+        sessions.apply(&Payload::Membership(voters(&[1]).into()));
+        sessions.apply(&Payload::OpenSession(opening(session, None).into()));
+        for sequence in 1..=count {
+            sessions.apply(&Payload::Command(Command {
+                session,
+                sequence,
+                acknowledged: 0,
+                bytes: "".into(),
+            }));
+        }
+        sessions
+    }
+
+    /// Returns an open session with commands. Two of them fit into a packet, and three into the window.
+    fn proposer(commands: usize) -> Proposer {
+        let mut settings = Settings::default();
+        settings.raft.max_append_bytes = 2 * (ENTRY_OVERHEAD + 50);
+        settings.raft.max_inflight_bytes = 3 * (ENTRY_OVERHEAD + 50);
+        let mut proposer = Proposer::new(opening(OWN, None), settings);
+        (0..commands).for_each(|_| proposer.push(vec![0; 50].into()));
+        proposer.handle_committed(&committed(OWN, 0));
+        proposer
+    }
+
+    /// Returns the previous sequence number and the number of commands of each packet.
+    fn packets(proposer: &mut Proposer, term: u64) -> Vec<(u64, usize)> {
+        let summarize = |proposal| match proposal {
+            Proposal::Commands(Commands { previous, commands, .. }) => (previous, commands.len()),
+            other => panic!("unexpected {other:?}"),
+        };
+        std::iter::from_fn(|| proposer.poll_proposal(term)).take(10).map(summarize).collect()
+    }
+
+    #[test]
+    fn commands_wait_for_the_opening_which_names_the_current_session() {
+        let mut proposer = Proposer::new(opening(OWN, None), Settings::default());
+        let open = |replaces| Some(Proposal::OpenSession(opening(OWN, replaces)));
+        proposer.push("".into());
+        assert_eq!(proposer.poll_proposal(1), open(None));
+        for expected in [open(Some(OTHER)), None] {
+            proposer.handle_committed(&committed(OTHER, 5));
+            assert_eq!(proposer.poll_proposal(1), expected);
+        }
+        proposer.tick(election_timeouts(1));
+        assert_eq!(proposer.poll_proposal(1), open(Some(OTHER)));
+    }
+
+    #[test]
+    fn the_window_slides_with_each_commit_and_a_large_command_travels_alone() {
+        let mut proposer = proposer(5);
+        proposer.push(vec![0; 1_000].into());
+        assert_eq!(packets(&mut proposer, 1), [(0, 2), (2, 1)]);
+        for (count, previous, pending) in [(1, 3, 5), (4, 4, 2), (5, 5, 1)] {
+            proposer.handle_committed(&committed(OWN, count));
+            assert_eq!(
+                (packets(&mut proposer, 1), proposer.pending()),
+                (vec![(previous, 1)], pending)
+            );
+        }
+    }
+
+    #[test]
+    fn a_timeout_or_a_new_leader_causes_only_a_probe() {
+        let mut proposer = proposer(2);
+        packets(&mut proposer, 1);
+        assert_eq!(packets(&mut proposer, 2), [(2, 0)]);
+        proposer.handle_committed(&committed(OWN, 1));
+        proposer.tick(election_timeouts(1));
+        assert_eq!(packets(&mut proposer, 2), [(2, 0)]);
+    }
+
+    #[test]
+    fn a_gap_causes_one_retransmission_of_the_uncommitted_commands() {
+        let mut proposer = proposer(3);
+        packets(&mut proposer, 1);
+        for (session, expected) in [(OTHER, vec![]), (OWN, vec![(1, 2)]), (OWN, vec![])] {
+            proposer.handle_retransmit(Retransmit { session, attempt: 0, last: 1 });
+            assert_eq!(packets(&mut proposer, 1), expected);
+        }
+        proposer.handle_retransmit(Retransmit { session: OWN, attempt: 1, last: 0 });
+        proposer.handle_committed(&committed(OWN, 2));
+        assert_eq!(packets(&mut proposer, 1), [(2, 1)]);
+    }
+
+    #[test]
+    fn an_idle_proposer_acknowledges_its_responses_until_the_log_has_that() {
+        let (mut proposer, mut sessions) = (proposer(1), committed(OWN, 1));
+        packets(&mut proposer, 1);
+        proposer.handle_committed(&sessions);
+        proposer.handle_answered(1);
+        for expected in [None, Some(Proposal::Acknowledge { session: OWN, sequence: 1 })] {
+            proposer.tick(election_timeouts(1));
+            assert_eq!(proposer.poll_proposal(1), expected);
+        }
+        sessions.apply(&Payload::Acknowledge { session: OWN, sequence: 1 });
+        proposer.handle_committed(&sessions);
+        assert_eq!(proposer.poll_proposal(2), None);
+    }
+
+    #[test]
+    fn a_session_ends_for_good_if_another_process_replaces_or_uses_it() {
+        for sessions in [committed(OTHER, 0), committed(OWN, 2)] {
+            let mut proposer = proposer(1);
+            proposer.handle_committed(&sessions);
+            proposer.handle_committed(&committed(OWN, 0));
+            assert!(proposer.has_ended() && proposer.poll_proposal(1).is_none());
+        }
+    }
+}

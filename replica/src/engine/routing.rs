@@ -1,0 +1,284 @@
+//! Addresses, forwards and admits packets.
+
+mod routes;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use self::routes::Routes;
+use super::packet::{Content, Eviction, JoinResponse, Packet, PeerIdentity};
+use super::settings::Settings;
+use crate::consensus::{Body, Message, Raft};
+use crate::entry::Timestamp;
+use crate::id::{ClusterId, MemberId};
+use crate::membership::{Key, Membership};
+
+/// The only way in and out for packets. The other parts see no packet for another member. From outside the cluster,
+/// they see only join requests and their responses.
+#[derive(Debug)]
+pub(super) struct Router {
+    me: PeerIdentity,
+    cluster: Option<ClusterId>,
+    wall_clock: Timestamp,
+    /// The pid of each member that the log names, or that has sent a packet.
+    pids: BTreeMap<MemberId, Pid>,
+    routes: Routes,
+    outgoing: Vec<(Pid, Packet)>,
+}
+
+/// The peer that has delivered a packet, and the keys that the transport accepts from it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Neighbor<'a> {
+    pub pid: Pid,
+    pub keys: &'a [Key],
+}
+
+impl Router {
+    pub(super) fn new(me: PeerIdentity, cluster: Option<ClusterId>, settings: Settings) -> Self {
+        let (pids, routes) = (BTreeMap::from([(me.member, me.pid)]), Routes::new(settings));
+        Self { me, cluster, wall_clock: Timestamp::default(), pids, routes, outgoing: Vec::new() }
+    }
+
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    pub(super) fn pid_of(&self, member: MemberId) -> Option<Pid> {
+        self.pids.get(&member).copied()
+    }
+
+    /// Returns the current and former members with this pid.
+    pub(super) fn members_at(&self, pid: Pid) -> impl Iterator<Item = MemberId> {
+        self.pids.iter().filter(move |(_, other)| **other == pid).map(|(id, _)| *id)
+    }
+
+    /// Returns whether packets reach a server, directly or through others.
+    pub(super) fn reaches(&self, pid: Pid) -> bool {
+        pid == self.me.pid || self.routes.reaches(pid)
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
+        self.wall_clock = wall_clock;
+        self.routes.tick(elapsed);
+    }
+
+    pub(super) fn handle_connected(&mut self, pid: Pid) {
+        self.routes.connect(pid);
+    }
+
+    pub(super) fn handle_disconnected(&mut self, pid: Pid) {
+        self.routes.disconnect(pid);
+    }
+
+    pub(super) fn handle_membership(&mut self, membership: &Membership) {
+        for (id, member) in &membership.members {
+            self.cluster.get_or_insert(membership.cluster);
+            self.pids.insert(*id, member.pid);
+        }
+    }
+
+    /// Returns the packet if this member must handle it. Otherwise forwards, rejects or drops it.
+    pub(super) fn admit(&mut self, via: Neighbor, packet: Packet, raft: &Raft) -> Option<Packet> {
+        let revoked = &raft.log().membership().revoked;
+        if packet.from.pid == self.me.pid
+            || packet.relayed_keys.iter().any(|key| revoked.contains(key))
+        {
+            return None;
+        }
+        self.routes.learn(&packet, via.pid);
+        let is_for_me = packet.to == self.me.pid && packet.to_member == Some(self.me.member);
+        if self.cluster.is_none() && is_for_me && proves_membership(&packet.content) {
+            self.cluster = packet.cluster;
+        }
+        if !self.admits_sender(&packet, raft.committed_membership()) {
+            return None;
+        }
+        if packet.to != self.me.pid {
+            self.forward(via, packet);
+            return None;
+        }
+        match packet.content {
+            Content::JoinRequest(_) => self.forward_to_leader(via, &packet, raft),
+            _ if !is_for_me => return None,
+            Content::JoinResponse(_) => {}
+            _ => _ = self.pids.entry(packet.from.member).or_insert(packet.from.pid),
+        }
+        Some(packet)
+    }
+
+    /// Returns whether the sender may send this packet. Tells removed members and foreign servers why not.
+    fn admits_sender(&mut self, packet: &Packet, committed: &Membership) -> bool {
+        let is_removed = committed.removed.contains(&packet.from.member);
+        let is_same_cluster = self.cluster.zip(packet.cluster).map(|(own, other)| own == other);
+        let rejection = match (&packet.content, is_same_cluster) {
+            (Content::JoinResponse(_), _) => return !is_removed,
+            // Two removed members must not answer each other forever.
+            (Content::Evict(_), _) if is_removed => return false,
+            _ if is_removed => Content::Evict(Eviction::Removed),
+            (_, Some(false)) => Content::JoinResponse(JoinResponse::ForeignCluster),
+            (_, Some(true)) | (Content::JoinRequest(_), None) => return true,
+            (_, None) => return false,
+        };
+        self.respond(packet.from, rejection);
+        false
+    }
+
+    /// Forwards a join request, since its sender may not know the leader.
+    fn forward_to_leader(&mut self, via: Neighbor, packet: &Packet, raft: &Raft) {
+        let leader = raft.leader().and_then(|leader| self.pid_of(leader));
+        if let Some(to) = leader.filter(|pid| *pid != self.me.pid && via.pid == packet.from.pid) {
+            self.forward(via, Packet { to, ..packet.clone() });
+        }
+    }
+
+    fn forward(&mut self, via: Neighbor, mut packet: Packet) {
+        packet.relays.push(self.me.pid);
+        packet.relayed_keys.extend_from_slice(via.keys);
+        self.outgoing.extend(self.route(packet));
+    }
+
+    pub(super) fn send(&mut self, to: MemberId, content: Content) {
+        self.outgoing.extend(self.prepare(to, content));
+    }
+
+    pub(super) fn respond(&mut self, to: PeerIdentity, content: Content) {
+        self.outgoing.extend(self.route(self.packet(to.pid, Some(to.member), content)));
+    }
+
+    /// Sends to any member that runs as this pid.
+    pub(super) fn send_to_pid(&mut self, to: Pid, content: Content) {
+        self.outgoing.extend(self.route(self.packet(to, None, content)));
+    }
+
+    /// Returns the packets that [`send`](Self::send) would send.
+    pub(super) fn prepare(&self, to: MemberId, content: Content) -> Vec<(Pid, Packet)> {
+        let pid = self.pid_of(to).filter(|pid| *pid != self.me.pid);
+        pid.map_or_else(Vec::new, |pid| self.route(self.packet(pid, Some(to), content)))
+    }
+
+    pub(super) fn poll_packets(&mut self) -> Vec<(Pid, Packet)> {
+        std::mem::take(&mut self.outgoing)
+    }
+
+    fn packet(&self, to: Pid, to_member: Option<MemberId>, content: Content) -> Packet {
+        let Self { cluster, me: from, wall_clock: clock, .. } = *self;
+        let (relays, relayed_keys) = (Vec::new(), Vec::new());
+        Packet { cluster, from, to, to_member, clock, relays, relayed_keys, content }
+    }
+
+    /// Returns a copy of the packet for each next hop.
+    fn route(&self, mut packet: Packet) -> Vec<(Pid, Packet)> {
+        let hops = self.routes.next_hops(&packet);
+        if hops.len() > 1 {
+            // None of them needs a copy from another one.
+            packet.relays.extend(&hops);
+        }
+        let copies = std::iter::repeat_n(packet, hops.len());
+        hops.into_iter().zip(copies).collect()
+    }
+}
+
+/// Returns whether a server sends this only to members that its log names.
+///
+/// A vote request counts too. Otherwise a cluster would stop if its first leader failed before all servers had
+/// the first entry.
+fn proves_membership(content: &Content) -> bool {
+    use Body::{AppendEntries, Heartbeat, RequestVote};
+    matches!(
+        content,
+        Content::Raft(Message {
+            body: AppendEntries { .. } | Heartbeat { .. } | RequestVote { .. },
+            ..
+        }) | Content::Evict(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::Log;
+    use crate::engine::packet::JoinRequest;
+    use crate::engine::tests::{follower, keys, peer, pids};
+    use crate::id::LogId;
+    use crate::membership::tests::voters;
+
+    const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
+    const JOIN: Content = Content::JoinRequest(JoinRequest { challenge: None, bootstrap: None });
+    const ORDINARY: Content = Content::Checksums(Vec::new());
+    const EVICT: Content = Content::Evict(Eviction::Removed);
+
+    /// Returns a packet from server 2 to member 1.
+    fn packet(cluster: Option<ClusterId>, from: u64, content: Content) -> Packet {
+        Router::new(peer(2, from), cluster, Settings::default()).packet(
+            Pid::new(1),
+            Some(MemberId(1)),
+            content,
+        )
+    }
+
+    /// Returns whether member 1 handles a packet, and what it sends. Member 9 is removed, and key "r" is revoked.
+    fn admit(cluster: Option<ClusterId>, packet: Packet) -> (bool, Option<Packet>) {
+        let membership =
+            Membership { removed: [MemberId(9)].into(), revoked: keys("r"), ..voters(&[1, 2, 3]) };
+        let raft = follower(Log::after(LogId::default(), Timestamp(0), membership.into()));
+        let mut router = Router::new(peer(1, 1), cluster, Settings::default());
+        router.handle_connected(Pid::new(3));
+        let via = Neighbor { pid: Pid::new(2), keys: &keys::<Vec<_>>("b") };
+        (
+            router.admit(via, packet, &raft).is_some(),
+            router.poll_packets().pop().map(|(_, packet)| packet),
+        )
+    }
+
+    #[test]
+    fn servers_outside_the_cluster_can_only_ask_to_join() {
+        let foreign = Content::JoinResponse(JoinResponse::ForeignCluster);
+        for (cluster, from, content, expected) in [
+            (CLUSTER, 2, ORDINARY, (true, None)),
+            (None, 5, JOIN, (true, None)),
+            (None, 2, ORDINARY, (false, None)),
+            (None, 2, EVICT, (false, None)),
+            (Some(ClusterId(1)), 2, EVICT, (false, Some(foreign.clone()))),
+            (CLUSTER, 9, ORDINARY, (false, Some(EVICT))),
+            (CLUSTER, 9, JOIN, (false, Some(EVICT))),
+            (CLUSTER, 9, EVICT, (false, None)),
+            (CLUSTER, 9, foreign, (false, None)),
+        ] {
+            let packet = packet(cluster, from, content);
+            let (is_admitted, response) = admit(CLUSTER, packet.clone());
+            assert_eq!(
+                (is_admitted, response.map(|response| response.content)),
+                expected,
+                "{packet:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn packets_for_another_member_from_the_own_pid_or_via_a_revoked_key_are_dropped() {
+        let valid = packet(CLUSTER, 2, ORDINARY);
+        for packet in [
+            Packet { to_member: Some(MemberId(5)), ..valid.clone() },
+            Packet { from: peer(1, 2), ..valid.clone() },
+            Packet { relayed_keys: keys("cr"), ..valid },
+        ] {
+            assert_eq!(admit(CLUSTER, packet), (false, None));
+        }
+    }
+
+    #[test]
+    fn a_forwarded_packet_names_the_relay_and_the_keys_that_it_has_accepted() {
+        let sent = Packet { to: Pid::new(3), ..packet(CLUSTER, 2, ORDINARY) };
+        let forwarded = Packet { relays: pids(&[1]), relayed_keys: keys("b"), ..sent.clone() };
+        assert_eq!(admit(CLUSTER, sent), (false, Some(forwarded)));
+    }
+
+    #[test]
+    fn a_new_server_adopts_only_a_cluster_that_treats_it_as_a_member() {
+        let body = Body::Heartbeat { round: 1, matched: LogId::default(), commit: 0 };
+        assert!(admit(None, packet(CLUSTER, 2, Content::Raft(Message { term: 1, body }))).0);
+        assert!(!admit(None, packet(CLUSTER, 2, ORDINARY)).0);
+    }
+}

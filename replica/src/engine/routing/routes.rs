@@ -1,0 +1,197 @@
+//! Chooses the next hop of a packet.
+//!
+//! If two servers cannot exchange messages, others forward their packets. So the cluster works as long as a
+//! majority is connected somehow.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use crate::engine::packet::Packet;
+use crate::engine::settings::Settings;
+
+#[derive(Debug)]
+pub(super) struct Routes {
+    settings: Settings,
+    /// Whether each peer and this server hear each other. Peers that were never connected are missing.
+    connected: BTreeMap<Pid, bool>,
+    detours: BTreeMap<Pid, Detour>,
+}
+
+/// A route to a server through other servers.
+#[derive(Clone, Copy, Debug)]
+struct Detour {
+    /// The connected server that forwards packets.
+    neighbor: Pid,
+    /// How many servers forward a packet.
+    length: usize,
+    /// How much longer the detour is used.
+    left: Duration,
+    since_last_packet: Duration,
+}
+
+impl Routes {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self { settings, connected: BTreeMap::new(), detours: BTreeMap::new() }
+    }
+
+    /// Notes a connection. After a reconnect, packets also take the detour for a while. The peer may not hear this
+    /// server yet, and the transport needs the peer timeout to notice that.
+    pub(super) fn connect(&mut self, pid: Pid) {
+        let is_new = self.connected.insert(pid, true).is_none();
+        if let Some(detour) = self.detours.get_mut(&pid) {
+            detour.left = if is_new { Duration::ZERO } else { 3 * self.settings.peer_timeout() };
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, pid: Pid) {
+        self.connected.entry(pid).and_modify(|is_connected| *is_connected = false);
+        let recent = self.settings.heartbeat_interval() * 3 / 2;
+        self.detours.retain(|to, detour| {
+            (*to != pid || detour.since_last_packet < recent) && detour.neighbor != pid
+        });
+    }
+
+    pub(super) fn is_connected(&self, pid: Pid) -> bool {
+        self.connected.get(&pid) == Some(&true)
+    }
+
+    /// Returns whether packets reach a server, directly or through others.
+    pub(super) fn reaches(&self, pid: Pid) -> bool {
+        self.is_connected(pid) || self.detours.contains_key(&pid)
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.detours.retain(|_, detour| {
+            detour.since_last_packet += elapsed;
+            detour.left = detour.left.saturating_sub(elapsed);
+            !detour.left.is_zero()
+        });
+    }
+
+    /// Learns from a packet how to reach its sender. The shortest detour counts.
+    pub(super) fn learn(&mut self, packet: &Packet, neighbor: Pid) {
+        let (origin, length) = (packet.from.pid, packet.relays.len());
+        let is_useful = length > 0 && self.is_connected(neighbor) && !self.is_connected(origin);
+        if is_useful && self.detours.get(&origin).is_none_or(|detour| length <= detour.length) {
+            let left = self.settings.peer_timeout();
+            self.detours.insert(
+                origin,
+                Detour { neighbor, length, left, since_last_packet: Duration::ZERO },
+            );
+        } else if let Some(detour) =
+            self.detours.get_mut(&origin).filter(|detour| detour.neighbor == neighbor)
+        {
+            detour.since_last_packet = Duration::ZERO;
+        }
+    }
+
+    /// Returns the servers to which a packet must go next. It visits no server twice.
+    ///
+    /// If the detour is unknown, that is each connected server. Packets with much data wait until it is
+    /// known: the answer to a small packet shows it.
+    pub(super) fn next_hops(&self, packet: &Packet) -> Vec<Pid> {
+        let to = packet.to;
+        let detour = self.detours.get(&to).map(|detour| detour.neighbor);
+        if self.is_connected(to) {
+            let is_own = packet.relays.is_empty();
+            return [to].into_iter().chain(detour.filter(|_| is_own)).collect();
+        }
+        let is_new = |pid: &Pid| *pid != packet.from.pid && !packet.relays.contains(pid);
+        if let Some(neighbor) = detour.filter(is_new) {
+            return vec![neighbor];
+        }
+        let connected = self.connected.keys().copied().filter(|pid| self.is_connected(*pid));
+        let mut hops: Vec<Pid> = connected.filter(is_new).collect();
+        if packet.is_bulk() {
+            hops.clear();
+        }
+        if packet.relays.is_empty() {
+            // The state of a new connection is not known yet.
+            hops.push(to);
+        }
+        hops
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::packet::{Content, PeerIdentity};
+    use crate::entry::Timestamp;
+    use crate::id::MemberId;
+
+    const LIFETIME: Duration = Duration::from_secs(1);
+    const OVERLAP: Duration = Duration::from_secs(3);
+
+    fn pids(pids: &[u32]) -> Vec<Pid> {
+        pids.iter().copied().map(Pid::new).collect()
+    }
+
+    fn packet(from: u32, to: u32, relays: &[u32]) -> Packet {
+        Packet {
+            cluster: None,
+            from: PeerIdentity { pid: Pid::new(from), member: MemberId(1) },
+            to: Pid::new(to),
+            to_member: None,
+            clock: Timestamp(0),
+            relays: pids(relays),
+            relayed_keys: Vec::new(),
+            content: Content::Checksums(Vec::new()),
+        }
+    }
+
+    #[test]
+    fn packets_go_around_a_broken_connection() {
+        let mut routes = Routes::new(Settings::default());
+        pids(&[2, 3, 5]).into_iter().for_each(|pid| routes.connect(pid));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[5]));
+        routes.disconnect(Pid::new(5));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[2, 3, 5]), "the detour is unknown");
+        routes.learn(&packet(5, 1, &[2, 3]), Pid::new(3));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[3]));
+        routes.learn(&packet(5, 1, &[2]), Pid::new(2));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[2]), "the detour is shorter");
+        routes.learn(&packet(5, 1, &[2, 3]), Pid::new(3));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[2]));
+        routes.disconnect(Pid::new(2));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[3, 5]));
+    }
+
+    #[test]
+    fn a_connection_that_returns_is_not_trusted_at_once() {
+        let mut routes = Routes::new(Settings::default());
+        pids(&[2, 5]).into_iter().for_each(|pid| routes.connect(pid));
+        routes.disconnect(Pid::new(5));
+        routes.learn(&packet(5, 1, &[2]), Pid::new(2));
+        routes.connect(Pid::new(5));
+        routes.tick(OVERLAP / 2);
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[5, 2]));
+        assert_eq!(routes.next_hops(&packet(3, 5, &[3])), pids(&[5]), "server 3 sends two copies");
+        routes.tick(OVERLAP / 2);
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[5]));
+    }
+
+    #[test]
+    fn packets_do_not_return() {
+        let mut routes = Routes::new(Settings::default());
+        pids(&[1, 2, 3, 4]).into_iter().for_each(|pid| routes.connect(pid));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[2])), pids(&[3, 4]));
+        // Server 2 does not know the detour any more, or it would not have sent the packet here.
+        routes.learn(&packet(5, 1, &[2]), Pid::new(2));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[2])), pids(&[3, 4]));
+        assert_eq!(routes.next_hops(&packet(1, 5, &[3])), pids(&[2]));
+    }
+
+    #[test]
+    fn an_unused_route_is_forgotten() {
+        let mut routes = Routes::new(Settings::default());
+        routes.connect(Pid::new(2));
+        routes.learn(&packet(5, 1, &[2]), Pid::new(2));
+        routes.tick(LIFETIME / 2);
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[2]));
+        routes.tick(LIFETIME);
+        assert_eq!(routes.next_hops(&packet(1, 5, &[])), pids(&[2, 5]));
+    }
+}

@@ -1,0 +1,66 @@
+//! The options of a server.
+
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use crate::consensus;
+use crate::membership::{Key, Servers};
+
+/// Everything that a process is started with, apart from its data directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Setup {
+    pub pid: Pid,
+    /// The public key that this process uses.
+    pub key: Option<Key>,
+    /// The servers in the configuration file.
+    pub listed: Servers,
+    /// The server never helps to bootstrap a cluster.
+    pub is_join_only: bool,
+    pub settings: Settings,
+    /// A random number. All random ids of the process follow from it.
+    pub seed: u64,
+}
+
+/// Intervals and limits.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub raft: consensus::Config,
+    /// A server takes a snapshot after this many bytes of entries, or a quarter of its last snapshot if that is
+    /// more.
+    pub snapshot_after_bytes: usize,
+    /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
+    pub trailing_bytes: usize,
+    /// How many bytes of a snapshot travel in one packet.
+    pub chunk_bytes: u64,
+    /// How many bytes of responses a server keeps for each session.
+    pub response_bytes: usize,
+}
+
+impl Settings {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.raft.heartbeat_interval()
+    }
+
+    /// Returns a multiple of the election timeout. All intervals of a server follow from that.
+    pub(crate) fn election_timeouts(&self, count: u32) -> Duration {
+        self.raft.election_timeout * count
+    }
+
+    /// Returns the time after which a silent peer counts as down, and work that does not move as stalled.
+    pub(crate) fn peer_timeout(&self) -> Duration {
+        self.election_timeouts(2)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            raft: consensus::Config::default(),
+            snapshot_after_bytes: 64 << 20,
+            trailing_bytes: 16 << 20,
+            chunk_bytes: 256 << 10,
+            response_bytes: 16 << 20,
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides when a server takes a snapshot, and how large its log may grow until then.
+
+use std::time::Duration;
+
+use crate::consensus::Log;
+use crate::engine::settings::Settings;
+use crate::engine::timer::Timer;
+use crate::id::SnapshotId;
+
+/// How many election timeouts a server waits after it could not write a snapshot.
+const RETRY: u32 = 10;
+
+#[derive(Debug)]
+pub(in crate::engine) struct Compaction {
+    settings: Settings,
+    state: State,
+    /// The only snapshot that the disk keeps.
+    latest: Option<SnapshotId>,
+    /// That snapshot could not be read, so the server needs a new one.
+    is_damaged: bool,
+    /// The size of the committed entries that the next snapshot would replace.
+    committed_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The next snapshot may begin when the timer has expired.
+    Idle(Timer),
+    Writing,
+}
+
+impl Compaction {
+    pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
+        let state = State::Idle(Timer::default());
+        Self { settings, state, latest, is_damaged: false, committed_bytes: 0 }
+    }
+
+    pub(in crate::engine) fn latest(&self) -> Option<SnapshotId> {
+        self.latest
+    }
+
+    /// Returns the latest snapshot, unless another one will soon replace it.
+    pub(super) fn sendable(&self) -> Option<SnapshotId> {
+        self.latest.filter(|_| self.state != State::Writing && !self.is_damaged)
+    }
+
+    /// Returns whether a leader has no room for further commands.
+    pub(in crate::engine) fn is_log_full(&self, log: &Log) -> bool {
+        log.size() > self.max_log_bytes()
+    }
+
+    /// Returns whether a follower has room for further entries. Uncommitted entries do not count, since the next
+    /// entry may be the one that commits them.
+    pub(in crate::engine) fn accepts_entries(&self) -> bool {
+        self.committed_bytes <= self.max_log_bytes()
+    }
+
+    /// Returns whether a full log waits for a snapshot. A log full of uncommitted entries waits for a quorum instead.
+    pub(in crate::engine) fn blocks(&self, log: &Log) -> bool {
+        self.is_log_full(log) && self.is_due()
+    }
+
+    fn is_due(&self) -> bool {
+        self.committed_bytes > self.interval_bytes()
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        if let State::Idle(timer) = &mut self.state {
+            timer.tick(elapsed);
+        }
+    }
+
+    pub(super) fn handle_committed(&mut self, bytes: usize) {
+        self.committed_bytes += bytes;
+    }
+
+    /// Returns whether a snapshot begins now. The slowest follower lacks `lag_bytes` of entries.
+    ///
+    /// A follower that catches up needs the old snapshot and the entries after it. So the leader waits for it, until
+    /// the additional entries are larger than a snapshot.
+    pub(super) fn poll_capture(&mut self, lag_bytes: usize) -> bool {
+        let delay =
+            if lag_bytes > self.settings.trailing_bytes { self.snapshot_bytes() } else { 0 };
+        let is_due = self.committed_bytes > self.interval_bytes().saturating_add(delay);
+        let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
+        let begins = is_ready && (is_due || self.is_damaged);
+        if begins {
+            self.state = State::Writing;
+        }
+        begins
+    }
+
+    /// Notes a snapshot of this server, and the size of the committed entries after it.
+    pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
+        self.state = State::Idle(Timer::default());
+        self.committed_bytes = later_bytes;
+        self.handle_stored(snapshot);
+    }
+
+    pub(super) fn handle_failed(&mut self) {
+        self.state = State::Idle(Timer::after(self.settings.election_timeouts(RETRY)));
+    }
+
+    /// Notes a durable snapshot. A snapshot of this server may end after a newer one from the leader.
+    pub(super) fn handle_stored(&mut self, snapshot: SnapshotId) {
+        if self.latest.is_none_or(|latest| latest.last.index <= snapshot.last.index) {
+            (self.latest, self.is_damaged) = (Some(snapshot), false);
+        }
+    }
+
+    pub(super) fn handle_installed(&mut self) {
+        self.committed_bytes = 0;
+    }
+
+    pub(super) fn handle_damaged(&mut self, snapshot: SnapshotId) {
+        self.is_damaged |= self.latest == Some(snapshot);
+    }
+
+    /// After the latest moment for a snapshot, the log has room for one more interval.
+    fn max_log_bytes(&self) -> usize {
+        let intervals = self.interval_bytes().saturating_mul(2);
+        intervals.saturating_add(self.settings.trailing_bytes).saturating_add(self.snapshot_bytes())
+    }
+
+    fn interval_bytes(&self) -> usize {
+        self.settings.snapshot_after_bytes.max(self.snapshot_bytes() / 4)
+    }
+
+    fn snapshot_bytes(&self) -> usize {
+        self.latest.map_or(0, |latest| usize::try_from(latest.size).unwrap_or(usize::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{INSTANT, election_timeouts};
+    use crate::id::LogId;
+
+    fn snapshot(index: u64, size: u64) -> SnapshotId {
+        SnapshotId { last: LogId { term: 1, index }, size }
+    }
+
+    fn after(latest: SnapshotId) -> Compaction {
+        let settings =
+            Settings { snapshot_after_bytes: 100, trailing_bytes: 10, ..Settings::default() };
+        Compaction::new(Some(latest), settings)
+    }
+
+    #[test]
+    fn the_interval_grows_with_the_state_and_for_a_lagging_follower() {
+        for (size, lag, interval) in [(40, 10, 100), (800, 10, 200), (800, 11, 1_000)] {
+            let mut compaction = after(snapshot(1, size));
+            for (bytes, begins) in [(interval, false), (1, true), (interval, false)] {
+                compaction.handle_committed(bytes);
+                assert_eq!(compaction.poll_capture(lag), begins);
+            }
+        }
+    }
+
+    #[test]
+    fn a_follower_with_a_full_log_accepts_no_entries_until_the_next_snapshot() {
+        let mut compaction = after(snapshot(1, 40));
+        for (bytes, accepts) in [(250, true), (1, false)] {
+            compaction.handle_committed(bytes);
+            assert_eq!(compaction.accepts_entries(), accepts);
+        }
+        compaction.handle_written(snapshot(2, 40), 101);
+        assert!(compaction.accepts_entries() && compaction.is_due());
+    }
+
+    #[test]
+    fn a_damaged_snapshot_is_written_again_with_a_pause_after_a_failure() {
+        let mut compaction = after(snapshot(2, 40));
+        compaction.handle_damaged(snapshot(2, 40));
+        assert!(compaction.sendable().is_none() && compaction.poll_capture(0));
+        compaction.handle_failed();
+        for (time, begins) in [(election_timeouts(RETRY) - INSTANT, false), (INSTANT, true)] {
+            compaction.tick(time);
+            assert_eq!(compaction.poll_capture(0), begins);
+        }
+        compaction.handle_written(snapshot(2, 40), 0);
+        assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));
+    }
+
+    #[test]
+    fn reports_about_an_older_snapshot_do_not_affect_the_latest() {
+        let mut compaction = after(snapshot(2, 40));
+        compaction.handle_written(snapshot(1, 40), 0);
+        compaction.handle_damaged(snapshot(1, 40));
+        assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));
+    }
+}

@@ -1,0 +1,201 @@
+//! Sends snapshots to followers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::engine::output::SnapshotJob;
+use crate::engine::packet::{Chunk, ChunkResult};
+use crate::engine::settings::Settings;
+use crate::engine::timer::Timer;
+use crate::id::{MemberId, SnapshotId};
+
+/// How many chunks are in flight to a follower.
+const WINDOW: u64 = 4;
+
+/// Sends chunks with a sliding window. It retransmits only when the follower reports a gap (go-back-N).
+#[derive(Debug)]
+pub(super) struct SnapshotSender {
+    settings: Settings,
+    transfers: BTreeMap<MemberId, Transfer>,
+    chunks_requested: u64,
+    chunks_read: u64,
+}
+
+#[derive(Debug)]
+struct Transfer {
+    next: Chunk,
+    /// How many bytes the follower has. The first probe asks for that, so an interrupted transfer resumes.
+    received: Option<u64>,
+    probe: Timer,
+}
+
+/// How a transfer has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Transferred {
+    Intact,
+    Damaged,
+}
+
+impl SnapshotSender {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self { settings, transfers: BTreeMap::new(), chunks_requested: 0, chunks_read: 0 }
+    }
+
+    pub(super) fn chunks_read(&self) -> u64 {
+        self.chunks_read
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        self.chunks_read < self.chunks_requested
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.transfers.values_mut().for_each(|transfer| transfer.probe.tick(elapsed));
+    }
+
+    /// Begins a transfer to each of these followers that has none.
+    pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
+        for &id in followers {
+            let next = Chunk { snapshot, attempt: 0, offset: 0 };
+            let transfer = Transfer { next, received: None, probe: Timer::default() };
+            self.transfers.entry(id).or_insert(transfer);
+        }
+    }
+
+    /// Ends the transfers to other followers, and of other snapshots.
+    pub(super) fn retain(&mut self, followers: &[MemberId], snapshot: Option<SnapshotId>) {
+        self.transfers.retain(|id, transfer| {
+            followers.contains(id) && Some(transfer.next.snapshot) == snapshot
+        });
+    }
+
+    pub(super) fn handle_read(&mut self) {
+        self.chunks_read += 1;
+    }
+
+    pub(super) fn handle_response(
+        &mut self,
+        from: MemberId,
+        chunk: Chunk,
+        result: ChunkResult,
+    ) -> Option<Transferred> {
+        let transfer = self.transfers.get_mut(&from)?;
+        let end = match result {
+            _ if chunk.snapshot != transfer.next.snapshot => return None,
+            ChunkResult::Done => Transferred::Intact,
+            ChunkResult::Damaged => Transferred::Damaged,
+            ChunkResult::Received(bytes) => {
+                transfer.handle_received(chunk, bytes.min(chunk.snapshot.size));
+                return None;
+            }
+        };
+        self.transfers.remove(&from);
+        Some(end)
+    }
+
+    /// Returns the chunks to read and send.
+    pub(super) fn poll_reads(&mut self) -> Vec<SnapshotJob> {
+        let (mut jobs, chunk_bytes) = (Vec::new(), self.settings.chunk_bytes);
+        for (&to, Transfer { next, received, probe }) in &mut self.transfers {
+            let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
+            while next.offset < window_end.min(next.snapshot.size) {
+                let length = chunk_bytes.min(next.snapshot.size - next.offset);
+                jobs.push(SnapshotJob::ReadChunk { to, chunk: *next, length });
+                next.offset += length;
+                *probe = Timer::after(self.settings.heartbeat_interval());
+            }
+        }
+        self.chunks_requested += jobs.len() as u64;
+        jobs
+    }
+
+    /// Returns the empty chunks to send. They must not overtake chunks that are being read.
+    pub(super) fn poll_probes(&mut self) -> impl Iterator<Item = (MemberId, Chunk)> {
+        let (interval, is_reading) = (self.settings.heartbeat_interval(), self.is_reading());
+        self.transfers.iter_mut().filter_map(move |(to, transfer)| {
+            let may_overtake = is_reading && transfer.received.is_some();
+            (!may_overtake && transfer.probe.fire(interval)).then_some((*to, transfer.next))
+        })
+    }
+}
+
+impl Transfer {
+    fn handle_received(&mut self, chunk: Chunk, bytes: u64) {
+        if chunk.attempt != self.next.attempt {
+            return;
+        }
+        self.received = Some(bytes);
+        if bytes < chunk.offset {
+            self.next.attempt += 1;
+            self.next.offset = bytes;
+        } else {
+            self.next.offset = self.next.offset.max(bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::LogId;
+
+    const FOLLOWER: MemberId = MemberId(2);
+    const SNAPSHOT: SnapshotId = SnapshotId { last: LogId { term: 1, index: 9 }, size: 65 };
+    const FIRST: Chunk = Chunk { snapshot: SNAPSHOT, attempt: 0, offset: 0 };
+
+    fn sender() -> SnapshotSender {
+        let mut sender = SnapshotSender::new(Settings { chunk_bytes: 10, ..Settings::default() });
+        sender.begin(&[FOLLOWER], SNAPSHOT);
+        assert!(sender.poll_reads().is_empty() && sender.poll_probes().eq([(FOLLOWER, FIRST)]));
+        sender
+    }
+
+    /// Answers the chunk at an offset. Returns the offsets and lengths of the next chunks.
+    fn respond(sender: &mut SnapshotSender, offset: u64, received: u64) -> Vec<(u64, u64)> {
+        sender.handle_response(
+            FOLLOWER,
+            Chunk { offset, ..FIRST },
+            ChunkResult::Received(received),
+        );
+        let summarize = |job| match job {
+            SnapshotJob::ReadChunk { chunk, length, .. } => (chunk.offset, length),
+            other => panic!("unexpected {other:?}"),
+        };
+        sender.poll_reads().into_iter().map(summarize).collect()
+    }
+
+    #[test]
+    fn a_transfer_resumes_with_a_sliding_window() {
+        let mut sender = sender();
+        assert_eq!(respond(&mut sender, 0, 20), [(20, 10), (30, 10), (40, 10), (50, 10)]);
+        assert_eq!(respond(&mut sender, 20, 30), [(60, 5)]);
+        assert_eq!(respond(&mut sender, 30, u64::MAX), []);
+    }
+
+    #[test]
+    fn a_gap_causes_one_retransmission() {
+        let mut sender = sender();
+        let window = respond(&mut sender, 0, 0);
+        assert_eq!(respond(&mut sender, 10, 0), window);
+        assert_eq!(respond(&mut sender, 20, 0), []);
+    }
+
+    #[test]
+    fn a_timeout_causes_only_a_probe_behind_the_chunks() {
+        let mut sender = sender();
+        let window = respond(&mut sender, 0, 0);
+        sender.tick(Duration::MAX);
+        assert!(sender.poll_reads().is_empty() && sender.poll_probes().eq([]));
+        window.iter().for_each(|_| sender.handle_read());
+        assert!(sender.poll_probes().eq([(FOLLOWER, Chunk { offset: 40, ..FIRST })]));
+    }
+
+    #[test]
+    fn only_a_response_about_its_snapshot_ends_a_transfer() {
+        let (mut sender, other) =
+            (sender(), Chunk { snapshot: SnapshotId { size: 1, ..SNAPSHOT }, ..FIRST });
+        let ends = [other, FIRST, FIRST]
+            .map(|chunk| sender.handle_response(FOLLOWER, chunk, ChunkResult::Done));
+        assert_eq!(ends, [None, Some(Transferred::Intact), None]);
+    }
+}

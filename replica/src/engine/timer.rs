@@ -1,0 +1,30 @@
+//! A countdown in the engine's time.
+
+use std::time::Duration;
+
+/// A countdown. The default one has expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Timer(Duration);
+
+impl Timer {
+    pub(super) fn after(time: Duration) -> Self {
+        Self(time)
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.0 = self.0.saturating_sub(elapsed);
+    }
+
+    pub(super) fn has_expired(self) -> bool {
+        self.0.is_zero()
+    }
+
+    /// Returns whether the timer has expired. If so, it starts again.
+    pub(super) fn fire(&mut self, interval: Duration) -> bool {
+        let has_expired = self.has_expired();
+        if has_expired {
+            self.0 = interval;
+        }
+        has_expired
+    }
+}

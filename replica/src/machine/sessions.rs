@@ -1,0 +1,152 @@
+//! Sessions ensure that each command is applied exactly once (Ongaro's thesis, §6.3).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Command, OpenSession, Payload};
+use crate::id::{MemberId, SessionId};
+use crate::membership::Key;
+
+/// The latest session of each member. The table follows from the log alone, so all servers have the same one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sessions(BTreeMap<MemberId, Option<Session>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub id: SessionId,
+    /// The public key that the process uses.
+    pub key: Option<Key>,
+    /// The sequence number of the last command.
+    pub last: u64,
+    /// The process has the responses up to this sequence number.
+    pub acknowledged: u64,
+}
+
+impl Sessions {
+    /// Applies the next entry of the log. Returns `false` if it is a copy, is out of order, or belongs to no
+    /// current session. Such an entry changes nothing.
+    pub(crate) fn apply(&mut self, payload: &Payload) -> bool {
+        match payload {
+            Payload::Noop => true,
+            Payload::Membership(membership) => {
+                let members = membership.members.keys();
+                self.0 = members.map(|id| (*id, self.0.remove(id).flatten())).collect();
+                true
+            }
+            Payload::OpenSession(open) => self.open(open),
+            Payload::Command(command) => {
+                self.get_mut(command.session).is_some_and(|session| session.advance(command))
+            }
+            Payload::Acknowledge { session, sequence } => {
+                self.get_mut(*session).is_some_and(|session| session.acknowledge(*sequence))
+            }
+        }
+    }
+
+    /// Returns the current session of a member.
+    pub(crate) fn of(&self, member: MemberId) -> Option<&Session> {
+        self.0.get(&member)?.as_ref()
+    }
+
+    /// Returns a session, if it is open.
+    pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
+        self.of(id.member).filter(|session| session.id == id)
+    }
+
+    fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+        self.0.get_mut(&id.member)?.as_mut().filter(|session| session.id == id)
+    }
+
+    fn open(&mut self, open: &OpenSession) -> bool {
+        let Some(current) = self.0.get_mut(&open.session.member) else { return false };
+        let is_next = current.as_ref().map(|session| session.id) == open.replaces;
+        if is_next {
+            let key = open.key.clone();
+            *current = Some(Session { id: open.session, key, last: 0, acknowledged: 0 });
+        }
+        is_next
+    }
+}
+
+impl Session {
+    fn advance(&mut self, command: &Command) -> bool {
+        let is_next = command.sequence == self.last + 1;
+        if is_next {
+            self.acknowledge(command.acknowledged);
+            self.last = command.sequence;
+        }
+        is_next
+    }
+
+    fn acknowledge(&mut self, sequence: u64) -> bool {
+        let is_new = self.acknowledged < sequence && sequence <= self.last;
+        if is_new {
+            self.acknowledged = sequence;
+        }
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::voters;
+
+    fn id(nonce: u64) -> SessionId {
+        SessionId { member: MemberId(1), nonce }
+    }
+
+    fn members(pids: &[u32]) -> Payload {
+        Payload::Membership(voters(pids).into())
+    }
+
+    fn open(nonce: u64, replaces: Option<u64>) -> Payload {
+        let open = OpenSession { session: id(nonce), replaces: replaces.map(id), key: None };
+        Payload::OpenSession(open.into())
+    }
+
+    fn command(nonce: u64, sequence: u64) -> Payload {
+        let (session, bytes) = (id(nonce), "".into());
+        Payload::Command(Command { session, sequence, acknowledged: 0, bytes })
+    }
+
+    /// Opens session 7, and returns which of the entries take effect afterwards.
+    fn apply<const N: usize>(payloads: [Payload; N]) -> [bool; N] {
+        let mut sessions = Sessions::default();
+        assert!(sessions.apply(&members(&[1])) && sessions.apply(&open(7, None)));
+        payloads.map(|payload| sessions.apply(&payload))
+    }
+
+    #[test]
+    fn commands_are_applied_once_and_in_order() {
+        let applied = apply([1, 3, 2, 2, 1, 3].map(|sequence| command(7, sequence)));
+        assert_eq!(applied, [true, false, true, false, false, true]);
+    }
+
+    #[test]
+    fn a_later_process_replaces_an_earlier_one() {
+        let applied = apply([command(5, 1), open(5, Some(7)), command(7, 1), command(5, 1)]);
+        assert_eq!(applied, [false, true, false, true]);
+    }
+
+    #[test]
+    fn a_late_opening_changes_nothing() {
+        let applied = apply([command(7, 1), open(7, None), open(5, Some(6)), command(7, 1)]);
+        assert_eq!(applied, [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_session_ends_only_with_the_removal_of_its_member() {
+        let entries =
+            [members(&[1, 2]), command(7, 1), members(&[2]), command(7, 2), open(7, None)];
+        assert_eq!(apply(entries), [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn only_applied_commands_are_acknowledged_and_only_once() {
+        let acknowledge = || Payload::Acknowledge { session: id(7), sequence: 1 };
+        let applied = apply([acknowledge(), command(7, 1), acknowledge(), acknowledge()]);
+        assert_eq!(applied, [false, true, true, false]);
+    }
+}

@@ -1,0 +1,100 @@
+//! Shares the state machine between the thread that changes it and the threads that read it.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+
+/// The state machine of a server. Readers never see a change that has failed halfway.
+#[derive(Debug)]
+pub(crate) struct SharedMachine<M>(RwLock<Guarded<M>>);
+
+#[derive(Debug)]
+struct Guarded<M> {
+    machine: M,
+    is_poisoned: bool,
+}
+
+/// Why the state machine cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unreadable {
+    /// A change has not ended in time.
+    Locked,
+    /// A change has failed halfway.
+    Poisoned,
+}
+
+impl<M> SharedMachine<M> {
+    pub(crate) fn new(machine: M) -> Self {
+        Self(RwLock::new(Guarded { machine, is_poisoned: false }))
+    }
+
+    pub(crate) fn into_inner(self) -> M {
+        self.0.into_inner().machine
+    }
+
+    pub(crate) fn read<R>(
+        &self,
+        timeout: Duration,
+        read: impl FnOnce(&M) -> R,
+    ) -> Result<R, Unreadable> {
+        let _inside = Inside::enter();
+        let guard = self.0.try_read_for(timeout).ok_or(Unreadable::Locked)?;
+        if guard.is_poisoned { Err(Unreadable::Poisoned) } else { Ok(read(&guard.machine)) }
+    }
+
+    /// Changes the state machine. An error or a panic poisons it.
+    pub(super) fn write<E>(&self, write: impl FnOnce(&mut M) -> Result<(), E>) -> Result<(), E> {
+        let _inside = Inside::enter();
+        let mut guard = self.0.write();
+        guard.is_poisoned = true;
+        write(&mut guard.machine)?;
+        guard.is_poisoned = false;
+        Ok(())
+    }
+}
+
+/// Panics if the state machine, or a closure that reads it, calls the replica. That call would block forever.
+pub(crate) fn assert_outside() {
+    assert!(
+        !IS_INSIDE.get(),
+        "a state machine, or a closure that reads it, must not call its replica: it would wait for itself"
+    );
+}
+
+thread_local! {
+    /// This thread runs code of the state machine, or a closure that reads it.
+    static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Marks the thread until it is dropped.
+struct Inside;
+
+impl Inside {
+    fn enter() -> Self {
+        assert_outside();
+        IS_INSIDE.set(true);
+        Self
+    }
+}
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        IS_INSIDE.set(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_read_times_out_during_a_change_and_fails_after_a_failed_one() {
+        let machine = SharedMachine::new(());
+        let read = || machine.read(Duration::from_millis(1), |()| ());
+        let during = machine.write(|()| thread::scope(|scope| scope.spawn(read).join().unwrap()));
+        assert_eq!((during, read()), (Err(Unreadable::Locked), Err(Unreadable::Poisoned)));
+    }
+}

@@ -1,0 +1,184 @@
+//! The threads of a replica, and the queues between them. They decide nothing.
+//!
+//! | thread | does |
+//! |---|---|
+//! | engine | runs the engine. It never waits for a disk or the state machine |
+//! | log | writes the log, with one `fdatasync` for all entries that have gathered |
+//! | apply | runs the state machine |
+//! | snapshots | writes, reads and receives snapshots |
+//! | upkeep | allocates, deletes and checks the files of the log |
+//!
+//! The engine bounds the queues of jobs: it accepts no entries while the log is full.
+
+mod commands;
+mod engine_thread;
+pub(crate) mod histogram;
+mod network;
+mod reads;
+mod shared;
+mod slot;
+pub(crate) mod workers;
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use raft_cluster::Pid;
+
+pub(crate) use self::commands::Rejection;
+use self::engine_thread::{EngineThread, Jobs};
+use self::network::Lanes;
+pub(crate) use self::network::Network;
+use self::shared::Failure;
+pub(crate) use self::shared::Shared;
+pub(crate) use self::slot::Slot;
+use self::workers::{LogWorker, Parts};
+use crate::engine::output::{LogJob, Report};
+use crate::event::Event;
+use crate::machine::StateMachine;
+use crate::storage::{Files, Upkeep, WriteError};
+
+/// The pause before the log tries a delayed write again.
+pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
+
+/// The time between two runs of the upkeep.
+pub(crate) const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The running threads. Dropping this shuts them down.
+#[derive(Debug)]
+pub(crate) struct Threads {
+    pid: Pid,
+    shared: Arc<Shared>,
+    handles: Vec<JoinHandle<()>>,
+    /// Each thread holds a clone of the sender, so the channel disconnects when the last one ends.
+    running: (Option<Sender<()>>, Receiver<()>),
+    shutdown_timeout: Duration,
+}
+
+impl Threads {
+    pub(crate) fn start<M: StateMachine, F: Files>(
+        pid: Pid,
+        parts: Parts<M, F>,
+        network: Network,
+        events: Sender<Event>,
+        shutdown_timeout: Duration,
+    ) -> io::Result<Self> {
+        let Parts { engine, log, upkeep, mut apply, mut snapshots } = parts;
+        let ((shared, inputs), (alive, ended)) = (Shared::new(events), bounded(0));
+        let (shared, running) = (Arc::new(shared), (Some(alive), ended));
+        let mut threads = Self { pid, shared, handles: Vec::new(), running, shutdown_timeout };
+        let (log_jobs, apply_jobs, snapshot_jobs) = (unbounded(), unbounded(), unbounded());
+        let jobs = Jobs { log: log_jobs.0, apply: apply_jobs.0, snapshots: snapshot_jobs.0 };
+        let (lanes, (logging, log_ended)) = (Arc::clone(network.lanes()), bounded::<()>(0));
+        let engine = EngineThread::new(engine, network, inputs, jobs);
+
+        threads.spawn("engine", engine, EngineThread::run)?;
+        threads.spawn("log", (log, logging), move |(log, _), shared| {
+            write_log(log, &log_jobs.1, &lanes, shared)
+        })?;
+        threads.spawn("upkeep", upkeep, move |upkeep, _| keep_up(upkeep, &log_ended))?;
+        threads.spawn("apply", apply_jobs.1, move |jobs, shared| {
+            for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
+                let (report, outcomes) = apply.run(job)?;
+                shared.report(report);
+                shared.commands.complete(outcomes, &shared.response_times);
+            }
+            Ok(())
+        })?;
+        threads.spawn("snapshots", snapshot_jobs.1, move |jobs, shared| {
+            for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
+                shared.report(snapshots.run(job, &shared.has_stopped)?);
+            }
+            Ok(())
+        })?;
+        Ok(threads)
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Starts a thread. The server stops when any thread ends.
+    ///
+    /// `state` is dropped after that. So the cause is known before another thread sees a channel disconnect.
+    fn spawn<S: Send + 'static>(
+        &mut self,
+        name: &'static str,
+        mut state: S,
+        run: impl FnOnce(&mut S, &Shared) -> Result<(), Failure> + Send + 'static,
+    ) -> io::Result<()> {
+        let (shared, alive) = (Arc::clone(&self.shared), self.running.0.clone());
+        let handle =
+            thread::Builder::new().name(format!("{name}-{}", self.pid)).spawn(move || {
+                let result = catch_unwind(AssertUnwindSafe(|| run(&mut state, &shared)));
+                shared.stop(result.unwrap_or(Err(Failure::Panicked(name))));
+                drop((state, alive));
+            })?;
+        self.handles.push(handle);
+        Ok(())
+    }
+}
+
+impl Drop for Threads {
+    /// Waits until all threads have ended. Leaves blocked ones behind, and names them.
+    fn drop(&mut self) {
+        self.shared.request_shutdown();
+        self.running.0 = None;
+        if self.running.1.recv_timeout(self.shutdown_timeout) == Err(RecvTimeoutError::Timeout) {
+            let blocked = self.handles.iter().filter(|handle| !handle.is_finished());
+            let names: Vec<&str> = blocked.filter_map(|handle| handle.thread().name()).collect();
+            self.shared.stop(Err(Failure::Blocked(names.join(", "))));
+        }
+    }
+}
+
+fn write_log<F: Files>(
+    log: &mut LogWorker<F>,
+    jobs: &Receiver<LogJob>,
+    lanes: &Lanes,
+    shared: &Shared,
+) -> Result<(), Failure> {
+    loop {
+        if log.is_idle() {
+            let Ok(job) = jobs.recv() else { return Ok(()) };
+            log.push(job);
+        }
+        jobs.try_iter().for_each(|job| log.push(job));
+        let begun = Instant::now();
+        let Some((report, packets)) = log.run()? else { continue };
+        for (to, packet) in packets {
+            // If the packet is dropped, the peer asks again.
+            lanes.send(to, &packet);
+        }
+        let is_delayed = matches!(report, Report::WriteDelayed(_));
+        shared.report(report);
+        if !is_delayed {
+            shared.sync_times.add(begun.elapsed());
+        } else if shared.has_stopped() {
+            return Ok(());
+        } else {
+            let retry = Instant::now() + WRITE_RETRY;
+            while let Ok(job) = jobs.recv_deadline(retry) {
+                log.push(job);
+            }
+        }
+    }
+}
+
+/// Runs the upkeep regularly, and once more after the last write.
+fn keep_up<F: Files>(upkeep: &mut Upkeep<F>, log_ended: &Receiver<()>) -> Result<(), Failure> {
+    let mut pause = Duration::ZERO;
+    loop {
+        let is_last = log_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected);
+        pause = match upkeep.run() {
+            Err(WriteError::Failed(error)) => return Err(error.into()),
+            _ if is_last => return Ok(()),
+            Ok(true) => Duration::ZERO,
+            // The log reports a full disk when it needs the room.
+            Ok(false) | Err(WriteError::Retry(_)) => UPKEEP_INTERVAL,
+        };
+    }
+}

@@ -1,0 +1,141 @@
+//! Connects the engine with the channels and the clocks.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use crossbeam_channel::{Sender, select_biased};
+use raft_cluster::{Envelope, Event};
+
+use super::network::Network;
+use super::shared::{Failure, Inputs, Request, Shared, deliver};
+use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
+use crate::engine::{CallError, CallId, Engine, Link, Stop};
+use crate::entry::Timestamp;
+
+/// How many packets and events a turn takes at most.
+const MAX_PER_TURN: usize = 1_024;
+
+pub(super) struct EngineThread {
+    engine: Engine,
+    network: Network,
+    inputs: Inputs,
+    jobs: Jobs,
+    replies: BTreeMap<CallId, Sender<Result<(), CallError>>>,
+}
+
+pub(super) struct Jobs {
+    pub log: Sender<LogJob>,
+    pub apply: Sender<ApplyJob>,
+    pub snapshots: Sender<SnapshotJob>,
+}
+
+/// The input that has woken the thread, if any.
+#[derive(Default)]
+struct First {
+    envelope: Option<Envelope>,
+    event: Option<Event>,
+    request: Option<Request>,
+}
+
+impl EngineThread {
+    pub(super) fn new(engine: Engine, network: Network, inputs: Inputs, jobs: Jobs) -> Self {
+        Self { engine, network, inputs, jobs, replies: BTreeMap::new() }
+    }
+
+    pub(super) fn run(&mut self, shared: &Shared) -> Result<(), Failure> {
+        let (mut first, mut last_turn) = (First::default(), Instant::now());
+        while !shared.has_stopped() {
+            let now = Instant::now();
+            self.engine.tick(now - last_turn, wall_clock());
+            last_turn = now;
+            self.take_inputs(first, shared);
+            self.pass_output(shared)?;
+            first = match self.engine.stopped() {
+                None => self.wait()?,
+                Some(Stop::Shutdown) => break,
+                Some(stop) => return Err(stop.into()),
+            };
+        }
+        Ok(())
+    }
+
+    fn wait(&self) -> Result<First, Failure> {
+        let failed = |_| Failure::Network("its socket has failed".to_owned());
+        let mut first = First::default();
+        select_biased! {
+            recv(self.inputs.requests) -> request => first.request = request.into_iter().next(),
+            recv(self.inputs.signal) -> _ => {}
+            recv(self.network.inbox()) -> envelope => first.envelope = Some(envelope.map_err(failed)?),
+            recv(self.network.events()) -> event => first.event = Some(event.map_err(failed)?),
+            default(self.engine.poll_timeout()) => {}
+        }
+        Ok(first)
+    }
+
+    fn take_inputs(&mut self, first: First, shared: &Shared) {
+        let Self { engine, network, inputs, .. } = self;
+        inputs.reports.try_iter().for_each(|report| engine.handle_report(report));
+        for envelope in
+            first.envelope.into_iter().chain(network.inbox().try_iter().take(MAX_PER_TURN))
+        {
+            engine.handle_packet(envelope.from, &envelope.msg);
+        }
+        for event in first.event.into_iter().chain(network.events().try_iter().take(MAX_PER_TURN)) {
+            handle_event(engine, &event);
+        }
+        shared.commands.take_fresh().into_iter().for_each(|command| engine.propose(command));
+        shared.reads.begin(|| engine.read());
+        match first.request {
+            Some(Request::Call(call, timeout, reply)) => {
+                self.replies.insert(engine.call(call, timeout), reply);
+            }
+            Some(Request::Status(reply)) => deliver(&reply, engine.status()),
+            Some(Request::Shutdown) => engine.shutdown(),
+            None => {}
+        }
+    }
+
+    fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
+        let mut output = self.engine.poll_output();
+        if let Some(peers) = &output.peers {
+            let events = self.network.set_peers(peers);
+            output.events.extend(events.map_err(|error| Failure::Network(error.to_string()))?);
+        }
+        for (to, packet) in output.packets {
+            if !self.network.lanes().send(to, &packet) {
+                self.engine.handle_undeliverable(to);
+            }
+        }
+        output.events.into_iter().for_each(|event| shared.publish(event));
+        output.log.into_iter().for_each(|job| deliver(&self.jobs.log, job));
+        output.apply.into_iter().for_each(|job| deliver(&self.jobs.apply, job));
+        output.snapshots.into_iter().for_each(|job| deliver(&self.jobs.snapshots, job));
+        shared.reads.complete(output.ready_reads);
+        for (id, result) in output.replies {
+            if let Some(reply) = self.replies.remove(&id) {
+                deliver(&reply, result);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn handle_event(engine: &mut Engine, event: &Event) {
+    match *event {
+        Event::Up(pid) => engine.handle_link(pid, Link::Up),
+        Event::OneWay(pid) => engine.handle_link(pid, Link::OneWay),
+        Event::Down(pid) | Event::Left(pid) => engine.handle_link(pid, Link::Down),
+        Event::Restarted(pid) => {
+            engine.handle_link(pid, Link::Down);
+            engine.handle_link(pid, Link::Up);
+        }
+        Event::Undeliverable { peer, .. } => engine.handle_undeliverable(peer),
+        _ => {}
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "entries carry the time of day")]
+fn wall_clock() -> Timestamp {
+    // A clock before 1970 is just another wrong clock.
+    Timestamp::after_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or(Duration::ZERO))
+}

@@ -1,0 +1,109 @@
+//! The connections with the other servers.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, Sender};
+use parking_lot::RwLock;
+use raft_cluster::{Config, ConfigBuilder, Envelope, Mailbox, Pid, Server, ServerEntry};
+
+use crate::engine::packet::Packet;
+use crate::event::Event;
+use crate::membership::{Address, Servers};
+
+/// A server of the transport, whose peers the engine chooses.
+pub(crate) struct Network {
+    /// The configuration with which the process has started.
+    config: Config,
+    lanes: Arc<Lanes>,
+    mailbox: Mailbox,
+    server: Server,
+}
+
+/// Two outboxes for each peer, so that entries, commands and snapshots do not delay heartbeats.
+#[derive(Debug, Default)]
+pub(super) struct Lanes(RwLock<BTreeMap<Pid, Outboxes>>);
+
+#[derive(Debug)]
+struct Outboxes {
+    urgent: Sender<Envelope>,
+    bulk: Sender<Envelope>,
+}
+
+impl Network {
+    pub(crate) fn new(config: Config, (mailbox, server): (Mailbox, Server)) -> Self {
+        Self { config, lanes: Arc::default(), mailbox, server }
+    }
+
+    /// Returns a configuration without peers. The transport starts with it, since the file may have revoked keys.
+    pub(crate) fn own_config(config: &Config, pid: Pid) -> ConfigBuilder {
+        let builder = config.cluster().into_iter().fold(Config::builder(), ConfigBuilder::cluster);
+        let Some(url) = config.url(pid) else { return builder };
+        let keys = config.public_keys(pid).iter().copied();
+        let entry = keys.fold(ServerEntry::new(pid, url), ServerEntry::public_key);
+        let listen = config.listen(pid).map(|address| address.to_string());
+        builder.entry(listen.into_iter().fold(entry, ServerEntry::listen))
+    }
+
+    pub(super) fn lanes(&self) -> &Arc<Lanes> {
+        &self.lanes
+    }
+
+    pub(super) fn inbox(&self) -> &Receiver<Envelope> {
+        &self.mailbox.inbox
+    }
+
+    pub(super) fn events(&self) -> &Receiver<raft_cluster::Event> {
+        self.server.events()
+    }
+
+    /// Replaces the peers. Returns an event for each one that the transport cannot have together with the others.
+    pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Event>, Box<dyn Error>> {
+        let (mut builder, mut events) =
+            (Self::own_config(&self.config, self.server.pid()), Vec::new());
+        for (&server, address) in peers {
+            match with_peer(builder.clone(), server, address) {
+                Ok(extended) => builder = extended,
+                Err(error) => {
+                    events.push(Event::UnusableAddress { server, cause: error.to_string() })
+                }
+            }
+        }
+        self.server.reconfigure(&builder.build()?)?;
+        let open = |pid| {
+            Some(Outboxes {
+                urgent: self.server.outbox_to(pid)?,
+                bulk: self.server.outbox_to(pid)?,
+            })
+        };
+        let mut lanes = self.lanes.0.write();
+        let keep_or_open = |pid| Some((pid, lanes.remove(&pid).or_else(|| open(pid))?));
+        *lanes = self.server.peers().into_iter().filter_map(keep_or_open).collect();
+        Ok(events)
+    }
+}
+
+fn with_peer(
+    builder: ConfigBuilder,
+    pid: Pid,
+    address: &Address,
+) -> Result<ConfigBuilder, Box<dyn Error>> {
+    let mut entry = ServerEntry::new(pid, &address.url);
+    for key in &address.keys {
+        entry = entry.public_key(key.0.parse()?);
+    }
+    let builder = builder.entry(entry);
+    builder.clone().build()?;
+    Ok(builder)
+}
+
+impl Lanes {
+    /// Sends a packet, or drops it if there is no room. Returns whether it was sent.
+    pub(super) fn send(&self, to: Pid, packet: &Packet) -> bool {
+        self.0.read().get(&to).is_some_and(|outboxes| {
+            let outbox = if packet.is_bulk() { &outboxes.bulk } else { &outboxes.urgent };
+            outbox.try_send(Envelope::to(to, packet.encode()).or_return()).is_ok()
+        })
+    }
+}

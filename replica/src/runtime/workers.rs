@@ -1,0 +1,236 @@
+//! Does the jobs of the engine. The threads and the simulation run the same workers.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use raft_cluster::Pid;
+
+use crate::engine::output::{
+    ApplyJob, LogJob, LogWrite, Receipt, Report, SnapshotJob, SnapshotReport,
+};
+use crate::engine::packet::{Chunk, ChunkResult, Packet};
+use crate::engine::{Engine, Setup};
+use crate::id::SnapshotId;
+use crate::machine::{
+    Applier, CapturedSnapshot, MachineError, Outcome, SharedMachine, StateMachine, StoredSnapshot,
+};
+use crate::storage::{Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError};
+
+/// The parts of a process, one for each thread.
+pub(crate) struct Parts<M, F: Files> {
+    pub engine: Engine,
+    pub log: LogWorker<F>,
+    pub upkeep: Upkeep<F>,
+    pub apply: ApplyWorker<M>,
+    pub snapshots: SnapshotWorker<F>,
+}
+
+impl<M: StateMachine, F: Files> Parts<M, F> {
+    pub(crate) fn new(
+        setup: Setup,
+        opened: Opened<F>,
+        machine: Arc<SharedMachine<M>>,
+    ) -> io::Result<Self> {
+        let Opened { wal, upkeep, snapshots, recovered } = opened;
+        let snapshot =
+            recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
+        let response_bytes = setup.settings.response_bytes;
+        let engine = Engine::new(setup, recovered, snapshot);
+        Ok(Self {
+            log: LogWorker { wal, jobs: VecDeque::new() },
+            upkeep,
+            apply: ApplyWorker(Applier::new(machine, engine.session(), response_bytes)),
+            snapshots: SnapshotWorker { snapshots, incoming: None, completed: 0 },
+            engine,
+        })
+    }
+}
+
+/// Writes the log.
+pub(crate) struct LogWorker<F: Files> {
+    wal: Wal<F>,
+    jobs: VecDeque<LogJob>,
+}
+
+/// A report of the log, and the packets that have waited for it.
+pub(crate) type Logged = (Report, Vec<(Pid, Packet)>);
+
+impl<F: Files> LogWorker<F> {
+    /// Adds a job. Consecutive writes merge, and share one `fdatasync` (group commit).
+    pub(crate) fn push(&mut self, job: LogJob) {
+        match (self.jobs.back_mut(), job) {
+            (Some(LogJob::Write(write)), LogJob::Write(next)) => {
+                (write.number, write.state) = (next.number, next.state);
+                write.entries.extend(next.entries);
+                write.then.extend(next.then);
+                write.is_awaited |= next.is_awaited;
+            }
+            // A retired member promises nothing more.
+            (_, LogJob::Retire) => self.jobs = VecDeque::from([LogJob::Retire]),
+            (_, job) => self.jobs.push_back(job),
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Does jobs until there is something to report. Pause after [`Report::WriteDelayed`].
+    ///
+    /// After an error, the server must stop: Linux reports a failed write only once.
+    pub(crate) fn run(&mut self) -> io::Result<Option<Logged>> {
+        while let Some(job) = self.jobs.pop_front() {
+            match job {
+                LogJob::Write(write) => return self.write(write).map(Some),
+                LogJob::Compact(last) => self.wal.compact(last),
+                LogJob::DeleteFormerFiles(cluster) => self.wal.delete_former_files(cluster),
+                LogJob::Retire => {
+                    return self.wal.retire().map(|()| Some((Report::Retired, Vec::new())));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn write(&mut self, write: LogWrite) -> io::Result<Logged> {
+        let LogWrite { number, cluster, state, is_awaited, .. } = write;
+        match self.wal.write(cluster, state, &write.entries) {
+            Ok(()) => Ok((Report::Written { number, is_awaited }, write.then)),
+            Err(WriteError::Failed(error)) => Err(error),
+            Err(WriteError::Retry(error)) => {
+                // A snapshot that is queued behind the write can make room for it.
+                for job in &self.jobs {
+                    if let LogJob::Compact(last) = job {
+                        self.wal.release(*last);
+                    }
+                }
+                self.jobs.push_front(LogJob::Write(write));
+                Ok((Report::WriteDelayed(error), Vec::new()))
+            }
+        }
+    }
+}
+
+/// Runs the state machine.
+pub(crate) struct ApplyWorker<M>(Applier<M>);
+
+impl<M: StateMachine> ApplyWorker<M> {
+    /// Does a job. Also returns the outcomes of the next commands of this process.
+    pub(crate) fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError> {
+        let outcomes = match job {
+            ApplyJob::Apply(entries) => self.0.apply(&entries)?,
+            ApplyJob::Restore(snapshot) => self.0.restore(snapshot)?,
+            ApplyJob::Capture => {
+                return Ok((
+                    Report::Snapshot(SnapshotReport::Captured(self.0.capture()?)),
+                    Vec::new(),
+                ));
+            }
+        };
+        Ok((Report::Applied(self.0.applied()), outcomes))
+    }
+}
+
+/// Writes, reads and receives the files of snapshots.
+pub(crate) struct SnapshotWorker<F: Files> {
+    snapshots: Snapshots<F>,
+    incoming: Option<IncomingSnapshot<F>>,
+    /// The last entry of the latest snapshot that has arrived.
+    completed: u64,
+}
+
+impl<F: Files> SnapshotWorker<F> {
+    /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
+    pub(crate) fn run(
+        &mut self,
+        job: SnapshotJob,
+        has_stopped: &AtomicBool,
+    ) -> Result<Report, MachineError> {
+        Ok(Report::Snapshot(match job {
+            SnapshotJob::Write(snapshot) => {
+                let index = snapshot.header.last.index;
+                let write = || self.write(snapshot, has_stopped);
+                SnapshotReport::Written(MachineError::catch("snapshot", index, write)?)
+            }
+            SnapshotJob::ReadChunk { to, chunk, length } => {
+                let data = self.snapshots.read_chunk(chunk.snapshot, chunk.offset, length);
+                SnapshotReport::ChunkRead { to, chunk, data }
+            }
+            SnapshotJob::WriteChunk { from, chunk, data } => {
+                SnapshotReport::ChunkWritten { from, chunk, result: self.write_chunk(chunk, &data) }
+            }
+        }))
+    }
+
+    fn write(
+        &self,
+        snapshot: CapturedSnapshot,
+        has_stopped: &AtomicBool,
+    ) -> io::Result<SnapshotId> {
+        let mut writer =
+            Cancellable { file: self.snapshots.create(snapshot.header.last)?, has_stopped };
+        snapshot.write_to(&mut writer)?;
+        // The application may have ignored a cancelled write, as a `BufWriter` does when it is dropped.
+        writer.check()?;
+        writer.file.finish()
+    }
+
+    fn write_chunk(&mut self, chunk: Chunk, data: &[u8]) -> io::Result<Receipt> {
+        let id = chunk.snapshot;
+        if id.last.index <= self.completed {
+            return Ok(Receipt::Respond(ChunkResult::Done));
+        }
+        let mut incoming = match self.incoming.take().filter(|incoming| incoming.id() == id) {
+            Some(incoming) => incoming,
+            None => self.snapshots.receive(id)?,
+        };
+        // After a retransmission, the chunk may begin with bytes that the file has.
+        let known = incoming.received().checked_sub(chunk.offset);
+        let new = known.and_then(|known| data.get(usize::try_from(known).ok()?..));
+        if let Some(new @ [_, ..]) = new {
+            incoming.write(new)?;
+        }
+        if incoming.received() < id.size {
+            let received = self.incoming.insert(incoming).received();
+            return Ok(Receipt::Respond(ChunkResult::Received(received)));
+        }
+        match incoming.finish() {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                Ok(Receipt::Respond(ChunkResult::Damaged))
+            }
+            result => {
+                let snapshot = result.and_then(|()| StoredSnapshot::open(&self.snapshots, id))?;
+                self.completed = id.last.index;
+                Ok(Receipt::Complete(snapshot))
+            }
+        }
+    }
+}
+
+/// A file whose writes fail once the server has stopped.
+struct Cancellable<'a, W> {
+    file: W,
+    has_stopped: &'a AtomicBool,
+}
+
+impl<W> Cancellable<'_, W> {
+    fn check(&self) -> io::Result<()> {
+        if self.has_stopped.load(Ordering::Acquire) {
+            return Err(io::Error::other("the server has stopped"));
+        }
+        Ok(())
+    }
+}
+
+impl<W: Write> Write for Cancellable<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.check()?;
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}

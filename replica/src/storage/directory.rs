@@ -1,0 +1,133 @@
+//! A data directory in the file system.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::path::{self, Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, thread};
+
+use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags, flock, openat, renameat, unlinkat};
+
+use super::error::{OpenError, if_found, with_path};
+use super::files::{File, Files};
+
+/// A process that was just killed still holds its lock for a moment, and `flock` has no timeout.
+const LOCK_INTERVAL: Duration = Duration::from_millis(100);
+const LOCK_ATTEMPTS: u32 = 20;
+
+/// A data directory. It is locked until the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Directory {
+    path: Arc<Path>,
+    /// Holds the lock. All access uses it, and so never reaches another directory that takes the path.
+    handle: Arc<fs::File>,
+    access: OFlags,
+}
+
+#[derive(Debug)]
+pub(crate) struct DirectoryFile {
+    file: fs::File,
+    path: PathBuf,
+}
+
+impl Directory {
+    /// Opens a directory for a server, and creates it if it is missing.
+    pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
+        let path = path::absolute(path)?;
+        create_directory(&path)?;
+        Self::lock(&path, FlockOperation::NonBlockingLockExclusive, OFlags::RDWR)
+    }
+
+    /// Opens the directory of a stopped server, without creating or changing anything.
+    pub(crate) fn open_read_only(path: &Path) -> Result<Self, OpenError> {
+        Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
+    }
+
+    fn lock(path: &Path, lock: FlockOperation, access: OFlags) -> Result<Self, OpenError> {
+        let handle = Arc::new(with_path(path, fs::File::open(path))?);
+        for _ in 0..LOCK_ATTEMPTS {
+            match with_path(path, flock(&handle, lock)) {
+                Ok(()) => return Ok(Self { path: path.into(), handle, access }),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(LOCK_INTERVAL),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(OpenError::InUse(path.into()))
+    }
+
+    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<DirectoryFile> {
+        let path = self.path(name);
+        let file = openat(&self.handle, name, flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+        Ok(DirectoryFile { file: with_path(&path, file)?.into(), path })
+    }
+}
+
+/// Creates a directory and its parents, so that they survive a power cut.
+fn create_directory(path: &Path) -> io::Result<()> {
+    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else { return Ok(()) };
+    create_directory(parent)?;
+    // With `recursive`, it is no error if another server creates a common parent first.
+    with_path(path, fs::DirBuilder::new().recursive(true).mode(0o700).create(path))?;
+    with_path(parent, fs::File::open(parent).and_then(|parent| parent.sync_all()))
+}
+
+impl Files for Directory {
+    type File = DirectoryFile;
+
+    fn create(&self, name: &str) -> io::Result<DirectoryFile> {
+        self.open_file(name, self.access | OFlags::CREATE | OFlags::TRUNC)
+    }
+
+    fn open(&self, name: &str) -> io::Result<DirectoryFile> {
+        self.open_file(name, self.access)
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let entries = Dir::read_from(&self.handle).and_then(Iterator::collect);
+        let entries: Vec<_> = with_path(&self.path, entries)?;
+        let names = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned());
+        Ok(names.filter(|name| name != "." && name != "..").collect())
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        with_path(&self.path(from), renameat(&self.handle, from, &self.handle, to))?;
+        self.sync()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        with_path(&self.path(name), unlinkat(&self.handle, name, AtFlags::empty()))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        with_path(&self.path, self.handle.sync_all())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+}
+
+impl File for DirectoryFile {
+    fn size(&self) -> io::Result<u64> {
+        Ok(with_path(&self.path, self.file.metadata())?.len())
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        with_path(&self.path, self.file.read_exact_at(buffer, offset))
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        with_path(&self.path, self.file.write_all_at(bytes, offset))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        with_path(&self.path, self.file.sync_data())
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        let own = with_path(&self.path, self.file.metadata())?;
+        let found = if_found(with_path(&self.path, fs::metadata(&self.path)))?;
+        Ok(found.is_some_and(|found| (found.dev(), found.ino()) == (own.dev(), own.ino())))
+    }
+}

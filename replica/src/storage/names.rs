@@ -1,0 +1,120 @@
+//! The names of the files of a member.
+
+use std::io;
+
+use super::error::{Damage, if_found};
+use super::files::{File, Files};
+use crate::id::{LogId, MemberId};
+
+/// A file of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Name {
+    /// The next `identity`. While this file exists, the member has never run.
+    NewIdentity,
+    Notes,
+    Cluster,
+    Retired,
+    Segment(u64),
+    Snapshot(LogId),
+    /// A snapshot that is being written, with a number that is unique in the process.
+    NewSnapshot(u64),
+    /// A snapshot that is being received, with its full size.
+    Incoming(LogId, u64),
+}
+
+impl Name {
+    pub(super) fn of(self, member: MemberId) -> String {
+        match self {
+            Self::NewIdentity => format!("{member}.new"),
+            Self::Notes => format!("{member}.notes"),
+            Self::Cluster => format!("{member}.cluster"),
+            Self::Retired => format!("{member}.retired"),
+            Self::Segment(number) => format!("{member}-{number:08}.log"),
+            Self::Snapshot(id) => format!("{member}-{:012}-{}.snapshot", id.index, id.term),
+            Self::NewSnapshot(number) => format!("{member}-{number}.new"),
+            Self::Incoming(id, size) => {
+                format!("{member}-{}-{}-{size}.incoming", id.index, id.term)
+            }
+        }
+    }
+
+    /// Returns `None` for the name of a foreign file.
+    pub(super) fn parse(text: &str) -> Option<(MemberId, Self)> {
+        let (stem, extension) = text.split_once('.')?;
+        let mut parts = stem.split('-');
+        let member = MemberId(u64::from_str_radix(parts.next()?, 16).ok()?);
+        let numbers: Vec<u64> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;
+        let name = match (extension, &numbers[..]) {
+            ("new", []) => Self::NewIdentity,
+            ("notes", []) => Self::Notes,
+            ("cluster", []) => Self::Cluster,
+            ("retired", []) => Self::Retired,
+            // The limit leaves room to count further segments.
+            ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
+            ("snapshot", &[index, term]) => Self::Snapshot(LogId { term, index }),
+            ("new", &[number]) => Self::NewSnapshot(number),
+            ("incoming", &[index, term, size]) => Self::Incoming(LogId { term, index }, size),
+            _ => return None,
+        };
+        (name.of(member) == text).then_some((member, name))
+    }
+}
+
+/// Returns the files of all members, in order.
+pub(super) fn list(directory: &impl Files) -> io::Result<Vec<(MemberId, Name)>> {
+    let mut names: Vec<_> = directory.list()?.iter().filter_map(|name| Name::parse(name)).collect();
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// The files of one member.
+#[derive(Clone, Debug)]
+pub(super) struct MemberFiles<F> {
+    pub directory: F,
+    pub member: MemberId,
+}
+
+impl<F: Files> MemberFiles<F> {
+    pub(super) fn new(directory: &F, member: MemberId) -> Self {
+        Self { directory: directory.clone(), member }
+    }
+
+    /// Returns the names in order.
+    pub(super) fn list(&self) -> io::Result<Vec<Name>> {
+        let all = list(&self.directory)?.into_iter();
+        Ok(all.filter_map(|(member, name)| (member == self.member).then_some(name)).collect())
+    }
+
+    pub(super) fn create(&self, name: Name) -> io::Result<F::File> {
+        self.directory.create(&name.of(self.member))
+    }
+
+    pub(super) fn open(&self, name: Name) -> io::Result<F::File> {
+        self.directory.open(&name.of(self.member))
+    }
+
+    /// Returns the content of a file. A missing file counts as empty.
+    pub(super) fn read(&self, name: Name) -> io::Result<Vec<u8>> {
+        if_found(self.open(name))?.map_or(Ok(Vec::new()), |file| file.read_all())
+    }
+
+    /// Removes a file, if it exists.
+    pub(super) fn remove(&self, name: Name) -> io::Result<()> {
+        if_found(self.directory.remove(&name.of(self.member))).map(drop)
+    }
+
+    pub(super) fn remove_if(&self, select: impl Fn(Name) -> bool) -> io::Result<()> {
+        self.list()?.into_iter().filter(|name| select(*name)).try_for_each(|name| self.remove(name))
+    }
+
+    pub(super) fn damage(&self, name: Name, offset: u64) -> Damage {
+        Damage { path: self.directory.path(&name.of(self.member)), offset }
+    }
+
+    /// Returns the error for an open file that is no longer in its place.
+    pub(super) fn displaced(&self, name: &str) -> io::Error {
+        let text = "or its directory was deleted or replaced while the server was running";
+        let text = format!("{} {text}", self.directory.path(name).display());
+        io::Error::new(io::ErrorKind::NotFound, text)
+    }
+}

@@ -1,0 +1,54 @@
+//! A value with a checksum. Numbers are little-endian.
+//!
+//! | offset | size | content |
+//! |---|---|---|
+//! | 0 | 8 | XXH3-64 of the value. Its seed ties the record to its place |
+//! | 8 | 8 | the size of the value |
+//! | 16 | | the [encoded](crate::encoding) value |
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::encoding;
+
+const PREFIX: usize = 16;
+
+/// Appends a record to a buffer. Returns its checksum.
+pub(super) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) -> u64 {
+    let start = buffer.len();
+    buffer.extend_from_slice(&[0; PREFIX]);
+    encoding::encode(value, buffer);
+    let (prefix, value) = buffer[start..].split_at_mut(PREFIX);
+    let checksum = xxh3_64_with_seed(value, seed);
+    prefix[..8].copy_from_slice(&checksum.to_le_bytes());
+    prefix[8..].copy_from_slice(&(value.len() as u64).to_le_bytes());
+    checksum
+}
+
+pub(super) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
+    let mut buffer = Vec::new();
+    append(value, seed, &mut buffer);
+    buffer
+}
+
+/// Returns the value and the checksum of the record at the front, and advances past it.
+/// Returns `None` if the record is not intact.
+pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<(T, u64)> {
+    let (checksum, rest) = bytes.split_first_chunk()?;
+    let (size, rest) = rest.split_first_chunk()?;
+    let (value, rest) = rest.split_at_checked(u64::from_le_bytes(*size).try_into().ok()?)?;
+    let checksum = u64::from_le_bytes(*checksum);
+    if value.is_empty() || xxh3_64_with_seed(value, seed) != checksum {
+        return None;
+    }
+    *bytes = rest;
+    // The copy prevents entries from keeping the memory of a whole segment.
+    Some((encoding::decode(&Bytes::copy_from_slice(value)).ok()?, checksum))
+}
+
+/// Returns the value of the record at the front, if the record is intact.
+pub(super) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
+    take(&mut bytes, seed).map(|(value, _)| value)
+}

@@ -1,0 +1,172 @@
+//! The access of one process to a simulated disk.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::{Arc, MutexGuard};
+
+use rustix::io::Errno;
+
+use super::{Fault, SharedContent, SimulatedDisk, State, lock, write};
+use crate::storage::files::{File, Files};
+
+/// The files of a [`SimulatedDisk`], for one process.
+#[derive(Clone, Debug)]
+pub(crate) struct SimulatedFiles {
+    disk: SimulatedDisk,
+    process: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct SimulatedFile {
+    files: SimulatedFiles,
+    name: String,
+    content: SharedContent,
+}
+
+impl SimulatedFiles {
+    pub(super) fn new(disk: SimulatedDisk, process: u64) -> Self {
+        Self { disk, process }
+    }
+
+    /// Returns the state of the disk, unless the process has ended.
+    fn state(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = lock(&self.disk.state);
+        let has_ended = state.process != self.process;
+        if has_ended { Err(io::Error::other("the process has ended")) } else { Ok(state) }
+    }
+
+    /// Begins a change.
+    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.state()?;
+        let change = state.changes;
+        state.changes += 1;
+        match state.faults.remove(&change) {
+            None => return Ok(state),
+            Some(Fault::Crash) => state.process += 1,
+            Some(Fault::Error) => {}
+            Some(Fault::Full) => return Err(ErrorKind::StorageFull.into()),
+        }
+        Err(io::Error::other("the disk has failed"))
+    }
+
+    /// Begins a read.
+    fn read(&self) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.state()?;
+        let read = state.reads;
+        state.reads += 1;
+        if state.read_errors.remove(&read) { Err(Errno::IO.into()) } else { Ok(state) }
+    }
+
+    fn file(&self, name: &str, content: &SharedContent) -> SimulatedFile {
+        SimulatedFile { files: self.clone(), name: name.into(), content: Arc::clone(content) }
+    }
+}
+
+impl Files for SimulatedFiles {
+    type File = SimulatedFile;
+
+    fn create(&self, name: &str) -> io::Result<SimulatedFile> {
+        self.state()?.check_descriptors()?;
+        let content = SharedContent::default();
+        self.change()?.change_directory(vec![(name.into(), Some(Arc::clone(&content)))]);
+        Ok(self.file(name, &content))
+    }
+
+    fn open(&self, name: &str) -> io::Result<SimulatedFile> {
+        let state = self.read()?;
+        state.check_descriptors()?;
+        state
+            .directory
+            .get(name)
+            .map(|content| self.file(name, content))
+            .ok_or(ErrorKind::NotFound.into())
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let state = self.read()?;
+        state.check_descriptors()?;
+        Ok(state.directory.keys().cloned().collect())
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut state = self.change()?;
+        let content = state.directory.get(from).cloned().ok_or(ErrorKind::NotFound)?;
+        state.change_directory(vec![(from.into(), None), (to.into(), Some(content))]);
+        drop(state);
+        self.sync()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        if !self.state()?.directory.contains_key(name) {
+            return Err(ErrorKind::NotFound.into());
+        }
+        self.change()?.change_directory(vec![(name.into(), None)]);
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut state = self.change()?;
+        state.synced = state.directory.clone();
+        state.unsynced.clear();
+        Ok(())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        name.into()
+    }
+
+    fn segment_size(&self) -> u64 {
+        self.disk.segment_size
+    }
+}
+
+impl File for SimulatedFile {
+    fn size(&self) -> io::Result<u64> {
+        let _alive = self.files.state()?;
+        Ok(lock(&self.content).cached.len() as u64)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let _alive = self.files.read()?;
+        let content = lock(&self.content);
+        let offset = usize::try_from(offset).map_err(io::Error::other)?;
+        let bytes = content.cached.get(offset..).and_then(|rest| rest.get(..buffer.len()));
+        buffer.copy_from_slice(bytes.ok_or(ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let state = self.files.change()?;
+        let offset = usize::try_from(offset).map_err(io::Error::other)?;
+        let growth = (offset + bytes.len()).saturating_sub(lock(&self.content).cached.len());
+        // Some overwrites find out only in their sync that the disk is full.
+        let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
+        state.check_space(if reserves_space { bytes.len() } else { growth })?;
+        let mut content = lock(&self.content);
+        write(&mut content.cached, offset, bytes);
+        content.unsynced.push((offset, bytes.to_vec()));
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut change = self.files.change().map(drop);
+        let state = self.files.state()?;
+        if state.is_copy_on_write {
+            let bytes = lock(&self.content).unsynced.iter().map(|(_, bytes)| bytes.len()).sum();
+            change = change.and(state.check_space(bytes));
+        }
+        let content = &mut *lock(&self.content);
+        for (offset, bytes) in content.unsynced.drain(..) {
+            // After an error, the page cache has bytes that the disk never gets.
+            if change.is_ok() {
+                write(&mut content.synced, offset, &bytes);
+            }
+        }
+        change
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        let state = self.files.state()?;
+        Ok(state.directory.get(&self.name).is_some_and(|found| Arc::ptr_eq(found, &self.content)))
+    }
+}

@@ -1,0 +1,124 @@
+//! Recovery of randomly changed files: a member either has all that it noted, or is replaced.
+
+use fastrand::Rng;
+
+use super::crashes::random_action;
+use super::{Expected, FIRST, Server, contents, read_snapshot, restart};
+use crate::storage::names::{MemberFiles, Name};
+use crate::storage::notes::{self, Note};
+use crate::storage::{Recovered, SimulatedDisk, batch, inspect};
+
+/// The data of a server at one time, and its files.
+type Version = (Expected, Vec<(String, Vec<u8>)>);
+
+fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
+    let (disk, mut server) = Server::new(1 << random.u64(9..13));
+    let (mut expected, mut term, mut history) = (Expected::default(), 1, Vec::new());
+    for _ in 0..random.usize(1..12) {
+        let action = random_action(random, &expected, &mut term);
+        server.do_action(&action).unwrap();
+        server.run_upkeep().unwrap();
+        expected = expected.after(&action);
+        history.push((expected.clone(), contents(&disk, "")));
+    }
+    (disk, history)
+}
+
+/// Checks that recovery returns a well-formed log, and the same one after a power cut.
+fn recover(disk: &SimulatedDisk) -> Recovered {
+    let inspection = inspect(disk.start_process()).unwrap();
+    let Recovered { snapshot, entries, damage, .. } = inspection.recovered;
+    let base =
+        snapshot.map_or(0, |id| read_snapshot(&inspection.snapshots, id.last).unwrap().len());
+    assert!(entries.iter().zip(base as u64 + 1..).all(|(entry, index)| entry.id.index == index));
+    let (mut server, found) = Server::start(disk).unwrap();
+    assert_eq!((found.member != FIRST, found.is_join_only), (damage.is_some(), damage.is_some()));
+    server.run_upkeep().unwrap();
+    disk.cut_power(|_| 0..0);
+    assert_eq!(restart(disk), Recovered { damage: None, ..found.clone() });
+    found
+}
+
+#[test]
+fn changed_files_lose_nothing_or_make_a_new_member() {
+    let mut kept = 0;
+    for seed in 0..3_000 {
+        println!("seed {seed}");
+        let random = &mut Rng::with_seed(seed);
+        let (disk, history) = random_history(random);
+        let latest = &history.last().unwrap().0;
+        let mut noted = latest;
+        for _ in 0..random.usize(..3) {
+            let (then, files) = random.choice(&history).unwrap();
+            let (name, content) = random.choice(files).unwrap();
+            disk.put(name, content);
+            if *name == Name::Notes.of(FIRST) {
+                noted = then;
+            }
+        }
+        (0..random.usize(..4)).for_each(|_| mutate(&disk, random));
+        let found = recover(&disk);
+        if found.member == FIRST {
+            let found = Expected::from(found);
+            assert!(found.last() >= noted.last() && found.state.term >= noted.state.term);
+            assert!(noted != latest || found == *latest, "{found:?} instead of {latest:?}");
+            kept += 1;
+        }
+    }
+    assert!((500..2_500).contains(&kept), "{kept} members were kept");
+}
+
+fn mutate(disk: &SimulatedDisk, random: &mut Rng) {
+    let (name, mut content) = random.choice(contents(disk, "")).unwrap();
+    let (other_name, other) = random.choice(contents(disk, "")).unwrap();
+    let start = random.usize(..=content.len());
+    let end = random.usize(start..=content.len());
+    match random.u32(..9) {
+        0 => return disk.remove(&name),
+        1 if start < end => content[start] ^= 1 << random.u32(..8),
+        2 => content.truncate(start),
+        3 => content[start..end].fill(0),
+        4 => random.fill(&mut content[start..end]),
+        5 => content.copy_within(start..end, random.usize(..=start)),
+        6 => content.extend(other),
+        7 => content = other,
+        _ => disk.put(&other_name, &std::mem::replace(&mut content, other)),
+    }
+    disk.put(&name, &content);
+}
+
+#[test]
+fn nonsense_with_valid_checksums_gives_a_well_formed_log() {
+    for seed in 0..2_000 {
+        println!("seed {seed}");
+        let random = &mut Rng::with_seed(seed);
+        let (disk, _) = random_history(random);
+        forge_log(&disk, random);
+        recover(&disk);
+    }
+}
+
+/// Changes numbers in the batches, and makes the checksums and notes match.
+fn forge_log(disk: &SimulatedDisk, random: &mut Rng) {
+    let mut forge = |number: &mut u64| {
+        let values = [0, number.wrapping_sub(1), *number + 1, u64::MAX];
+        *number = *values.get(random.usize(..80)).unwrap_or(number);
+    };
+    let mut note = Note::default();
+    for (name, content) in contents(disk, "").iter().filter(|(name, _)| name.ends_with(".log")) {
+        let mut forged = Vec::new();
+        for (batch, mut entries) in batch::decode(content, FIRST) {
+            let mut header = batch::Header { previous: note.checksum, ..batch.header };
+            forge(&mut header.number);
+            let ids = entries.iter_mut().map(|entry| &mut entry.id);
+            for id in ids.chain([&mut header.last, &mut header.snapshot]) {
+                forge(&mut id.term);
+                forge(&mut id.index);
+            }
+            (note.batch, note.checksum) =
+                (header.number, header.encode(FIRST, &entries, &mut forged));
+        }
+        disk.put(name, &forged);
+    }
+    notes::create(&MemberFiles::new(&disk.start_process(), FIRST), note).unwrap();
+}

@@ -1,0 +1,163 @@
+//! Whose directory it is, and how one member follows another.
+
+use raft_cluster::Pid;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    Action, CLUSTER, FIRST, PID, POWER_CUTS, Server, at, contents, entries, owner, read_snapshot,
+    restart, segment, voted,
+};
+use crate::id::ClusterId;
+use crate::storage::names::Name;
+use crate::storage::{Fault, OpenError, Owner, SimulatedDisk, inspect, open, record};
+
+#[test]
+fn a_member_that_has_only_voted_knows_its_cluster() {
+    let (disk, mut server) = Server::new(1024);
+    assert_eq!(restart(&disk.copy()).cluster, None);
+    server.do_action(&Action::Write(Some(voted(1, 2)), vec![])).unwrap();
+    assert_eq!(restart(&disk.durable_copy()).cluster, Some(CLUSTER));
+}
+
+#[test]
+fn a_member_retires_on_a_full_disk() {
+    let (disk, mut server) = Server::with_data();
+    disk.use_copy_on_write();
+    disk.limit_space(Some(0));
+    server.wal.retire().unwrap();
+    disk.cut_power(|_| 0..0);
+    disk.limit_space(None);
+    let found = restart(&disk);
+    assert!(found.member != FIRST && found.is_join_only);
+    assert_eq!((found.damage, found.entries), (None, vec![]));
+}
+
+#[test]
+fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
+    for missing in ["identity".into(), segment(2)] {
+        let (damaged, _) = Server::with_data();
+        damaged.remove(&missing);
+        let complete = damaged.copy();
+        open(complete.start_process(), &owner(999)).unwrap();
+        for (change, power_cut) in
+            (0..complete.changes()).flat_map(|n| POWER_CUTS.map(|cut| (n, cut)))
+        {
+            let disk = damaged.copy();
+            disk.inject(change, Fault::Crash);
+            assert!(open(disk.start_process(), &owner(999)).is_err());
+            power_cut.into_iter().for_each(|survives| disk.cut_power(survives));
+            let found = restart(&disk);
+            assert!(found.member != FIRST && found.is_join_only);
+            assert_eq!(disk.names().len(), complete.names().len());
+            disk.cut_power(|_| 0..0);
+            assert_eq!(restart(&disk).member, found.member);
+            assert!(contents(&disk, &FIRST.to_string()) == contents(&damaged, &FIRST.to_string()));
+        }
+    }
+}
+
+#[test]
+fn repeated_crashes_of_the_first_start_are_no_damage() {
+    for seed in 0..500 {
+        let (disk, mut random) = (SimulatedDisk::new(256), fastrand::Rng::with_seed(seed));
+        for _ in 0..4 {
+            disk.inject(disk.changes() + random.u64(..16), Fault::Crash);
+            assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))), "seed {seed}");
+            disk.cancel_faults();
+            disk.cut_power(|size| 0..random.usize(..=size));
+        }
+        assert!(!restart(&disk).is_join_only, "seed {seed}");
+    }
+}
+
+#[test]
+fn former_files_stay_until_the_promotion_in_their_cluster() {
+    for missing in ["identity".into(), Name::Notes.of(FIRST), segment(1)] {
+        let (disk, _) = Server::with_data();
+        disk.remove(&missing);
+        let count = || contents(&disk, &FIRST.to_string()).len();
+        // The files also outlast a further member.
+        Server::start(&disk).unwrap().0.wal.retire().unwrap();
+        for (cluster, left) in [(ClusterId(8), count()), (CLUSTER, 0)] {
+            let (mut server, _) = Server::start(&disk).unwrap();
+            server.run_upkeep().unwrap();
+            server.wal.delete_former_files(cluster);
+            server.run_upkeep().unwrap();
+            assert_eq!(count(), left);
+        }
+        let found = restart(&disk);
+        assert!(found.is_join_only && found.damage.is_none());
+    }
+}
+
+#[test]
+fn an_old_identity_does_not_revive_a_former_member() {
+    let (disk, _) = Server::with_data();
+    let identity = disk.content("identity").unwrap();
+    disk.remove("identity");
+    assert!(matches!(open(disk.start_process(), &owner(FIRST.0)), Err(OpenError::Io(_))));
+    let second = restart(&disk).member;
+    disk.put("identity", &identity);
+    assert!(![FIRST, second].contains(&restart(&disk).member));
+}
+
+#[test]
+fn inspect_returns_the_most_up_to_date_member_of_the_current_cluster() {
+    assert!(matches!(inspect(SimulatedDisk::new(0).start_process()), Err(OpenError::Empty(_))));
+    for (cluster, last, is_former) in
+        [(CLUSTER, 14, true), (CLUSTER, 15, false), (ClusterId(8), 1, false)]
+    {
+        let (disk, mut server) = Server::with_data();
+        server.wal.retire().unwrap();
+        let (mut server, _) = Server::start(&disk).unwrap();
+        server.wal.write(cluster, voted(1, 2), &entries(1, 1..=last)).unwrap();
+        let found = inspect(disk.start_process()).unwrap();
+        assert_eq!(found.recovered.member == FIRST, is_former);
+        assert_eq!(read_snapshot(&found.snapshots, at(1, 2)).is_ok(), is_former);
+    }
+}
+
+#[test]
+fn the_directory_of_another_server_or_cluster_is_rejected() {
+    let (disk, _) = Server::with_data();
+    let open =
+        |owner: &Owner| open(disk.start_process(), owner).map(|opened| opened.recovered.member);
+    let other = open(&Owner { pid: Pid::new(2), ..owner(1) });
+    assert!(matches!(other, Err(OpenError::OtherServer { found: PID, .. })));
+    let renamed = Owner { cluster_name: Some("other".into()), ..owner(1) };
+    let Err(OpenError::OtherCluster { path, .. }) = open(&renamed) else { panic!() };
+    // The message advises this.
+    disk.remove(path.to_str().unwrap());
+    assert_eq!(open(&renamed).unwrap(), FIRST);
+    assert!(matches!(open(&owner(1)), Err(OpenError::OtherCluster { .. })));
+}
+
+#[test]
+fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
+    let mut older = [&b"RAFTREPL\x02"[..], &[0; 23]].concat();
+    older.extend(xxh3_64(&older).to_le_bytes());
+    let newer = [&b"RAFTREPL"[..], &record::to_vec(&4_u32, 0)].concat();
+    for (content, text) in [(older, "format 2"), (newer, "format 4"), (b"a key".into(), "move it")]
+    {
+        let disk = SimulatedDisk::new(1024);
+        disk.put("identity", &content);
+        let error = open(disk.start_process(), &owner(1)).unwrap_err();
+        assert!(error.to_string().contains(text), "{error}");
+        assert_eq!(disk.changes(), 0);
+    }
+}
+
+#[test]
+fn foreign_files_are_kept() {
+    let disk = SimulatedDisk::new(1024);
+    let names = ["20261224.log", "0-1.log", "config.json.new", "cafe.new", "5-1.snapshot", "lock"];
+    names.iter().for_each(|name| disk.put(name, b"text"));
+    let (mut server, found) = Server::start(&disk).unwrap();
+    assert!(!found.is_join_only);
+    server.wal.retire().unwrap();
+    let (mut server, _) = Server::start(&disk).unwrap();
+    server.do_action(&Action::Receive(at(2, 9))).unwrap();
+    server.wal.delete_former_files(CLUSTER);
+    server.run_upkeep().unwrap();
+    assert!(names.iter().all(|name| disk.content(name).unwrap() == b"text"));
+}

@@ -1,0 +1,168 @@
+//! Writes the log.
+
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::batch::Header;
+use super::error::{StickyError, WriteError};
+use super::files::{File, Files};
+use super::names::{MemberFiles, Name};
+use super::notes::Note;
+use super::recovery::Found;
+use super::segment::{Needed, Segment, Spare};
+use super::upkeep::{Progress, Shared};
+use crate::entry::{HardState, LogEntry};
+use crate::id::{ClusterId, LogId};
+
+/// The memory that the log keeps for the next batch, in bytes.
+const MAX_BUFFER: usize = 1 << 20;
+
+/// The write-ahead log. It syncs each batch before it writes the next one.
+#[derive(Debug)]
+pub(crate) struct Wal<F: Files> {
+    files: MemberFiles<F>,
+    /// The segment that is being written, and the end of its synced batches.
+    segment: Arc<Segment<F>>,
+    end: u64,
+    /// The segments with synced batches that the log needs, the oldest first.
+    needed: Vec<Needed>,
+    /// The header of the last batch, and the checksum of that batch.
+    header: Header,
+    checksum: u64,
+    /// The last batch, until it is synced.
+    unsynced: Vec<u8>,
+    last: LogId,
+    snapshot: LogId,
+    shared: Arc<Shared<F>>,
+    failure: StickyError,
+}
+
+impl<F: Files> Wal<F> {
+    /// Continues an intact log. When this returns, the disk has all that was found.
+    pub(super) fn open(files: MemberFiles<F>, found: &Found) -> io::Result<Self> {
+        let (number, batch) = (found.last_segment(), &found.batch);
+        let file = files.open(Name::Segment(number))?;
+        if found.note.is_none_or(|note| note.batch < batch.header.number) {
+            // The process before may have ended before its sync, or because the sync failed.
+            let mut bytes = vec![0; batch.range.len()];
+            file.read_at(&mut bytes, batch.range.start as u64)?;
+            file.write_and_sync(&bytes, batch.range.start as u64)?;
+        }
+        let segment = Arc::new(Segment { number, size: file.size()?, file });
+        let (header, checksum, snapshot) = (batch.header, batch.checksum, found.compacted());
+        let note = Note { batch: header.number, snapshot, checksum, cluster: header.cluster };
+        let oldest = found.segments.first().map_or(number, |first| first.number);
+        let progress = Progress { note, segment: Arc::clone(&segment), oldest, promoted_in: None };
+        let spare = Mutex::new(Spare::new(files.clone(), number + 1));
+        Ok(Self {
+            files,
+            segment,
+            end: batch.range.end as u64,
+            needed: found.segments.clone(),
+            header,
+            checksum,
+            unsynced: Vec::new(),
+            last: found.last(),
+            snapshot,
+            shared: Arc::new(Shared { spare, progress: Mutex::new(progress) }),
+            failure: StickyError::default(),
+        })
+    }
+
+    pub(super) fn shared(&self) -> Arc<Shared<F>> {
+        Arc::clone(&self.shared)
+    }
+
+    /// Writes and syncs a batch, unless nothing is new. After a crash or an error, the log has either all
+    /// of the batch or nothing.
+    ///
+    /// An entry replaces everything from its index on, including entries before it in the same batch.
+    pub(crate) fn write(
+        &mut self,
+        cluster: ClusterId,
+        state: HardState,
+        entries: &[LogEntry],
+    ) -> Result<(), WriteError> {
+        self.failure.check().map_err(WriteError::Failed)?;
+        let (number, cluster) = (self.header.number.saturating_add(1), Some(cluster));
+        let Self { checksum: previous, last, snapshot, .. } = *self;
+        let header = Header { number, previous, cluster, state, last, snapshot };
+        let result = self.append(header, entries).map_err(WriteError::from);
+        if let Err(WriteError::Failed(error)) = &result {
+            self.failure.set(error);
+        }
+        result
+    }
+
+    fn append(&mut self, header: Header, entries: &[LogEntry]) -> io::Result<()> {
+        // The disk may have the batch of a failed attempt. A different one with its number would fork the chain.
+        self.flush()?;
+        let is_known = (header.cluster, header.state) == (self.header.cluster, self.header.state);
+        if is_known && entries.is_empty() {
+            return Ok(());
+        }
+        let mut bytes = std::mem::take(&mut self.unsynced);
+        let checksum = header.encode(self.files.member, entries, &mut bytes);
+        if self.end + bytes.len() as u64 > self.segment.size {
+            self.segment = Arc::new(self.shared.spare.lock().take(bytes.len() as u64)?);
+            self.end = 0;
+        }
+        (self.header, self.checksum, self.unsynced) = (header, checksum, bytes);
+        self.last = entries.last().map_or(self.last, |entry| entry.id);
+        self.flush()
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.unsynced.is_empty() {
+            return Ok(());
+        }
+        self.segment.file.write_and_sync(&self.unsynced, self.end)?;
+        let Header { number, cluster, last, .. } = self.header;
+        let mut progress = self.shared.progress.lock();
+        progress.note = Note { batch: number, checksum: self.checksum, cluster, ..progress.note };
+        if self.end == 0 {
+            self.needed.push(Needed { number: self.segment.number, after: last.index });
+            progress.segment = Arc::clone(&self.segment);
+        }
+        self.end += self.unsynced.len() as u64;
+        self.unsynced.clear();
+        self.unsynced.shrink_to(MAX_BUFFER);
+        Ok(())
+    }
+
+    /// Continues the log after a snapshot that the disk has, and releases the segments before it.
+    ///
+    /// If the log does not have the last entry of the snapshot, it becomes empty.
+    pub(crate) fn compact(&mut self, snapshot: LogId) {
+        if snapshot.index > self.snapshot.index {
+            self.snapshot = snapshot;
+            self.release(snapshot);
+        }
+    }
+
+    /// Lets the upkeep delete the segments that a snapshot on the disk replaces. Further batches still
+    /// continue the old log.
+    pub(crate) fn release(&mut self, snapshot: LogId) {
+        let mut progress = self.shared.progress.lock();
+        progress.note.snapshot = progress.note.snapshot.max(snapshot);
+        if let Some(first) = self.needed.iter().rposition(|next| next.after <= snapshot.index) {
+            progress.oldest = self.needed[first].number;
+            self.needed.drain(..first);
+        }
+    }
+
+    /// Durably marks the member as removed, so that the next process is a new member.
+    pub(crate) fn retire(&mut self) -> io::Result<()> {
+        // An empty file needs no free block.
+        self.files.create(Name::Retired)?;
+        self.files.directory.sync()
+    }
+
+    /// Lets the upkeep delete the files of former members, unless they belong to another cluster.
+    /// Call this when the promotion of this member is committed.
+    pub(crate) fn delete_former_files(&mut self, cluster: ClusterId) {
+        self.shared.progress.lock().promoted_in = Some(cluster);
+    }
+}

@@ -1,0 +1,127 @@
+//! The commands, reads and calls of an application.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_cluster::Pid;
+
+use super::Cluster;
+use crate::engine::Call;
+use crate::machine::{Outcome, StateMachine};
+use crate::testing::process::Input;
+
+/// How long a request waits, in virtual time.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Identifies a proposed command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket {
+    pub(in crate::testing) server: Pid,
+    pub(in crate::testing) start: u64,
+    pub(super) number: u64,
+}
+
+/// Identifies a linearizable read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::testing) struct ReadTicket(pub Ticket);
+
+/// Identifies a call of an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::testing) struct CallTicket(pub Ticket);
+
+impl<M: StateMachine> Cluster<M> {
+    /// Proposes a command at a server, without waiting.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server does not run.
+    pub fn propose(&mut self, server: Pid, command: impl Into<Bytes>) -> Ticket {
+        let ticket = self.request(server, |_| Input::Command(command.into()));
+        let Some(process) = &mut self.server(server).process else {
+            panic!("server {server} does not run")
+        };
+        process.commands.push_back(ticket.number);
+        ticket
+    }
+
+    /// Returns the response to a command, if it has arrived.
+    pub fn response(&self, ticket: Ticket) -> Option<&Bytes> {
+        match self.outcome(ticket)? {
+            Outcome::Response(response) => Some(response),
+            Outcome::ResponseLost => None,
+        }
+    }
+
+    pub(in crate::testing) fn outcome(&self, ticket: Ticket) -> Option<&Outcome> {
+        self.outcomes.get(&ticket.number)
+    }
+
+    /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
+    pub fn wait(&mut self, ticket: Ticket) -> Option<Bytes> {
+        self.run_until(TIMEOUT, |cluster| {
+            cluster.outcome(ticket).is_some() || !cluster.can_answer(ticket)
+        });
+        self.response(ticket).cloned()
+    }
+
+    /// Reads the state as [`Replica::read`](crate::Replica::read) does: the closure sees every command that
+    /// was answered before this call. Lets time pass until that is possible, for at most a minute. Returns
+    /// `None` if it is not, or if the server does not run.
+    pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
+        let ticket = self.begin_read(server)?;
+        self.run_until(TIMEOUT, |cluster| cluster.is_read_ready(ticket));
+        self.end_read(ticket, read)
+    }
+
+    /// Reads the copy of a server, if it runs.
+    pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
+        // A process whose state machine is unreadable has ended.
+        self.process(server)?.machine.read(Duration::ZERO, read).ok()
+    }
+
+    /// Begins a linearizable read, if the server runs.
+    pub(in crate::testing) fn begin_read(&mut self, server: Pid) -> Option<ReadTicket> {
+        self.process(server)?;
+        Some(ReadTicket(self.request(server, Input::Read)))
+    }
+
+    /// Runs a read, if it is ready.
+    pub(in crate::testing) fn end_read<R>(
+        &self,
+        ticket: ReadTicket,
+        read: impl FnOnce(&M) -> R,
+    ) -> Option<R> {
+        self.is_read_ready(ticket).then(|| self.read_local(ticket.0.server, read))?
+    }
+
+    pub(in crate::testing) fn is_read_ready(&self, ReadTicket(ticket): ReadTicket) -> bool {
+        let process = self.process(ticket.server).filter(|_| self.can_answer(ticket));
+        process.is_some_and(|process| ticket.number <= process.ready_reads)
+    }
+
+    /// Begins a call. It never gets a result if the server does not run.
+    pub(in crate::testing) fn call(
+        &mut self,
+        server: Pid,
+        call: Call,
+        timeout: Duration,
+    ) -> CallTicket {
+        CallTicket(self.request(server, |number| Input::Call(number, call, timeout)))
+    }
+
+    pub(in crate::testing) fn transfer_leadership(&mut self, server: Pid, to: Pid) -> CallTicket {
+        self.call(server, Call::TransferLeadership(to), self.settings.election_timeouts(10))
+    }
+
+    /// Returns whether the process that got a request still runs.
+    pub(in crate::testing) fn can_answer(&self, ticket: Ticket) -> bool {
+        let server = self.servers.get(&ticket.server);
+        server.is_some_and(|server| server.starts == ticket.start && server.process.is_some())
+    }
+
+    fn request(&mut self, server: Pid, input: impl FnOnce(u64) -> Input) -> Ticket {
+        self.tickets += 1;
+        self.push(server, input(self.tickets));
+        Ticket { server, start: self.server(server).starts, number: self.tickets }
+    }
+}

@@ -1,0 +1,87 @@
+//! The machine of a simulated server. It outlives its processes.
+
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::process::{Exit, Process, Worker};
+use crate::entry::Timestamp;
+use crate::event::Event;
+use crate::machine::StateMachine;
+use crate::membership::{Address, Key, Servers};
+use crate::storage::SimulatedDisk;
+
+/// The time of day at which a simulation begins.
+pub(super) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
+
+pub(super) const DISK_DELAY: Duration = Duration::from_micros(500);
+pub(super) const APPLY_DELAY: Duration = Duration::from_micros(20);
+
+pub(super) struct Server<M> {
+    pub disk: SimulatedDisk,
+    /// The configuration file of the next process. It listens at its own url in this file.
+    pub file: Servers,
+    /// The key of the next process.
+    pub key: Option<Key>,
+    pub is_join_only: bool,
+    /// The wall clock at the beginning of the simulation.
+    pub clock_offset: Duration,
+    /// How long a write to the disk takes.
+    pub disk_delay: Duration,
+    /// How long the state machine takes for a job.
+    pub apply_delay: Duration,
+    /// How much longer it takes to write or to restore a snapshot.
+    pub snapshot_delay: Duration,
+    /// How long the engine takes to wake up. The inputs of that time share a turn.
+    pub turn_delay: Duration,
+    pub process: Option<Box<Process<M>>>,
+    /// How many processes have started.
+    pub starts: u64,
+    /// The events of all processes.
+    pub events: Vec<Event>,
+    /// Why each process has ended.
+    pub exits: Vec<Exit>,
+    pub suspended_until: Duration,
+    /// The earliest turn in the agenda.
+    pub planned_turn: Duration,
+}
+
+impl<M: StateMachine> Server<M> {
+    /// Returns a server that uses its first key in the file.
+    pub(super) fn new(pid: Pid, file: Servers, disk: SimulatedDisk) -> Self {
+        Self {
+            disk,
+            key: file.get(&pid).and_then(|address| address.keys.first().cloned()),
+            file,
+            is_join_only: false,
+            clock_offset: EPOCH,
+            disk_delay: DISK_DELAY,
+            apply_delay: APPLY_DELAY,
+            snapshot_delay: Duration::ZERO,
+            turn_delay: Duration::from_micros(10),
+            process: None,
+            starts: 0,
+            events: Vec::new(),
+            exits: Vec::new(),
+            suspended_until: Duration::ZERO,
+            planned_turn: Duration::MAX,
+        }
+    }
+
+    /// Returns how long the job of a worker takes.
+    pub(super) fn delay(&self, worker: Worker) -> Duration {
+        let delay = if worker == Worker::Apply { self.apply_delay } else { self.disk_delay };
+        let is_long = self.process.as_ref().is_some_and(|process| process.copies_state(worker));
+        if is_long { delay + self.snapshot_delay } else { delay }
+    }
+
+    pub(super) fn wall_clock(&self, now: Duration) -> Timestamp {
+        Timestamp::after_epoch(self.clock_offset + now)
+    }
+}
+
+/// Returns a configuration file without keys. The url of each server is its pid.
+pub(super) fn file(pids: impl IntoIterator<Item = Pid>) -> Servers {
+    let address = |pid: Pid| Address { url: pid.to_string(), ..Address::default() };
+    pids.into_iter().map(|pid| (pid, address(pid))).collect()
+}

@@ -1,0 +1,74 @@
+//! The files and the log disagree about where the servers are.
+
+use super::*;
+use crate::engine::tests::at;
+
+#[test]
+fn all_servers_return_at_new_or_swapped_urls_far_apart() {
+    for (urls, pause) in [("abc", 2), ("abc", 5), ("231", 2), ("231", 5)] {
+        for round_trip in [2, 30, 100, 200].map(millis) {
+            let (mut cluster, all) = (Scenario::new(3), [ONE, TWO, THREE]);
+            cluster.network.delay = round_trip / 2;
+            for returning in [&all[..], &all[..2]] {
+                cluster.kill_all(&all);
+                for &pid in returning {
+                    cluster.run(seconds(pause));
+                    cluster.restart_with(&[pid], &at(urls));
+                }
+                let time = cluster.write(ONE, [0]);
+                assert!(time < seconds(10), "{time:?} with {urls}, {pause} s, {round_trip:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_status_warns_until_the_log_has_the_new_urls() {
+    let mut cluster = Scenario::new(3);
+    cluster.restart_with(&[ONE, TWO, THREE], &at("12c"));
+    cluster.write(THREE, [1]);
+    cluster.assert_status(ONE, "differs from the cluster's for server 3");
+    cluster.try_change(ONE, &at("12c")).unwrap();
+    assert_eq!(cluster.status(ONE).unwrap().config_mismatches, []);
+}
+
+#[test]
+fn a_working_link_stays_until_the_server_moves_to_its_url_in_the_log() {
+    let mut cluster = Scenario::new(2);
+    cluster.try_change(ONE, &at("1b")).unwrap();
+    cluster.assert_available(&[TWO], seconds(10), millis(100));
+    cluster.restart_with(&[TWO], &at("1b"));
+    assert!(cluster.write(TWO, [1]) < seconds(10));
+    // The file of server 1 still has the old url.
+    cluster.restart(&[ONE]);
+    assert!(cluster.write(TWO, [2]) < seconds(10));
+}
+
+#[test]
+fn a_new_pid_takes_over_the_url_of_a_dead_server() {
+    let (mut cluster, mut next) = (Scenario::new(3), at("12-3"));
+    next.remove(&THREE);
+    cluster.kill(THREE);
+    cluster.install(FOUR, next.clone());
+    cluster.start(FOUR);
+    cluster.try_change(ONE, &next).unwrap();
+    cluster.kill(TWO);
+    cluster.restart(&[ONE]);
+    cluster.write(FOUR, [1]);
+}
+
+/// The transport rejects servers that it does not list, and no former member is left to forward.
+#[test]
+fn a_server_that_knows_only_dead_members_needs_the_new_file() {
+    let (mut cluster, all) = (Scenario::new(3), [ONE, TWO, THREE, FOUR, FIVE]);
+    cluster.kill(THREE);
+    cluster.add(&[FOUR, FIVE], &all);
+    cluster.change(ONE, &all);
+    cluster.kill_all(&[ONE, TWO]);
+    cluster.start(THREE);
+    cluster.run(seconds(5));
+    cluster
+        .assert_status(THREE, "no leader: this server has no connection with server 1, server 2");
+    cluster.restart_with(&[THREE], &file(all));
+    cluster.write(FOUR, [1]);
+}

@@ -1,0 +1,76 @@
+//! New servers bootstrap exactly one cluster, or say what they wait for.
+
+use super::*;
+
+/// Server 1 fails before or after it has told the others of the new cluster.
+#[test]
+fn a_bootstrap_survives_a_power_cut_at_any_moment() {
+    for_seeds(50, |seed| {
+        let mut cluster = Scenario::starting(3, seed);
+        cluster.until(|it| it.leader().is_some());
+        cluster.run(Duration::from_micros(40 * seed));
+        cluster.cut_power(ONE);
+        cluster.start(ONE);
+        cluster.write(THREE, [1]);
+        cluster.write(ONE, [2]);
+        cluster.assert_reads(TWO, 1..3);
+    });
+}
+
+#[test]
+fn a_bootstrap_survives_a_crash_during_a_slow_first_write() {
+    let mut cluster = Scenario::starting(3, 1);
+    cluster.server(ONE).disk_delay = FOREVER;
+    cluster.run(seconds(6));
+    cluster.server(ONE).disk_delay = DISK_DELAY;
+    cluster.restart(&[ONE]);
+    cluster.write(TWO, [1]);
+}
+
+#[test]
+fn a_bootstrap_waits_until_all_listed_servers_run_with_the_same_list() {
+    let mut cluster = Scenario::starting(3, 1);
+    cluster.kill(THREE);
+    cluster.assert_unavailable(ONE, 1);
+    cluster.assert_status(TWO, "no answer from server 3; a new cluster needs all listed servers");
+    cluster.restart_with(&[THREE], &file([ONE, TWO, THREE, FOUR]));
+    cluster.assert_unavailable(ONE, 2);
+    cluster.assert_status(TWO, "lists other servers than that of server 3");
+    cluster.restart_with(&[THREE], &file([ONE, TWO, THREE]));
+    cluster.write(ONE, [3]);
+    cluster.assert_reads(TWO, 1..4);
+}
+
+#[test]
+fn a_wiped_member_does_not_bootstrap_a_cluster_with_join_only_servers() {
+    let (mut cluster, listed) = (Scenario::new(3), [THREE, FOUR, FIVE]);
+    cluster.add(&[FOUR, FIVE], &listed);
+    cluster.wipe(THREE);
+    cluster.restart_with(&[THREE], &file(listed));
+    cluster.assert_unavailable(THREE, 1);
+    cluster.assert_status(THREE, "join-only or damaged servers bootstrap none");
+}
+
+#[test]
+fn a_wiped_majority_does_not_bootstrap_a_cluster_beside_the_last_member() {
+    let mut cluster = Scenario::new(3);
+    cluster.wipe(ONE);
+    cluster.wipe(TWO);
+    cluster.restart(&[ONE, TWO]);
+    cluster.assert_unavailable(ONE, 1);
+    assert_eq!(cluster.problem(ONE), Some(Problem::NoLeaderToJoin));
+}
+
+#[test]
+fn a_server_with_the_disk_of_another_cluster_waits_and_disturbs_no_member() {
+    let [mut cluster, mut other] = [1, 2].map(|seed| Scenario::with_seed(3, seed));
+    other.elect(THREE);
+    other.write(THREE, 7..9);
+    cluster.replace_disk(THREE, other.disk(THREE).copy());
+    cluster.start(THREE);
+    cluster.assert_unavailable(THREE, 9);
+    cluster.assert_status(THREE, "belongs to another cluster than that of server 1, server 2");
+    cluster.write(TWO, [1]);
+    cluster.assert_reads(ONE, 1..2);
+    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (1, None));
+}

@@ -1,0 +1,202 @@
+//! Malformed and forged packets.
+
+use std::collections::{BTreeMap, HashMap};
+use std::mem::{Discriminant, discriminant};
+
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::*;
+use crate::consensus::{Body, Message};
+use crate::engine::Call;
+use crate::engine::packet::{Content, Packet, PeerIdentity};
+use crate::entry::Timestamp;
+use crate::id::{ClusterId, LogId, MemberId};
+use crate::testing::process::{Input, Process, Worker};
+use crate::testing::server::EPOCH;
+use crate::testing::tests::{run_all, setting};
+
+const EXTREMES: [u64; 9] =
+    [0, 1, 1 << 31, 1 << 32, (1 << 62) - 1, 1 << 62, 1 << 63, u64::MAX - 1, u64::MAX];
+
+type Kind = (Discriminant<Content>, Option<Discriminant<Body>>);
+
+fn kind(content: &Content) -> Kind {
+    let body = if let Content::Raft(message) = content { Some(&message.body) } else { None };
+    (discriminant(content), body.map(discriminant))
+}
+
+/// Returns a similar packet. Most mutations replace a number.
+fn mutate(packet: &Packet, random: &mut Rng) -> Packet {
+    loop {
+        let mut bytes = packet.encode().to_vec();
+        for _ in 0..random.u8(1..3) {
+            let at = random.usize(..bytes.len());
+            match random.u8(..8) {
+                0 => bytes[at] = random.u8(..),
+                1 => bytes[at] = bytes[at].wrapping_add_signed(random.i8(-2..=2)),
+                2 => bytes[at..].iter_mut().take(8).for_each(|byte| *byte = u8::MAX),
+                _ => {
+                    let Some(last) = bytes[at..].iter().position(|byte| *byte < 0x80) else {
+                        continue;
+                    };
+                    let varint = postcard::to_stdvec(&random.choice(EXTREMES).unwrap()).unwrap();
+                    bytes.splice(at..=at + last, varint);
+                }
+            }
+        }
+        if let Ok(packet) = Packet::decode(&bytes.into()) {
+            return packet;
+        }
+    }
+}
+
+/// Runs a snapshot transfer, a membership change, an election, commands and reads. The network delivers the packets
+/// that `tamper` returns.
+///
+/// The processes run outside the simulation, since its safety checks do not hold if members lie.
+fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
+    let (mut cluster, mut random) = (Scenario::with_small_log(3), Rng::with_seed(seed));
+    cluster.network.cut(ONE, THREE);
+    cluster.write(ONE, 0..150);
+    cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
+    cluster.add(&[FOUR], &[ONE, TWO, THREE, FOUR]);
+    cluster.run(millis(90));
+    let mut processes: BTreeMap<Pid, Box<Process<Recorder>>> = cluster
+        .servers
+        .iter_mut()
+        .map(|(pid, server)| (*pid, server.process.take().unwrap()))
+        .collect();
+    for step in 0..250 {
+        let request = match step {
+            40 => Input::Call(step, Call::TransferLeadership(THREE), FOREVER),
+            80 => Input::Call(step, Call::Reconfigure(file([TWO, THREE, FOUR])), FOREVER),
+            _ if random.bool() => Input::Read(step),
+            _ => Input::Command(Command::from(step).encode()),
+        };
+        processes.entry(TWO).and_modify(|process| process.inputs.push(request));
+        for from in cluster.pids() {
+            let Some(mut process) = processes.remove(&from) else { continue };
+            let Some(packets) = turn(&mut process, cluster.now() + millis(20 * step)) else {
+                continue;
+            };
+            processes.insert(from, process);
+            for (to, packet) in packets.into_iter().filter(|_| random.u8(..50) > 0) {
+                let inputs =
+                    tamper(packet).into_iter().map(|packet| Input::Packet(from, packet.encode()));
+                processes.entry(to).and_modify(|process| process.inputs.extend(inputs));
+            }
+        }
+    }
+}
+
+/// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly way.
+fn turn(process: &mut Process<Recorder>, now: Duration) -> Option<Vec<(Pid, Packet)>> {
+    let mut packets = process.turn(now, Timestamp::after_epoch(EPOCH + now)).packets;
+    for worker in [Worker::Log, Worker::Apply, Worker::Snapshots] {
+        process.begin_work(worker);
+        packets.extend(process.end_work(worker).ok()?.packets);
+        while process.begin_work(worker) {
+            packets.extend(process.end_work(worker).ok()?.packets);
+        }
+    }
+    process.parts.engine.status();
+    process.parts.engine.stopped().is_none().then_some(packets)
+}
+
+/// `SIMULATION_FORGERIES` sets the number of seeds.
+#[test]
+fn forged_packets_of_members_cause_no_panic() {
+    run_all(0..setting("SIMULATION_FORGERIES").unwrap_or(100), |seed| {
+        let (mut random, mut seen) = (Rng::with_seed(seed), HashMap::new());
+        let rarity = 1 << random.u8(..6);
+        run_tampered(seed, |packet| {
+            // Rare kinds of packets get their share of the mutations.
+            let count: &mut u32 = seen.entry(kind(&packet.content)).or_default();
+            *count += 1;
+            let copies = if random.u32(..rarity + count.isqrt()) == 0 { 3 } else { 0 };
+            (0..copies).map(|_| mutate(&packet, &mut random)).chain([packet.clone()]).collect()
+        });
+    });
+}
+
+/// Returns real packets, grouped by their kind.
+fn samples() -> Vec<Vec<Packet>> {
+    let mut groups: Vec<Vec<Packet>> = Vec::new();
+    run_tampered(0, |packet| {
+        match groups.iter_mut().find(|group| kind(&group[0].content) == kind(&packet.content)) {
+            Some(group) => group.push(packet.clone()),
+            None => groups.push(vec![packet.clone()]),
+        }
+        vec![packet]
+    });
+    assert!(groups.len() >= 19, "only {} kinds", groups.len());
+    groups
+}
+
+#[test]
+fn noise_and_packets_from_outside_the_cluster_change_nothing() {
+    let (samples, mut random) = (samples(), Rng::with_seed(0));
+    // The ids in the samples are those of this cluster, since the seed is the same.
+    let mut cluster = Scenario::with_small_log(3);
+    let (own, removed) = (cluster.raft(ONE).unwrap().log().membership().cluster, cluster.id(THREE));
+    assert!(samples.iter().flatten().any(|packet| packet.cluster == Some(own)));
+    cluster.change(ONE, &[ONE, TWO]);
+    for id in 0..5 {
+        cluster.run(seconds(2));
+        let state = |it: &Scenario| {
+            [ONE, TWO].map(|pid| {
+                (
+                    it.term(pid),
+                    it.raft(pid).unwrap().log().clone(),
+                    it.events(pid).len(),
+                    it.problem(pid),
+                )
+            })
+        };
+        let before = state(&cluster);
+        for _ in 0..2_000 {
+            let group = random.choice(&samples).unwrap();
+            let mut packet = mutate(random.choice(group).unwrap(), &mut random);
+            let [via, to] = [(); 2].map(|()| Pid::new(random.u32(1..=2)));
+            (packet.to, packet.to_member) = (to, Some(cluster.id(to)));
+            match random.u8(..3) {
+                0 => packet.cluster = None,
+                1 => packet.cluster = Some(ClusterId(!own.0)),
+                _ => packet.from.member = removed,
+            }
+            let bytes = packet.encode();
+            let start = bytes.slice(..random.usize(..3));
+            let noise: Bytes =
+                start.into_iter().chain((0..random.u8(..)).map(|_| random.u8(..))).collect();
+            for bytes in [noise, bytes.slice(..random.usize(..bytes.len())), bytes] {
+                cluster.inject(THREE, via, bytes);
+            }
+            cluster.run(millis(1));
+        }
+        assert_eq!(state(&cluster), before);
+        assert!(cluster.write(TWO, [id]) < millis(100));
+    }
+    cluster.assert_reads(ONE, 0..5);
+}
+
+#[test]
+fn a_huge_term_does_not_stop_the_cluster() {
+    for term in EXTREMES {
+        let mut cluster = Scenario::new(3);
+        let real =
+            Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
+        let body = Body::AppendEntries {
+            attempt: 0,
+            previous: LogId::default(),
+            entries: Vec::new(),
+            commit: 0,
+        };
+        let from = PeerIdentity { pid: Pid::new(99), member: MemberId(99) };
+        let forged = Packet { from, content: Content::Raft(Message { term, body }), ..real };
+        cluster.inject(THREE, ONE, forged.encode());
+        cluster.write(ONE, [1]);
+        cluster.restart(&[ONE, TWO, THREE]);
+        cluster.assert_reads(TWO, 1..2);
+    }
+}

@@ -1,0 +1,138 @@
+//! Each command is applied exactly once, and gets its own response.
+
+use super::*;
+use crate::engine::packet::{Content, Packet, Proposal};
+use crate::entry::OpenSession;
+use crate::id::SessionId;
+use crate::machine::Outcome;
+
+#[test]
+fn a_lost_command_is_soon_retransmitted() {
+    let mut cluster = Scenario::new(3);
+    cluster.network.cut(TWO, ONE);
+    let lost = cluster.submit(TWO, 2);
+    cluster.write(ONE, [1]);
+    cluster.network.join(TWO, ONE);
+    cluster.run(millis(200));
+    assert!(cluster.response(lost).is_some());
+    cluster.assert_reads(ONE, 1..3);
+}
+
+#[test]
+fn late_packets_of_an_earlier_process_change_nothing() {
+    let mut cluster = Scenario::new(3);
+    cluster.restart(&[TWO]);
+    cluster.submit_all(TWO, 1..4);
+    let packets = cluster.capture(TWO, ONE, seconds(1));
+    cluster.restart(&[TWO]);
+    for id in 4..9 {
+        packets.iter().for_each(|packet| cluster.inject(TWO, ONE, packet.clone()));
+        cluster.write(TWO, [id]);
+    }
+    cluster.assert_reads(TWO, 1..9);
+}
+
+/// A new leader has no acknowledgement that would expose the disk. The first opening names an outdated session.
+#[test]
+fn a_process_on_an_undetected_old_disk_gets_its_own_responses() {
+    for restarts in 0..3 {
+        let mut cluster = Scenario::new(3);
+        let old = cluster.disk(THREE).copy();
+        (0..restarts).for_each(|_| cluster.restart(&[THREE]));
+        cluster.write(THREE, 1..21);
+        cluster.replace_disk(THREE, old);
+        cluster.elect(TWO);
+        cluster.start(THREE);
+        cluster.write(THREE, 21..31);
+        cluster.assert_reads(ONE, 1..31);
+    }
+}
+
+#[test]
+fn a_removed_process_does_not_repeat_its_commands() {
+    let mut cluster = Scenario::new(3);
+    let ticket = cluster.submit(THREE, 1);
+    cluster.run(Duration::from_micros(50));
+    cluster.isolate(THREE);
+    cluster.change(ONE, &[ONE, TWO]);
+    cluster.reconfigure(ONE, [ONE, TWO, THREE]);
+    cluster.repair();
+    assert_eq!((cluster.wait(ticket), cluster.exit(THREE)), (None, Some(&REMOVED)));
+    cluster.start(THREE);
+    cluster.write(THREE, [2]);
+    cluster.assert_reads(THREE, 1..3);
+}
+
+/// Another process runs with a copy of the data directory.
+#[test]
+fn a_process_stops_without_a_response_if_its_session_is_replaced() {
+    let mut cluster = Scenario::new(3);
+    let own = cluster.process(THREE).unwrap().parts.engine.session();
+    let open =
+        OpenSession { session: SessionId { nonce: 0, ..own }, replaces: Some(own), key: None };
+    let real = Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
+    let packet = Packet { content: Content::Proposal(Proposal::OpenSession(open)), ..real };
+    cluster.inject(THREE, ONE, packet.encode());
+    let ticket = cluster.submit(THREE, 1);
+    assert_eq!(cluster.wait(ticket), None);
+    assert_eq!(cluster.exit(THREE), Some(&Exit::Stopped(Stop::SessionEnded)));
+    cluster.assert_reads(ONE, 0..0);
+}
+
+fn with_large_response(id: u64) -> Command {
+    Command { response_bytes: 10_000, ..id.into() }
+}
+
+fn snapshot_bytes(cluster: &Scenario, server: Pid) -> usize {
+    cluster.disk(server).content(cluster.files(server, ".snapshot").last().unwrap()).unwrap().len()
+}
+
+#[test]
+fn a_snapshot_delivers_the_latest_responses_within_the_limit() {
+    let mut cluster =
+        Scenario::with(3, Settings { response_bytes: 35_000, ..small_log() }, Recorder::default);
+    let tickets = cluster.submit_all(THREE, (0..10).map(with_large_response));
+    // The commands are on their way to the leader.
+    cluster.run(Duration::from_micros(50));
+    cluster.isolate(THREE);
+    cluster.run(seconds(40));
+    cluster.write(ONE, 10..300);
+    cluster.run(seconds(1));
+    assert!((30_000..40_000).contains(&snapshot_bytes(&cluster, ONE)));
+    cluster.repair();
+    cluster.write(THREE, [300]);
+    assert!(
+        tickets[..7].iter().all(|ticket| cluster.outcome(*ticket) == Some(&Outcome::ResponseLost))
+    );
+    for (id, ticket) in (7..).zip(&tickets[7..]) {
+        cluster.expect_response(*ticket, with_large_response(id));
+    }
+    cluster.assert_reads(THREE, 0..301);
+}
+
+#[test]
+fn the_responses_of_an_idle_proposer_are_released() {
+    let mut cluster = Scenario::with_small_log(2);
+    cluster.write(TWO, (0..30).map(with_large_response));
+    cluster.run(seconds(2));
+    cluster.write(ONE, 30..100);
+    cluster.run(seconds(2));
+    assert!(snapshot_bytes(&cluster, ONE) < 10_000);
+    let committed = cluster.committed(ONE);
+    cluster.run(seconds(10));
+    assert_eq!(cluster.committed(ONE), committed, "an idle cluster appends entries");
+}
+
+#[test]
+fn one_different_response_exposes_the_diverged_server() {
+    let faulty = Recorder { diverges_at: Some(2), ..Recorder::default() };
+    let mut cluster = Scenario::with(3, small_log(), faulty.for_process(3));
+    for (id, diverged) in [(1, vec![]), (2, vec![THREE])] {
+        cluster.write(ONE, [id]);
+        cluster.run(seconds(6));
+        assert!(
+            cluster.running().all(|pid| cluster.status(pid).unwrap().diverged == diverged),
+            "{cluster:#?}"
+        );
+    }
+}

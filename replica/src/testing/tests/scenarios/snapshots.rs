@@ -1,0 +1,169 @@
+//! Snapshots under bad conditions: a slow state machine, a full disk, several at once.
+
+use super::*;
+
+#[test]
+fn a_snapshot_is_restored_before_the_next_one_arrives() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.server(THREE).apply_delay = FOREVER;
+    for round in 0..3 {
+        cluster.isolate(THREE);
+        cluster.write(ONE, 200 * round..200 * (round + 1));
+        cluster.repair();
+        cluster.run(seconds(1));
+    }
+    let received =
+        cluster.events(THREE).iter().filter(|event| matches!(event, Event::SnapshotReceived(_)));
+    assert_eq!(received.count(), 1);
+    cluster.server(THREE).apply_delay = seconds(2);
+    cluster.restart(&[THREE]);
+    cluster.assert_reads(THREE, 0..600);
+}
+
+#[test]
+fn a_late_snapshot_does_not_hide_a_newer_one() {
+    let mut cluster = Scenario::with_small_log(3);
+    // Server 3 begins a snapshot of its own, and its state machine is slow.
+    cluster.server(THREE).apply_delay = seconds(1);
+    cluster.write(ONE, 1..60);
+    cluster.run(millis(150));
+    cluster.isolate(THREE);
+    cluster.write(ONE, 60..200);
+    // Before that ends, it gets one from the leader.
+    cluster.repair();
+    cluster.assert_reads(THREE, 1..200);
+    assert!(cluster.status(THREE).unwrap().snapshot > 100);
+    cluster.elect(THREE);
+    cluster.add(&[FOUR], &[ONE, TWO, THREE, FOUR]);
+    cluster.change(ONE, &[ONE, TWO, THREE, FOUR]);
+    cluster.assert_reads(FOUR, 1..200);
+}
+
+#[test]
+fn a_snapshot_makes_room_on_a_full_disk() {
+    let settings = Settings { snapshot_after_bytes: 8_000, ..small_log() };
+    let mut cluster = Scenario::with(1, settings, Recorder::default);
+    cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space() + 4_000));
+    // The log fills the disk before the snapshot is written.
+    cluster.server(ONE).snapshot_delay = seconds(1);
+    (1..200).for_each(|id| _ = cluster.write(ONE, [Command::sized(id, 50)]));
+    assert!(cluster.events(ONE).iter().any(|event| matches!(event, Event::DiskFull(_))));
+}
+
+#[test]
+fn a_server_starts_although_its_unfinished_snapshot_fills_the_disk() {
+    let mut cluster = Scenario::with_small_log(1);
+    cluster.disk(ONE).put(&format!("{}-7.new", cluster.id(ONE)), &vec![1; 100_000]);
+    cluster.kill(ONE);
+    cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space()));
+    cluster.try_start(ONE).unwrap();
+    cluster.write(ONE, 1..500);
+}
+
+/// Server 1 writes entries that no other server gets, and has no room for the next one. Then it gets a snapshot that
+/// ends just before that entry, or much earlier.
+#[test]
+fn a_delayed_write_does_not_continue_the_log_after_a_snapshot() {
+    for conflicting in [3, 20] {
+        let mut cluster = Scenario::with_small_log(3);
+        let member = cluster.id(ONE);
+        cluster.cut(ONE, TWO);
+        cluster.cut(ONE, THREE);
+        cluster.submit_all(THREE, 100..100 + conflicting);
+        cluster.run(millis(10));
+        cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space() + 1_000));
+        cluster.submit(THREE, Command::sized(200, 10_000));
+        cluster.run(millis(10));
+        cluster.restart(&[THREE]);
+        cluster.write(THREE, [Command::sized(1, 5_000)]);
+        cluster.run(millis(10));
+        cluster.repair();
+        cluster.until(|it| it.events(ONE).contains(&Event::SnapshotReceived(7)));
+        cluster.isolate(ONE);
+        cluster.repair_disk(ONE);
+        cluster.run(seconds(2));
+        cluster.restart(&[ONE]);
+        assert_eq!((cluster.id(ONE), cluster.log_size(ONE)), (member, 0));
+        cluster.repair();
+        cluster.write(ONE, [2]);
+    }
+}
+
+#[test]
+fn the_log_is_bounded_without_a_majority() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.kill_all(&[TWO, THREE]);
+    cluster.load(&[ONE; 5], seconds(1));
+    assert!((5_000..20_000).contains(&cluster.log_size(ONE)), "{} bytes", cluster.log_size(ONE));
+}
+
+#[test]
+fn slow_snapshots_on_all_servers_cause_no_election() {
+    let mut cluster = Scenario::with_small_log(3);
+    for server in cluster.pids() {
+        cluster.server(server).snapshot_delay = seconds(20);
+    }
+    cluster.load(&[ONE], seconds(8));
+    assert_eq!((cluster.problem(ONE), cluster.term(ONE)), (Some(Problem::SnapshotOverdue), 1));
+    assert!(cluster.running().all(|server| cluster.log_size(server) < 20_000));
+}
+
+#[test]
+fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
+    let mut cluster = Scenario::with_small_log(5);
+    for server in [ONE, TWO] {
+        cluster.server(server).apply_delay = FOREVER;
+    }
+    cluster.write(THREE, [1]);
+    cluster.run(seconds(2));
+    assert_eq!(cluster.problem(ONE), Some(Problem::StateMachineStalled));
+    cluster.assert_available(&[THREE], seconds(8), seconds(4));
+    assert!(cluster.log_size(ONE) < 20_000, "{} bytes", cluster.log_size(ONE));
+}
+
+#[test]
+fn a_leader_whose_snapshot_hangs_does_not_stop_a_healthy_majority() {
+    let mut cluster = Scenario::with_small_log(5);
+    cluster.kill_all(&[FOUR, FIVE]);
+    cluster.write(THREE, 1..100);
+    cluster.run(seconds(40));
+    cluster.server(ONE).apply_delay = FOREVER;
+    // Enough for the next snapshot, and too few for a full log.
+    cluster.write(THREE, 100..165);
+    cluster.restart(&[FOUR, FIVE]);
+    cluster.run(seconds(10));
+    cluster.kill(TWO);
+    assert!(cluster.write(THREE, [165]) < seconds(15));
+}
+
+#[test]
+fn a_leader_that_cannot_send_its_snapshot_transfers_to_a_follower_that_needs_none() {
+    for behind in [TWO, THREE] {
+        let mut cluster = Scenario::with_small_log(3);
+        cluster.elect(ONE);
+        cluster.isolate(behind);
+        cluster.write(ONE, 0..200);
+        cluster.run(seconds(3));
+        cluster.server(ONE).disk_delay = FOREVER;
+        cluster.repair();
+        // The snapshot is overdue after a minute.
+        cluster.run_until(seconds(70), |cluster| cluster.status(ONE).unwrap().problem.is_some());
+        cluster.run(millis(200));
+        assert_ne!(cluster.leader(), Some(ONE));
+        cluster.assert_reads(behind, 0..200);
+    }
+}
+
+#[test]
+fn a_follower_takes_over_although_uncommitted_entries_fill_its_log() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.elect(ONE);
+    cluster.isolate(THREE);
+    cluster.write(ONE, 0..200);
+    cluster.run(seconds(3));
+    cluster.server(ONE).disk_delay = FOREVER;
+    cluster.submit_all(TWO, 200..600);
+    cluster.repair();
+    cluster.run(seconds(20));
+    cluster.assert_reads(THREE, 0..600);
+}

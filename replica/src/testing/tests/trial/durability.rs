@@ -1,0 +1,133 @@
+//! Checks that no vote and no acknowledgement leaves a server before its disk has synced it.
+
+use std::collections::BTreeMap;
+
+use raft_cluster::Pid;
+
+use super::Journals;
+use crate::consensus::{Body, Message, Raft, VoteKind};
+use crate::encoding::encode;
+use crate::engine::packet::{Content, Packet};
+use crate::entry::{HardState, LogEntry};
+use crate::id::{LogId, MemberId};
+use crate::storage::{Recovered, SimulatedDisk, inspect};
+
+/// The synced data of each process, by pid and start number.
+#[derive(Default)]
+pub(super) struct Durability(BTreeMap<(Pid, u64), Synced>);
+
+/// The data that was last found on a disk. Only a new promise needs another look.
+struct Synced {
+    disk: SimulatedDisk,
+    state: HardState,
+    entry: LogId,
+    /// The segment and the offset of that entry.
+    place: (String, usize),
+}
+
+impl Durability {
+    pub(super) fn check(
+        &mut self,
+        cluster: &Journals,
+        pid: Pid,
+        raft: &Raft,
+        packets: &[(Pid, Packet)],
+    ) {
+        let server = &cluster.servers[&pid];
+        let synced =
+            self.0.entry((pid, server.starts)).or_insert_with(|| Synced::new(&server.disk));
+        if raft.is_leader() && raft.durable() > 0 {
+            // A leader counts its own vote and its own entries.
+            synced.check_vote(raft, HardState { term: raft.term(), vote: Some(raft.id()) });
+            if let Some(entry) = raft.log().get(raft.durable()) {
+                synced.check_entry(raft, raft.term(), entry.id);
+            }
+        }
+        for (_, packet) in packets.iter().filter(|(_, packet)| packet.from.member == raft.id()) {
+            let Content::Raft(Message { term, ref body }) = packet.content else { continue };
+            match *body {
+                Body::RequestVoteResponse { kind, term, is_granted: true }
+                    if kind != VoteKind::PreVote =>
+                {
+                    synced.check_vote(raft, HardState { term, vote: packet.to_member });
+                }
+                Body::AppendEntriesResponse { durable, .. } if durable.index > 0 => {
+                    synced.check_entry(raft, term, durable);
+                }
+                // An entry of another term may not be the leader's, and commits nothing.
+                Body::HeartbeatResponse { durable, .. } if durable.term == term => {
+                    synced.check_entry(raft, term, durable);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Synced {
+    fn new(disk: &SimulatedDisk) -> Self {
+        let (state, entry, place) = Default::default();
+        Self { disk: disk.clone(), state, entry, place }
+    }
+
+    fn check_vote(&mut self, raft: &Raft, vote: HardState) {
+        if self.state != vote {
+            let state = self.recover(raft).state;
+            assert!(state == vote || state.term > vote.term, "{vote:?} is not durable: {state:?}");
+        }
+    }
+
+    fn check_entry(&mut self, raft: &Raft, term: u64, id: LogId) {
+        let is_known = id.term == self.entry.term && id.index <= self.entry.index;
+        if is_known && self.state.term == term {
+            return;
+        }
+        self.entry = id;
+        let entry = raft.log().get(id.index).filter(|entry| entry.id == id);
+        if self.state.term == term && entry.is_some_and(|entry| self.find(raft.id(), entry)) {
+            return;
+        }
+        let Recovered { state, snapshot, entries, .. } = self.recover(raft);
+        assert!(state.term >= term, "term {term} is not durable: {state:?}");
+        // The leader of a later term may have replaced the entry.
+        let is_replaced =
+            state.term > term || snapshot.is_some_and(|snapshot| snapshot.last.index >= id.index);
+        assert!(is_replaced || entries.iter().any(|entry| entry.id == id), "{id:?} is not durable");
+    }
+
+    /// Looks for the bytes of an entry, behind those of the last one. This is much faster than a recovery.
+    fn find(&mut self, member: MemberId, entry: &LogEntry) -> bool {
+        let (disk, prefix, mut bytes) = (self.disk.durable_copy(), member.to_string(), Vec::new());
+        encode(entry, &mut bytes);
+        for name in disk.names() {
+            if name < self.place.0 || !name.starts_with(&prefix) || !name.ends_with(".log") {
+                continue;
+            }
+            let (content, from) =
+                (disk.content(&name).unwrap(), if name == self.place.0 { self.place.1 } else { 0 });
+            let is_at = |&at: &usize| content[at] == bytes[0] && content[at..].starts_with(&bytes);
+            if let Some(at) = (from..content.len()).find(is_at) {
+                self.place = (name, at);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn recover(&mut self, raft: &Raft) -> Recovered {
+        let recovered =
+            recover(&self.disk.durable_copy(), raft.id()).expect("a power cut would cause damage");
+        self.state = recovered.state;
+        recovered
+    }
+}
+
+/// Returns the data of a member on the copy of a disk, or `None` if it is damaged or missing.
+pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovered> {
+    let prefix = member.to_string();
+    let others =
+        copy.names().into_iter().filter(|name| name != "identity" && !name.starts_with(&prefix));
+    others.for_each(|name| copy.remove(&name));
+    let recovered = inspect(copy.start_process()).ok()?.recovered;
+    (recovered.member == member && recovered.damage.is_none()).then_some(recovered)
+}

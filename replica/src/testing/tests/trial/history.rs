@@ -1,0 +1,123 @@
+//! Checks that commands and reads are linearizable, at the moment when each one ends.
+//!
+//! Each command returns its position in the journal, and each read sees the whole journal. So the order is known,
+//! and only has to be compared with the times of the operations.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use raft_cluster::Pid;
+
+use super::Journals;
+use crate::testing::cluster::{ReadTicket, Ticket};
+
+#[derive(Default)]
+pub(super) struct History {
+    /// The id of a command is its place in this list.
+    commands: Vec<Command>,
+    /// The operations of each server that have not ended, the oldest first.
+    open_commands: BTreeMap<Pid, VecDeque<usize>>,
+    open_reads: BTreeMap<Pid, VecDeque<(ReadTicket, usize)>>,
+    /// The longest journal of any server.
+    journal: Vec<u64>,
+    /// The greatest position that an ended operation has seen.
+    seen: usize,
+}
+
+#[derive(Debug)]
+struct Command {
+    ticket: Ticket,
+    seen_before: usize,
+    /// The command that the same process has submitted before, unless that had ended.
+    previous: Option<usize>,
+    position: Option<usize>,
+}
+
+impl History {
+    pub(super) fn propose(
+        &mut self,
+        cluster: &mut Journals,
+        server: Pid,
+        padding: usize,
+    ) -> Ticket {
+        let id = self.commands.len();
+        let ticket = cluster.propose(server, command(id as u64, padding));
+        let open = self.open_commands.entry(server).or_default();
+        let previous =
+            open.back().copied().filter(|id| self.commands[*id].ticket.start == ticket.start);
+        open.push_back(id);
+        self.commands.push(Command { ticket, seen_before: self.seen, previous, position: None });
+        ticket
+    }
+
+    pub(super) fn read(&mut self, cluster: &mut Journals, server: Pid) -> ReadTicket {
+        let ticket = cluster.begin_read(server).unwrap();
+        self.open_reads.entry(server).or_default().push_back((ticket, self.seen));
+        ticket
+    }
+
+    pub(super) fn check(&mut self, cluster: &Journals, pid: Pid) {
+        while let Some(&id) = self.open_commands.get(&pid).and_then(VecDeque::front) {
+            let ticket = self.commands[id].ticket;
+            if cluster.outcome(ticket).is_some() {
+                self.check_outcome(cluster, id);
+            } else if cluster.can_answer(ticket) {
+                break;
+            }
+            self.open_commands.entry(pid).or_default().pop_front();
+        }
+        while let Some(&(ticket, seen_before)) = self.open_reads.get(&pid).and_then(VecDeque::front)
+        {
+            if let Some(length) = cluster.end_read(ticket, |copy| self.compare(&copy.machine.0)) {
+                assert!(length >= seen_before, "a read at server {pid} is stale");
+                self.seen = self.seen.max(length);
+            } else if cluster.can_answer(ticket.0) {
+                break;
+            }
+            self.open_reads.entry(pid).or_default().pop_front();
+        }
+    }
+
+    fn check_outcome(&mut self, cluster: &Journals, id: usize) {
+        let ticket = self.commands[id].ticket;
+        cluster.read_local(ticket.server, |copy| self.compare(&copy.machine.0));
+        let Some(position) = self.commands[id].position else {
+            panic!("command {id} was answered, but not applied")
+        };
+        if let Some(response) = cluster.response(ticket) {
+            assert_eq!(
+                position_in(response),
+                position,
+                "command {id} has the response of another one"
+            );
+        }
+        self.seen = self.seen.max(position);
+    }
+
+    /// Checks that a journal agrees with all others, and checks its new commands. Returns its length.
+    fn compare(&mut self, journal: &[u64]) -> usize {
+        let common = self.journal.len().min(journal.len());
+        assert_eq!(self.journal[..common], journal[..common], "two journals differ");
+        for &id in &journal[common..] {
+            self.journal.push(id);
+            let (command, position) = (&mut self.commands[id as usize], self.journal.len());
+            assert_eq!(command.position.replace(position), None, "command {id} was applied twice");
+            assert!(position > command.seen_before, "command {id} was applied before it began");
+            if let Some(previous) = command.previous {
+                assert!(
+                    self.commands[previous].position.is_some(),
+                    "command {id} has overtaken {previous}"
+                );
+            }
+        }
+        journal.len()
+    }
+}
+
+fn command(id: u64, padding: usize) -> Vec<u8> {
+    [&id.to_le_bytes()[..], &vec![0; padding]].concat()
+}
+
+fn position_in(response: &Bytes) -> usize {
+    u64::from_le_bytes(response[..].try_into().unwrap()) as usize
+}

@@ -1,0 +1,185 @@
+//! Checks the lives of members, their keys, and the results of `reconfigure`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use raft_cluster::Pid;
+
+use super::Journals;
+use crate::consensus::{Body, Message, Raft};
+use crate::engine::packet::{Content, Eviction, Packet};
+use crate::engine::{CallError, Stop};
+use crate::id::{LogId, MemberId};
+use crate::membership::{Membership, Servers};
+use crate::testing::cluster::CallTicket;
+
+#[derive(Default)]
+pub(super) struct Members {
+    /// The last member that has run as each pid.
+    current: BTreeMap<Pid, MemberId>,
+    /// The members whose data the operator has wiped, damaged or rolled back. All others are honest.
+    lost: BTreeSet<MemberId>,
+    /// The latest term of each member, with its last entry of that term. This covers all its promises.
+    promised: BTreeMap<MemberId, LogId>,
+    /// The same for members that were rolled back, at the time of the rollback.
+    forgotten: BTreeMap<MemberId, LogId>,
+    changes: Vec<Change>,
+    /// How many committed memberships were checked.
+    checked: usize,
+}
+
+struct Change {
+    ticket: CallTicket,
+    servers: Servers,
+    /// How many memberships were committed before the call.
+    begun: usize,
+    is_checked: bool,
+}
+
+impl Members {
+    pub(super) fn at(&self, pid: Pid) -> Option<MemberId> {
+        self.current.get(&pid).copied()
+    }
+
+    pub(super) fn is_lost(&self, member: MemberId) -> bool {
+        self.lost.contains(&member)
+    }
+
+    pub(super) fn forgotten_term(&self, member: MemberId) -> u64 {
+        self.forgotten.get(&member).map_or(0, |promise| promise.term)
+    }
+
+    pub(super) fn handle_loss(&mut self, pid: Pid) {
+        self.lost.extend(self.at(pid));
+    }
+
+    pub(super) fn handle_rollback(&mut self, member: MemberId) {
+        self.lost.insert(member);
+        self.forgotten.insert(member, self.promised[&member]);
+    }
+
+    pub(super) fn handle_call(&mut self, ticket: CallTicket, servers: Servers) {
+        self.changes.push(Change { ticket, servers, begun: self.checked, is_checked: false });
+    }
+
+    /// Drops the packets with which a member would break a promise that a rollback has made it forget.
+    ///
+    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders of earlier terms
+    /// cannot. So until its disk has caught up, the member sends no vote, no vote request, and no message of an
+    /// earlier term. It does everything else, and all checks still apply.
+    pub(super) fn exclude_broken_promises(&self, raft: &Raft, packets: &mut Vec<(Pid, Packet)>) {
+        let Some(&promise) = self.forgotten.get(&raft.id()) else { return };
+        let index = raft.durable();
+        if raft.log().term(index).is_some_and(|term| LogId { term, index } >= promise) {
+            return;
+        }
+        packets.retain(|(_, packet)| match &packet.content {
+            Content::Raft(Message { term, body }) if packet.from.member == raft.id() => {
+                let elects =
+                    matches!(body, Body::RequestVote { .. } | Body::RequestVoteResponse { .. });
+                !elects && *term >= promise.term
+            }
+            _ => true,
+        });
+    }
+
+    pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, committed: &[Arc<Membership>]) {
+        let process = cluster.process(pid).unwrap();
+        let (raft, stop) = (process.parts.engine.raft(), process.parts.engine.stopped());
+        let promise = self.promised.entry(raft.id()).or_default();
+        *promise = raft.log().last().max(LogId { term: raft.term(), index: 0 }).max(*promise);
+        let is_removed = |id| committed.last().is_some_and(|last| last.removed.contains(&id));
+        if let Some(before) = self.current.insert(pid, raft.id()).filter(|id| *id != raft.id()) {
+            assert!(
+                self.is_lost(before) || is_removed(before),
+                "server {pid} has given up an intact directory"
+            );
+        }
+        let is_justified = match stop {
+            None | Some(Stop::Shutdown) => true,
+            Some(Stop::Evicted(Eviction::Removed)) => is_removed(raft.id()),
+            Some(Stop::Evicted(Eviction::LostEntries)) => self.forgotten.contains_key(&raft.id()),
+            Some(_) => false,
+        };
+        assert!(is_justified, "server {pid} stops without a reason: {stop:?}");
+        // A member that retires or stops drops all packets, and no longer updates its peers.
+        let takes_part =
+            stop.is_none() && !is_removed(raft.id()) && !self.forgotten.contains_key(&raft.id());
+        for key in raft.log().membership().revoked.iter().filter(|_| takes_part) {
+            let is_accepted = process.peers.values().any(|peer| peer.keys.contains(key));
+            assert!(!is_accepted, "server {pid} accepts the revoked {key:?}");
+        }
+        for step in committed[self.checked.saturating_sub(1)..].windows(2) {
+            self.check_step(&step[0], &step[1]);
+        }
+        self.checked = committed.len();
+        for change in self
+            .changes
+            .iter_mut()
+            .filter(|change| !change.is_checked && change.ticket.0.server == pid)
+        {
+            change.check(cluster, committed);
+        }
+    }
+
+    fn check_step(&self, before: &Membership, after: &Membership) {
+        for (id, member) in before.members.iter().filter(|(id, _)| !after.members.contains_key(id))
+        {
+            let is_listed = after.target.contains_key(&member.pid);
+            assert!(
+                !is_listed || self.is_lost(*id),
+                "the honest server {} was evicted",
+                member.pid
+            );
+        }
+        assert!(
+            after.members.keys().all(|id| !before.removed.contains(id)),
+            "a removed member is back"
+        );
+        let keys = before.addresses().flat_map(|(_, address)| &address.keys);
+        for key in keys.filter(|key| after.owner(key).is_none()).chain(&before.revoked) {
+            assert!(
+                after.revoked.contains(key) && after.owner(key).is_none(),
+                "{key:?} is not revoked"
+            );
+        }
+    }
+
+    /// Checks that each target comes from a call that was not refused.
+    pub(super) fn check_targets(&self, cluster: &Journals, committed: &[Arc<Membership>]) {
+        for step in committed.windows(2).filter(|step| step[0].target != step[1].target) {
+            let is_cause = |change: &Change| {
+                let is_refused =
+                    matches!(cluster.result(change.ticket), Some(Err(CallError::Refused(_))));
+                change.servers == step[1].target
+                    && change.begun as u64 <= step[1].version
+                    && !is_refused
+            };
+            assert!(
+                self.changes.iter().any(is_cause),
+                "a refused change took effect: {:?}",
+                step[1]
+            );
+        }
+    }
+}
+
+impl Change {
+    fn check(&mut self, cluster: &Journals, committed: &[Arc<Membership>]) {
+        let result = cluster.result(self.ticket);
+        self.is_checked = result.is_some() || !cluster.can_answer(self.ticket.0);
+        let mut during = committed[self.begun.saturating_sub(1)..].iter();
+        let is_true = match result {
+            Some(Ok(())) => during.any(|step| {
+                step.target == self.servers
+                    && step.members.len() == self.servers.len()
+                    && step.pids(step.voters()).iter().eq(self.servers.keys())
+            }),
+            Some(Err(CallError::Superseded)) => {
+                during.skip(1).any(|step| step.target != self.servers)
+            }
+            _ => true,
+        };
+        assert!(is_true, "the change to {:?} wrongly returns {result:?}", self.servers);
+    }
+}

@@ -1,0 +1,310 @@
+//! An operator who follows the guide, and makes the usual mistakes.
+//!
+//! The operator destroys data only while the other voters are a majority. So the cluster must always recover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use raft_cluster::Pid;
+
+use super::durability::recover;
+use super::{Site, trace};
+use crate::engine::packet::{Content, Eviction, Packet, PeerIdentity};
+use crate::entry::Timestamp;
+use crate::id::MemberId;
+use crate::membership::{Address, Key, Membership, Servers};
+use crate::storage::{Fault, SimulatedDisk};
+
+/// There are few pids, so they are often reused.
+const MAX_PID: u32 = 6;
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Add,
+    Remove,
+    Replace,
+    ShrinkToOne,
+    ReconfigureWithOldFile,
+    StartWithOldFile,
+    Move,
+    MoveAll,
+    RotateKey,
+    UseRevokedKey,
+    RollingRestart,
+    Wipe,
+    Damage,
+    RollBack,
+    FailDisk,
+}
+
+/// Each seed chooses some of these groups.
+const GROUPS: [&[Action]; 10] = {
+    use Action::*;
+    [
+        &[Add, Add, Remove, Replace],
+        &[Add, Add, ShrinkToOne],
+        &[Add, Remove, ReconfigureWithOldFile, StartWithOldFile],
+        &[Move, Move, MoveAll, StartWithOldFile],
+        &[RotateKey, RotateKey, RotateKey, UseRevokedKey, StartWithOldFile],
+        &[RollingRestart],
+        &[Wipe],
+        &[Damage, Damage],
+        &[RollBack, RollBack],
+        &[FailDisk, FailDisk],
+    ]
+};
+
+pub(super) struct Operator {
+    random: Rng,
+    actions: Vec<Action>,
+    /// The share of the steps that have an action.
+    share: f64,
+    old_files: Vec<Servers>,
+    old_directories: Vec<(Pid, MemberId, SimulatedDisk)>,
+    /// How many urls and keys were made.
+    names: u32,
+}
+
+impl Operator {
+    pub(super) fn new(mut random: Rng) -> Self {
+        let groups = (0..random.u8(..5)).filter_map(|_| random.choice(GROUPS));
+        let actions = groups.flatten().copied().collect();
+        let share = 0.05 + 0.25 * random.f64();
+        Self {
+            random,
+            actions,
+            share,
+            old_files: Vec::new(),
+            old_directories: Vec::new(),
+            names: 0,
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.actions.is_empty()
+    }
+
+    pub(super) fn step(&mut self, site: &mut Site) {
+        let Some(current) = site.membership().filter(|_| self.random.f64() < self.share) else {
+            return;
+        };
+        let Some(&action) = self.random.choice(&self.actions) else { return };
+        let (pid, target) =
+            (self.random.choice(site.cluster.pids()).unwrap(), current.target.clone());
+        trace(&site.cluster, format_args!("operator: {action:?} {pid}"));
+        self.old_files.push(target.clone());
+        let old_file = self.random.choice(&self.old_files).unwrap().clone();
+        match action {
+            Action::Add => self.add(site, target, None),
+            Action::Remove => self.reconfigure(site, select(target, |other| other != pid)),
+            Action::Replace => self.replace(site, pid, target),
+            Action::ShrinkToOne => self.reconfigure(site, select(target, |other| other == pid)),
+            Action::ReconfigureWithOldFile => self.reconfigure(site, old_file),
+            Action::StartWithOldFile => site.restart_with(pid, &old_file),
+            Action::Move => self.relocate(site, &[pid], target),
+            Action::MoveAll => self.relocate(site, &site.cluster.pids(), target),
+            Action::RotateKey => self.rotate_key(site, pid, target),
+            Action::UseRevokedKey => use_revoked_keys(site, pid, &current),
+            Action::RollingRestart => self.restart_all(site),
+            Action::Wipe if site.can_lose(pid) => site.wipe(pid),
+            Action::Damage if site.can_lose(pid) => self.damage(site, pid),
+            Action::Wipe | Action::Damage => {}
+            Action::RollBack => self.roll_back(site, pid),
+            Action::FailDisk => self.fail_disk(site.cluster.disk(pid)),
+        }
+        // Otherwise the server starts later, and a fault may interrupt that.
+        if self.random.u8(..4) != 0 {
+            site.cluster.supervise(pid);
+        }
+    }
+
+    /// Copies a file to most servers, and calls `reconfigure` on any one. Often does not wait for the result.
+    fn reconfigure(&mut self, site: &mut Site, file: Servers) {
+        let running: Vec<Pid> = site.cluster.running().collect();
+        let Some(server) = self.random.choice(running).filter(|_| !file.is_empty()) else { return };
+        for &pid in file.keys().filter(|_| self.random.u8(..4) != 0) {
+            site.copy_file(pid, &file);
+        }
+        let call =
+            site.reconfigure(server, file, Duration::from_millis(1 << self.random.u8(6..16)));
+        if self.random.bool() {
+            site.cluster
+                .run_until(Duration::from_millis(500), |cluster| cluster.result(call).is_some());
+        }
+    }
+
+    /// Adds a new machine, or a former one with its old directory and perhaps its old key.
+    fn add(&mut self, site: &mut Site, mut file: Servers, url: Option<String>) {
+        let free = (1..=MAX_PID).map(Pid::new).filter(|pid| !file.contains_key(pid));
+        let Some(pid) = self.random.choice(free.take(2).collect::<Vec<_>>()) else { return };
+        let has_keys = site.cluster.servers.values().any(|server| server.key.is_some());
+        let keys = has_keys.then(|| Key(self.name())).into_iter().collect();
+        let address = Address { url: url.unwrap_or_else(|| self.name()), keys };
+        if !site.cluster.servers.contains_key(&pid) {
+            site.cluster.install(pid, Servers::from([(pid, address)]));
+            site.wipe(pid);
+        } else if self.random.bool() && site.can_lose(pid) {
+            site.set_address(pid, address);
+            if self.random.bool() {
+                site.wipe(pid);
+            }
+        }
+        file.insert(pid, site.address(pid));
+        let file = site.with_real_urls(file);
+        site.restart_with(pid, &file);
+        self.reconfigure(site, file);
+    }
+
+    /// Replaces a server. If it is destroyed first, the new one gets its url.
+    fn replace(&mut self, site: &mut Site, pid: Pid, mut file: Servers) {
+        file.remove(&pid);
+        let Address { url, keys } = site.address(pid);
+        let is_destroyed = self.random.bool() && site.can_lose(pid);
+        if is_destroyed {
+            site.wipe(pid);
+            site.set_address(pid, Address { url: self.name(), keys });
+        }
+        self.add(site, file, is_destroyed.then_some(url));
+    }
+
+    /// Gives servers other urls. Each one gets a new url, or that of the server before it.
+    fn relocate(&mut self, site: &mut Site, pids: &[Pid], file: Servers) {
+        let (mut free, reuses_urls) = (self.name(), self.random.bool());
+        for &pid in pids {
+            let Address { url, keys } = site.address(pid);
+            site.set_address(pid, Address { url: free, keys });
+            free = if reuses_urls { url } else { self.name() };
+        }
+        let file = site.with_real_urls(file);
+        pids.iter().for_each(|pid| site.restart_with(*pid, &file));
+        self.reconfigure(site, file);
+    }
+
+    /// Does the next step of a rotation: list a second key, use it, drop the first one. Sometimes skips a step.
+    fn rotate_key(&mut self, site: &mut Site, pid: Pid, mut file: Servers) {
+        let rotating = file.iter().find(|(_, address)| address.keys.len() > 1);
+        let pid = rotating.map_or(pid, |(pid, _)| *pid);
+        let Some(Address { keys, .. }) = file.get_mut(&pid).filter(|own| !own.keys.is_empty())
+        else {
+            return;
+        };
+        let (server, is_hasty) = (site.cluster.server(pid), self.random.u8(..6) == 0);
+        let is_first_step = keys.len() == 1;
+        if is_first_step {
+            keys.insert(Key(self.name()));
+        }
+        if is_hasty || server.key.as_ref() == keys.last() {
+            keys.pop_first();
+        } else if !is_first_step {
+            server.key = keys.last().cloned();
+            return site.restart_with(pid, &file);
+        }
+        self.reconfigure(site, file);
+    }
+
+    fn restart_all(&mut self, Site { cluster, .. }: &mut Site) {
+        for pid in cluster.pids() {
+            cluster.shutdown(pid);
+            cluster.run_until(Duration::from_secs(1), |cluster| cluster.process(pid).is_none());
+            cluster.supervise(pid);
+            cluster.run(Duration::from_millis(self.random.u64(..200)));
+        }
+    }
+
+    /// Damages any file. Only the loss of writes that the notes do not have yet may go unnoticed: it is a rollback.
+    fn damage(&mut self, site: &mut Site, pid: Pid) {
+        let Some(member) = site.checks.borrow().members.at(pid) else { return };
+        let process = site.cluster.server(pid).process.as_mut().filter(|_| self.random.bool());
+        let is_noted =
+            process.is_some_and(|process| matches!(process.parts.upkeep.run(), Ok(false)));
+        site.cluster.kill(pid);
+        site.cluster.cut_power(pid);
+        let disk = site.cluster.disk(pid).copy();
+        let Some(before) = recover(&disk.copy(), member) else { return };
+        damage_a_file(&disk, &mut self.random);
+        match recover(&disk.copy(), member) {
+            None => site.checks.borrow_mut().members.handle_loss(pid),
+            Some(after) if after == before => {}
+            Some(after) => {
+                assert!(!is_noted || after.snapshot != before.snapshot, "damage goes unnoticed");
+                return site.roll_back(pid, member, disk);
+            }
+        }
+        site.cluster.replace_disk(pid, disk);
+    }
+
+    /// Copies all directories, and restores an earlier copy of one.
+    fn roll_back(&mut self, site: &mut Site, pid: Pid) {
+        let copies: Vec<_> = self.old_directories.iter().filter(|(of, ..)| *of == pid).collect();
+        if let Some((_, member, disk)) = self.random.choice(copies).filter(|_| site.can_lose(pid)) {
+            site.roll_back(pid, *member, disk.copy());
+        }
+        for (pid, raft) in site.cluster.rafts().filter(|(_, raft)| raft.durable() > 0) {
+            self.old_directories.push((pid, raft.id(), site.cluster.disk(pid).copy()));
+        }
+    }
+
+    fn fail_disk(&mut self, disk: &SimulatedDisk) {
+        let later = self.random.u64(..10);
+        match self.random.u8(..5) {
+            0 => disk.inject(disk.changes() + later, Fault::Error),
+            1 => disk.inject(disk.changes() + later, Fault::Full),
+            2 => disk.inject_read_error(disk.reads() + later),
+            3 => disk.exhaust_descriptors(),
+            _ => {
+                disk.use_copy_on_write();
+                disk.limit_space(Some(disk.used_space()));
+            }
+        }
+    }
+
+    /// Returns a new url or key. It sorts behind all earlier ones.
+    fn name(&mut self) -> String {
+        self.names += 1;
+        format!("n{:04}", self.names)
+    }
+}
+
+fn select(file: Servers, keeps: impl Fn(Pid) -> bool) -> Servers {
+    file.into_iter().filter(|(pid, _)| keeps(*pid)).collect()
+}
+
+/// Lets a thief try to evict a member with each key that the member knows as revoked, also through other servers.
+fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membership) {
+    let Some(raft) = cluster.raft(to).filter(|raft| raft.durable() >= raft.commit()) else {
+        return;
+    };
+    let (known, to_member) = (Arc::clone(raft.log().membership_at(raft.commit())), Some(raft.id()));
+    for pid in cluster.pids() {
+        let packet = Packet {
+            cluster: Some(current.cluster),
+            from: PeerIdentity { pid, member: current.member_at(pid).unwrap_or(MemberId(0)) },
+            to,
+            to_member,
+            clock: Timestamp(0),
+            relays: Vec::new(),
+            relayed_keys: Vec::new(),
+            content: Content::Evict(Eviction::Removed),
+        };
+        for key in &known.revoked {
+            for relay in cluster.pids() {
+                cluster.inject_with_key(pid, Some(key.clone()), relay, packet.encode());
+            }
+        }
+    }
+}
+
+/// Removes a file, cuts it short, erases its end, or flips a bit.
+fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) {
+    let name = random.choice(disk.names()).unwrap();
+    let mut content = disk.content(&name).unwrap();
+    let place = random.usize(..=content.iter().rposition(|byte| *byte != 0).unwrap_or(0));
+    match random.u8(..if content.is_empty() { 1 } else { 4 }) {
+        0 => return disk.remove(&name),
+        1 => content.truncate(place),
+        2 => content[place..].fill(0),
+        _ => content[place] ^= 1 << random.u8(..8),
+    }
+    disk.put(&name, &content);
+}

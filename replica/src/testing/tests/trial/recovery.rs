@@ -1,0 +1,95 @@
+//! The end of a trial: after the last fault, the cluster must reach its target, and each member must answer.
+
+use std::collections::BTreeMap;
+
+use raft_cluster::Pid;
+
+use super::Site;
+use crate::consensus::Log;
+use crate::membership::{Address, Servers};
+use crate::testing::cluster::{ReadTicket, Ticket};
+
+/// How many election timeouts the recovery may take. A hanging snapshot takes 120 of them to notice.
+const LIMIT: u32 = 200;
+
+/// After how many election timeouts the operator looks for servers that cannot recover by themselves.
+const VISIT: u32 = 6;
+
+/// Waits until the cluster works. It has to do that without the victim.
+pub(super) fn await_recovery(site: &mut Site, victim: Option<Pid>) {
+    let mut probes = BTreeMap::new();
+    for round in 1..=5 * LIMIT {
+        site.cluster.run(site.cluster.settings.heartbeat_interval());
+        let Some(membership) = site.membership() else { continue };
+        for pid in site.cluster.pids().into_iter().filter(|pid| Some(*pid) != victim) {
+            site.cluster.supervise(pid);
+        }
+        if round % (5 * VISIT) == 0 && victim.is_none() {
+            correct_files(site);
+            wipe_excluded(site);
+        }
+        let members = membership.target.keys().filter(|pid| Some(**pid) != victim);
+        let silent = members.filter(|pid| !has_answered(site, **pid, &mut probes)).count();
+        if silent == 0 && membership.has_reached_target() && membership.leaving.is_empty() {
+            return;
+        }
+    }
+    panic!("the cluster does not recover, with the victim {victim:?}");
+}
+
+/// Begins a command and a read at each new process. Returns whether both have ended, and so all earlier ones.
+fn has_answered(
+    site: &mut Site,
+    pid: Pid,
+    probes: &mut BTreeMap<(Pid, u64), (Ticket, ReadTicket)>,
+) -> bool {
+    let (cluster, history) = (&mut site.cluster, &mut site.checks.borrow_mut().history);
+    if cluster.process(pid).is_none() {
+        return false;
+    }
+    let probe = probes.entry((pid, cluster.server(pid).starts));
+    let (command, read) =
+        *probe.or_insert_with(|| (history.propose(cluster, pid, 0), history.read(cluster, pid)));
+    cluster.outcome(command).is_some() && cluster.is_read_ready(read)
+}
+
+/// Restarts a server with the current file, but only if it lacks a url or a key.
+fn correct_files(site: &mut Site) {
+    let latest = site.cluster.rafts().map(|(_, raft)| raft.log()).max_by_key(|log| log.last());
+    let Some(latest) = latest.map(Log::membership) else { return };
+    let file = site
+        .with_real_urls(latest.addresses().map(|(pid, address)| (pid, address.clone())).collect());
+    for (&pid, address) in &file {
+        if !site.address(pid).keys.is_subset(&address.keys) {
+            site.set_address(pid, address.clone());
+        }
+    }
+    let outdated: Vec<Pid> =
+        file.keys().copied().filter(|pid| !knows_all(site, *pid, &file)).collect();
+    outdated.into_iter().for_each(|pid| site.restart_with(pid, &file));
+}
+
+fn knows_all(site: &Site, pid: Pid, file: &Servers) -> bool {
+    let Some(process) = site.cluster.process(pid) else { return false };
+    let in_log = process.parts.engine.raft().log().membership();
+    file.keys().filter(|peer| **peer != pid).all(|&peer| {
+        let Address { url, keys } = site.address(peer);
+        let known = || process.file.get(&peer).into_iter().chain(in_log.address(peer));
+        // The keys of the file count only until the server has caught up once.
+        let has_key = process.accepts(peer, keys.first())
+            || !process.peers.contains_key(&peer)
+                && in_log.address(peer).is_some_and(|known| known.keys.is_superset(&keys));
+        known().any(|known| known.url == url) && (keys.is_empty() || has_key)
+    })
+}
+
+/// Wipes members that have forgotten a later term than the leader's. The trial drops their messages for good.
+fn wipe_excluded(site: &mut Site) {
+    let Some(leader) = site.cluster.leader().and_then(|pid| site.cluster.raft(pid)) else { return };
+    let is_excluded = |id| site.checks.borrow().members.forgotten_term(id) > leader.term();
+    let excluded =
+        site.cluster.rafts().find(|(_, raft)| is_excluded(raft.id())).map(|(pid, _)| pid);
+    if let Some(pid) = excluded {
+        site.wipe(pid);
+    }
+}

@@ -1,0 +1,165 @@
+//! Checks Raft's five safety properties (Ongaro's thesis, figure 3.2), the times of entries, and the size of logs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::{Journals, MAX_PADDING};
+use crate::consensus::{Log, Raft};
+use crate::engine::Settings;
+use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::id::LogId;
+use crate::membership::Membership;
+
+#[derive(Default)]
+pub(super) struct Safety {
+    /// The process that has led each term.
+    leaders: BTreeMap<u64, (Pid, u64)>,
+    /// Every entry that any log has had.
+    entries: BTreeMap<LogId, Appended>,
+    /// The committed entries, each with the term in which it was committed.
+    committed: Vec<(LogId, u64)>,
+    /// The memberships that any log has had, and the committed ones by their versions.
+    proposed_memberships: Vec<Arc<Membership>>,
+    memberships: Vec<Arc<Membership>>,
+    checked: BTreeMap<Pid, Checked>,
+    /// The greatest offset that each wall clock has had, and that a quorum has had.
+    clock_offsets: BTreeMap<Pid, Duration>,
+    quorum_offset: Duration,
+}
+
+struct Appended {
+    entry: LogEntry,
+    previous: LogId,
+    at: Duration,
+}
+
+/// The state of a process at its last check.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Checked {
+    start: u64,
+    last: LogId,
+    commit: u64,
+    led_term: Option<u64>,
+}
+
+impl Safety {
+    pub(super) fn memberships(&self) -> &[Arc<Membership>] {
+        &self.memberships
+    }
+
+    /// Returns the last committed membership, and those that may still follow it.
+    pub(super) fn possible_memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
+        let is_later = |next: &&Arc<Membership>| next.version >= self.memberships.len() as u64;
+        self.proposed_memberships.iter().filter(is_later).chain(self.memberships.last())
+    }
+
+    pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, raft: &Raft) {
+        let (server, log) = (&cluster.servers[&pid], raft.log());
+        let offset = self.clock_offsets.entry(pid).or_default();
+        *offset = server.clock_offset.max(*offset);
+        // A cluster exists once its first entry is durable. Until then, its leader is silent.
+        if raft.is_leader() && raft.durable() == 0 {
+            return;
+        }
+        let led_term = raft.is_leader().then(|| raft.term());
+        let now =
+            Checked { start: server.starts, last: log.last(), commit: raft.commit(), led_term };
+        let before = self.checked.insert(pid, now).filter(|before| before.start == now.start);
+        let before = before.unwrap_or_default();
+        if before == now {
+            return;
+        }
+        if led_term.is_some() && led_term == before.led_term {
+            assert!(contains(log, before.last), "Leader Append-Only: server {pid}");
+        } else if let Some(term) = led_term {
+            assert_eq!(
+                self.leaders.insert(term, (pid, now.start)),
+                None,
+                "Election Safety: term {term}"
+            );
+            let earlier = self.committed.iter().rfind(|(_, committed_in)| *committed_in < term);
+            assert!(
+                earlier.is_none_or(|(id, _)| contains(log, *id)),
+                "Leader Completeness: server {pid}"
+            );
+        }
+        let unchanged = if contains(log, before.last) { before.last.index } else { 0 };
+        for entry in log.entries_from(unchanged.max(log.start().index) + 1) {
+            self.check_entry(entry, log, cluster.now());
+        }
+        assert!(before.commit <= now.commit, "the commit index of server {pid} goes back");
+        self.check_commits(raft, before.commit);
+        self.check_size(log, &cluster.settings);
+    }
+
+    /// Checks Log Matching by induction: an id determines its entry, and the id before it.
+    fn check_entry(&mut self, entry: &LogEntry, log: &Log, now: Duration) {
+        let previous = id_at(log, entry.id.index - 1);
+        if let Some(known) = self.entries.get(&entry.id) {
+            return assert_eq!((&known.entry, known.previous), (entry, previous), "Log Matching");
+        }
+        if let Payload::Membership(membership) = &entry.payload {
+            self.proposed_memberships.push(Arc::clone(membership));
+            assert_eq!(
+                membership.cluster, self.proposed_memberships[0].cluster,
+                "a second cluster"
+            );
+        }
+        let appended = Appended { entry: entry.clone(), previous, at: now };
+        self.check_time(&appended, log.membership_at(previous.index));
+        self.entries.insert(entry.id, appended);
+    }
+
+    fn check_time(&mut self, Appended { entry, previous, at }: &Appended, membership: &Membership) {
+        let Some(before) = self.entries.get(previous) else { return };
+        let offset =
+            |id| Timestamp::after_epoch(self.clock_offsets[&membership.members[&id].pid]).0;
+        let reached = Timestamp(membership.quorum_value(offset)).since_epoch();
+        self.quorum_offset = self.quorum_offset.max(reached);
+        assert!(
+            entry.time.since_epoch() <= self.quorum_offset + *at,
+            "{entry:?} is ahead of a quorum's clocks"
+        );
+        let elapsed = if previous.term == entry.id.term { *at - before.at } else { Duration::ZERO };
+        let earliest = Timestamp::after_epoch(before.entry.time.since_epoch() + elapsed);
+        assert!(entry.time >= earliest, "{entry:?} is behind the leader's monotonic clock");
+    }
+
+    fn check_commits(&mut self, raft: &Raft, checked: u64) {
+        for index in checked.max(raft.log().start().index).max(1)..=raft.commit() {
+            let id = id_at(raft.log(), index);
+            if index > self.committed.len() as u64 {
+                self.committed.push((id, raft.term()));
+                if let Payload::Membership(membership) = &self.entries[&id].entry.payload {
+                    self.memberships.push(Arc::clone(membership));
+                }
+            }
+            assert_eq!(self.committed[index as usize - 1].0, id, "State Machine Safety");
+        }
+    }
+
+    /// A follower may have a full log of committed commands, and the full log of its leader behind it.
+    fn check_size(&self, log: &Log, settings: &Settings) {
+        let snapshot = 1_000 + 20 * self.committed.len();
+        let interval = settings.snapshot_after_bytes.max(snapshot / 4);
+        let packet = settings.raft.max_append_bytes + MAX_PADDING;
+        let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet);
+        if log.size() > limit {
+            let entries = log.entries_from(log.start().index + 1);
+            let commands = entries.filter(|entry| matches!(entry.payload, Payload::Command(_)));
+            assert!(commands.map(LogEntry::size).sum::<usize>() <= limit, "a log is unbounded");
+        }
+    }
+}
+
+fn id_at(log: &Log, index: u64) -> LogId {
+    LogId { term: log.term(index).unwrap(), index }
+}
+
+/// Returns whether a log has an entry, or has compacted its index.
+fn contains(log: &Log, id: LogId) -> bool {
+    id.index < log.start().index || log.term(id.index) == Some(id.term)
+}

@@ -1,0 +1,170 @@
+//! A cluster under observation, and the tools of its operator.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::durability::Durability;
+use super::history::History;
+use super::members::Members;
+use super::safety::Safety;
+use super::{Journals, trace};
+use crate::engine::Call;
+use crate::engine::packet::Packet;
+use crate::id::MemberId;
+use crate::membership::{Address, Membership, Servers};
+use crate::storage::SimulatedDisk;
+use crate::testing::cluster::CallTicket;
+
+pub(super) struct Site {
+    pub cluster: Journals,
+    pub checks: Rc<RefCell<Checks>>,
+    /// The operator forgets `join_only` for this server. If all servers of a file were empty and lacked that option,
+    /// they would rightly bootstrap a cluster.
+    careless: Pid,
+}
+
+/// The checks that run after each turn and each job.
+#[derive(Default)]
+pub(super) struct Checks {
+    pub safety: Safety,
+    pub members: Members,
+    pub history: History,
+    durability: Durability,
+}
+
+impl Checks {
+    fn run(&mut self, cluster: &Journals, pid: Pid, packets: &mut Vec<(Pid, Packet)>) {
+        let raft = cluster.raft(pid).unwrap();
+        self.members.exclude_broken_promises(raft, packets);
+        for (hop, Packet { from, to, content, .. }) in packets.iter() {
+            trace(
+                cluster,
+                format_args!("{pid}>{hop} ({} {} to {to}) {content:?}", from.pid, from.member),
+            );
+        }
+        self.safety.check(cluster, pid, raft);
+        self.durability.check(cluster, pid, raft, packets);
+        self.members.check(cluster, pid, self.safety.memberships());
+        self.history.check(cluster, pid);
+    }
+}
+
+impl Site {
+    pub(super) fn new(mut cluster: Journals, careless: Pid) -> Self {
+        let checks = Rc::<RefCell<Checks>>::default();
+        let shared = Rc::clone(&checks);
+        cluster.observer = Some(Box::new(move |cluster, pid, packets| {
+            shared.borrow_mut().run(cluster, pid, packets);
+        }));
+        Self { cluster, checks, careless }
+    }
+
+    /// Returns the last committed membership.
+    pub(super) fn membership(&self) -> Option<Arc<Membership>> {
+        self.checks.borrow().safety.memberships().last().cloned()
+    }
+
+    /// Returns whether the intact voters stay a majority without a server, also after the steps that are under way.
+    pub(super) fn can_lose(&self, pid: Pid) -> bool {
+        let Checks { safety, members, .. } = &*self.checks.borrow();
+        safety.possible_memberships().all(|membership| {
+            let pid_of = |id: &MemberId| membership.members[id].pid;
+            let is_lost = |id: &MemberId| members.is_lost(*id) || pid_of(id) == pid;
+            let stays = |id: &MemberId| !is_lost(id) && membership.target.contains_key(&pid_of(id));
+            membership.voters().filter(stays).count()
+                > membership.members.keys().copied().filter(is_lost).count()
+        })
+    }
+
+    pub(super) fn wipe(&mut self, pid: Pid) {
+        trace(&self.cluster, format_args!("operator: wipes {pid}"));
+        self.checks.borrow_mut().members.handle_loss(pid);
+        self.cluster.wipe(pid);
+        let server = self.cluster.server(pid);
+        server.is_join_only = pid != self.careless || server.file.len() == 1;
+    }
+
+    /// Restores an old directory, unless its member was ever the only voter. It would elect itself without a packet,
+    /// so no other server could recognize the rollback.
+    pub(super) fn roll_back(&mut self, pid: Pid, member: MemberId, disk: SimulatedDisk) {
+        let Checks { safety, members, .. } = &mut *self.checks.borrow_mut();
+        if !safety.memberships().iter().any(|membership| membership.voters().eq([member])) {
+            trace(&self.cluster, format_args!("operator: rolls {pid} back to {member}"));
+            members.handle_loss(pid);
+            members.handle_rollback(member);
+            self.cluster.replace_disk(pid, disk);
+        }
+    }
+
+    pub(super) fn reconfigure(
+        &mut self,
+        server: Pid,
+        file: Servers,
+        timeout: Duration,
+    ) -> CallTicket {
+        trace(&self.cluster, format_args!("operator: asks {server} for {file:?}"));
+        let ticket = self.cluster.call(server, Call::Reconfigure(file.clone()), timeout);
+        self.checks.borrow_mut().members.handle_call(ticket, file);
+        ticket
+    }
+
+    /// Returns the url and the key that a server really has.
+    pub(super) fn address(&self, pid: Pid) -> Address {
+        let server = &self.cluster.servers[&pid];
+        Address { url: server.file[&pid].url.clone(), keys: server.key.iter().cloned().collect() }
+    }
+
+    /// Stops a server, and changes its url and its key.
+    pub(super) fn set_address(&mut self, pid: Pid, address: Address) {
+        self.cluster.kill(pid);
+        let server = self.cluster.server(pid);
+        server.key = address.keys.last().cloned();
+        server.file.insert(pid, address);
+    }
+
+    pub(super) fn with_real_urls(&self, mut file: Servers) -> Servers {
+        file.iter_mut().for_each(|(pid, address)| address.url = self.address(*pid).url);
+        file
+    }
+
+    /// Gives a server a file for its next start. Its own entry is corrected, since it would not start otherwise.
+    pub(super) fn copy_file(&mut self, pid: Pid, file: &Servers) {
+        let (own, server) = (self.address(pid), self.cluster.server(pid));
+        server.file = select_other_urls(file, &own.url);
+        server.file.insert(pid, own);
+        server.is_join_only |= pid != self.careless || server.file.len() == 1;
+    }
+
+    pub(super) fn restart_with(&mut self, pid: Pid, file: &Servers) {
+        trace(&self.cluster, format_args!("operator: restarts {pid} with {file:?}"));
+        self.cluster.kill(pid);
+        self.copy_file(pid, file);
+        self.cluster.supervise(pid);
+    }
+}
+
+fn select_other_urls(file: &Servers, url: &str) -> Servers {
+    file.clone().into_iter().filter(|(_, address)| address.url != url).collect()
+}
+
+/// Shows the servers if a check has failed.
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let cluster = &self.cluster;
+            trace(cluster, format_args!("end: {:?} {cluster:#?}", cluster.settings));
+            for (pid, raft) in cluster.rafts() {
+                let (log, peers) = (raft.log(), &cluster.process(pid).unwrap().peers);
+                let own = (raft.id(), self.address(pid), log.last());
+                trace(
+                    cluster,
+                    format_args!("end: {pid} {own:x?} {:x?}, peers {peers:?}", log.membership()),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Starts real servers, and waits for them.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, tick};
+use raft_replica::{
+    Builder, Bytes, Config, Entry, Event, Pid, Replica, Snapshot, StartError, StateMachine, Status,
+};
+
+/// Much longer than anything takes here.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Adds the first byte of each command.
+#[derive(Debug, Default)]
+pub(crate) struct Sum(pub u64);
+
+impl StateMachine for Sum {
+    fn apply(&mut self, entry: &Entry) -> Bytes {
+        self.0 += u64::from(entry.command[0]);
+        self.0.to_string().into()
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let sum = self.0;
+        Snapshot::new(move |file| file.write_all(&sum.to_le_bytes()))
+    }
+
+    fn restore(&mut self, file: &mut dyn std::io::Read) -> std::io::Result<()> {
+        let mut sum = [0; 8];
+        file.read_exact(&mut sum)?;
+        self.0 = u64::from_le_bytes(sum);
+        Ok(())
+    }
+}
+
+/// A cluster whose servers listen on sockets in a temporary directory.
+pub(crate) struct Cluster {
+    pub directory: tempfile::TempDir,
+    pub config: Config,
+}
+
+impl Cluster {
+    pub(crate) fn new(servers: u32) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self { config: config(directory.path(), 1..=servers), directory }
+    }
+
+    pub(crate) fn data(&self, pid: u32) -> PathBuf {
+        self.directory.path().join(pid.to_string())
+    }
+
+    pub(crate) fn builder<M: StateMachine>(&self, pid: u32) -> Builder<M> {
+        Replica::builder(&self.config, Pid::new(pid), self.data(pid)).timeout(TIMEOUT)
+    }
+
+    pub(crate) fn start(&self, pid: u32) -> Result<Replica<Sum>, StartError> {
+        self.start_with(&self.config, pid)
+    }
+
+    pub(crate) fn start_with(&self, config: &Config, pid: u32) -> Result<Replica<Sum>, StartError> {
+        let builder = Replica::builder(config, Pid::new(pid), self.data(pid));
+        builder.timeout(TIMEOUT).start(Sum::default())
+    }
+
+    pub(crate) fn start_all(&self) -> Vec<Replica<Sum>> {
+        self.config.pids().iter().map(|pid| self.start(pid.as_u32()).unwrap()).collect()
+    }
+}
+
+pub(crate) fn config(directory: &Path, pids: impl IntoIterator<Item = u32>) -> Config {
+    let add = |builder: raft_cluster::ConfigBuilder, pid: u32| {
+        let url = format!("ipc://{}", directory.join(format!("{pid}.socket")).display());
+        builder.server(Pid::new(pid), url)
+    };
+    pids.into_iter().fold(Config::builder(), add).build().unwrap()
+}
+
+/// Blocks until the server reports such an event.
+#[track_caller]
+pub(crate) fn wait_for_event(
+    server: &Replica<impl StateMachine>,
+    is_awaited: impl Fn(&Event) -> bool,
+) {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut events = std::iter::from_fn(|| server.events().recv_deadline(deadline).ok());
+    assert!(events.any(|event| is_awaited(&event)), "{}", server.status());
+}
+
+/// Blocks until the server has such a status. This polls, since not every change has an event.
+#[track_caller]
+pub(crate) fn wait_for_status(
+    server: &Replica<impl StateMachine>,
+    is_awaited: impl Fn(&Status) -> bool,
+) {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut polls = tick(Duration::from_millis(10)).into_iter().take_while(|now| *now < deadline);
+    assert!(polls.any(|_| is_awaited(&server.status())), "{}", server.status());
+}
+
+/// Blocks until the events of a server end, and checks the reason in its status.
+#[track_caller]
+pub(crate) fn wait_for_stop(server: &Replica<impl StateMachine>, reason: &str) {
+    let deadline = Instant::now() + TIMEOUT;
+    let end =
+        std::iter::repeat_with(|| server.events().recv_deadline(deadline)).find_map(Result::err);
+    let status = server.status().to_string();
+    assert_eq!(end, Some(RecvTimeoutError::Disconnected), "{status}");
+    assert!(status.starts_with("stopped: ") && status.contains(reason), "{status}");
+}

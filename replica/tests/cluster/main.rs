@@ -1,0 +1,9 @@
+//! Real servers with threads, sockets and disks work together. Everything else is shown in the simulation.
+
+mod commands;
+mod directories;
+mod harness;
+mod membership;
+mod metrics;
+mod options;
+mod state_machine;

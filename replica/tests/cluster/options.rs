@@ -1,0 +1,79 @@
+//! The options of the builder reach the engine and the transport.
+
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use raft_cluster::ServerEntry;
+use raft_replica::{Config, Event, Pid, Problem, ReadError};
+
+use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_status};
+
+#[test]
+fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
+    let cluster = Cluster::new(2);
+    let two = cluster.builder(2).join_only().start(Sum::default()).unwrap();
+    let one = cluster.start(1).unwrap();
+    wait_for_status(&one, |status| status.problem == Some(Problem::NoClusterToJoin));
+    drop(one);
+    let one = cluster.start_with(&config(cluster.directory.path(), [1]), 1).unwrap();
+    one.reconfigure(&cluster.config).unwrap();
+    assert_eq!(two.propose(vec![1]).unwrap(), "1");
+}
+
+#[test]
+fn a_server_listens_at_the_address_of_the_builder() {
+    let mut cluster = Cluster::new(1);
+    let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (url, address) = (occupied.local_addr().unwrap().to_string(), free_address().to_string());
+    cluster.config = Config::builder().server(Pid::new(1), url).build().unwrap();
+    let server = cluster.builder(1).listen(&address).start(Sum::default()).unwrap();
+    assert_eq!(server.propose(vec![1]).unwrap(), "1");
+    TcpStream::connect(address).unwrap();
+}
+
+#[test]
+fn a_server_that_listens_elsewhere_connects_with_new_members() {
+    let cluster = Cluster::new(2);
+    let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+    let first = || {
+        let entry = ServerEntry::new(Pid::new(1), format!("127.0.0.1:{port}"));
+        Config::builder().entry(entry.listen(format!("0.0.0.0:{port}")))
+    };
+    let one = cluster.start_with(&first().build().unwrap(), 1).unwrap();
+    let both =
+        first().server(Pid::new(2), cluster.config.url(Pid::new(2)).unwrap()).build().unwrap();
+    let two = cluster.start_with(&both, 2).unwrap();
+    one.reconfigure(&both).unwrap();
+    assert_eq!(two.propose(vec![1]).unwrap(), "1");
+}
+
+#[test]
+fn an_early_snapshot_replaces_the_log_for_a_new_server() {
+    let cluster = Cluster::new(1);
+    let one = cluster.builder(1).snapshot_after(1_000).start(Sum::default()).unwrap();
+    one.propose(vec![7; 1_000]).unwrap();
+    wait_for_event(&one, |event| matches!(event, Event::Snapshot(_)));
+    let both = config(cluster.directory.path(), [1, 2]);
+    let two = cluster.start_with(&both, 2).unwrap();
+    one.reconfigure(&both).unwrap();
+    wait_for_event(&two, |event| matches!(event, Event::SnapshotReceived(_)));
+    drop(two);
+    assert_eq!(cluster.start_with(&both, 2).unwrap().read(|sum| sum.0), Ok(7));
+}
+
+#[test]
+fn no_server_campaigns_before_its_election_timeout() {
+    let cluster = Cluster::new(2);
+    cluster.start_all()[0].propose(vec![1]).unwrap();
+    let start_both = |election_timeout, timeout| {
+        let builder =
+            |pid| cluster.builder(pid).election_timeout(election_timeout).timeout(timeout);
+        [1, 2].map(|pid| builder(pid).start(Sum::default()).unwrap())
+    };
+    // With the default, the read would succeed.
+    let servers = start_both(Duration::MAX, Duration::from_secs(3));
+    assert_eq!(servers[0].read(|sum| sum.0), Err(ReadError::TimedOut));
+    drop(servers);
+    assert_eq!(start_both(Duration::from_millis(200), TIMEOUT)[0].read(|sum| sum.0), Ok(1));
+}

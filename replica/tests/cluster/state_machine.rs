@@ -1,0 +1,140 @@
+//! State machines that panic, hang, ignore errors or diverge.
+
+use std::io::{self, BufWriter, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, bounded};
+use raft_replica::{
+    Builder, Bytes, Entry, Event, Pid, Problem, ProposeError, ReadError, Replica, Snapshot,
+    StateMachine,
+};
+
+use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_event, wait_for_status, wait_for_stop};
+
+/// A sum whose `apply` and snapshots pause halfway, until the test tells them how to continue.
+struct Paused {
+    sum: Sum,
+    pauses: Sender<Pause>,
+}
+
+/// Dropping this lets the state machine continue.
+struct Pause(Sender<()>);
+
+impl Pause {
+    fn panic(self) {
+        self.0.send(()).unwrap();
+    }
+}
+
+fn pause(pauses: &Sender<Pause>) {
+    let (panic, end) = bounded(0);
+    pauses.send(Pause(panic)).unwrap();
+    assert!(end.recv().is_err(), "a mistake of the application");
+}
+
+impl StateMachine for Paused {
+    fn apply(&mut self, entry: &Entry) -> Bytes {
+        let response = self.sum.apply(entry);
+        pause(&self.pauses);
+        response
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let (sum, pauses) = (self.sum.0, self.pauses.clone());
+        Snapshot::new(move |file| {
+            // The buffer writes when it is dropped, and ignores an error then.
+            let mut buffer = BufWriter::new(file);
+            buffer.write_all(&sum.to_le_bytes())?;
+            pause(&pauses);
+            Ok(())
+        })
+    }
+
+    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+        self.sum.restore(file)
+    }
+}
+
+/// Starts the only server. Returns it, and a function that blocks until its next pause.
+fn start(builder: Builder<Paused>) -> (Replica<Paused>, impl Fn() -> Pause) {
+    let (pauses, paused) = bounded(0);
+    let server = builder.start(Paused { sum: Sum::default(), pauses }).unwrap();
+    (server, move || paused.recv_timeout(TIMEOUT).unwrap())
+}
+
+/// Returns a server that is writing a snapshot of the sum 7.
+fn start_snapshot(cluster: &Cluster) -> (Replica<Paused>, Pause) {
+    let (server, next_pause) = start(cluster.builder(1).snapshot_after(1_000));
+    let pending = server.submit(vec![7; 1_000]).unwrap();
+    drop(next_pause());
+    pending.wait(TIMEOUT).unwrap();
+    (server, next_pause())
+}
+
+#[test]
+fn a_shutdown_discards_a_snapshot_whose_last_write_fails_unnoticed() {
+    let cluster = Cluster::new(1);
+    let (server, writing) = start_snapshot(&cluster);
+    thread::scope(|scope| {
+        scope.spawn(|| server.shutdown());
+        wait_for_stop(&server, "has shut the server down");
+        drop(writing);
+    });
+    assert_eq!(cluster.start(1).unwrap().read(|sum| sum.0), Ok(7));
+}
+
+#[test]
+fn a_panic_in_the_snapshot_closure_names_the_application() {
+    let cluster = Cluster::new(1);
+    let (server, writing) = start_snapshot(&cluster);
+    writing.panic();
+    wait_for_stop(&server, "the application's `snapshot` has panicked");
+}
+
+#[test]
+fn a_panic_in_apply_stops_the_server_and_hides_the_state() {
+    let cluster = Cluster::new(1);
+    let (server, next_pause) = start(cluster.builder(1));
+    let pending = server.submit(vec![1]).unwrap();
+    next_pause().panic();
+    assert_eq!(server.read(|_| ()), Err(ReadError::Stopped));
+    assert!(catch_unwind(AssertUnwindSafe(|| server.read_local(|_| ()))).is_err());
+    assert!(matches!(pending.wait(TIMEOUT), Err(ProposeError::Stopped)));
+    let reason = "the application's `apply` has panicked at entry 3";
+    wait_for_stop(&server, reason);
+    assert!(server.shutdown().failure.unwrap().contains(reason));
+}
+
+#[test]
+fn reads_and_shutdown_do_not_wait_for_a_hanging_apply() {
+    let cluster = Cluster::new(1);
+    let (server, next_pause) = start(cluster.builder(1).timeout(Duration::from_millis(100)));
+    let pending = server.submit(vec![1]).unwrap();
+    let _applying = next_pause();
+    assert_eq!(server.read(|_| ()), Err(ReadError::TimedOut));
+    wait_for_status(&server, |status| status.problem == Some(Problem::StateMachineStalled));
+    assert!(server.shutdown().failure.unwrap().contains("apply-1"));
+    assert!(matches!(pending.wait(TIMEOUT), Err(ProposeError::Stopped)));
+}
+
+#[test]
+fn a_server_with_another_state_is_reported() {
+    let cluster = Cluster::new(2);
+    let [one, _two] = [1, 2].map(|pid| cluster.builder(pid).start(Sum(pid.into())).unwrap());
+    one.propose(vec![1]).unwrap();
+    wait_for_event(
+        &one,
+        |event| matches!(event, Event::Divergence { server, .. } if server.as_u32() == 2),
+    );
+    assert_eq!(one.status().diverged, [Pid::new(2)]);
+}
+
+#[test]
+#[should_panic = "must not call its replica"]
+fn a_read_closure_cannot_shut_its_replica_down() {
+    let cluster = Cluster::new(1);
+    let replica = cluster.start(1).unwrap();
+    replica.read_local(|_| replica.shutdown());
+}
