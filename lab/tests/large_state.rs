@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use lab::addresses::free_addresses;
 use lab::config_text;
-use raft_replica::{Bytes, Config, Entry, Event, Pid, Replica, Snapshot, StateMachine};
+use raft_replica::{Bytes, Config, Entry, Event, Pid, Replica, Snapshot, State, StateMachine};
 
 const BLOCK: usize = 64 << 10;
 const BLOCKS: usize = 16 << 10;
@@ -21,11 +21,15 @@ const PATIENCE: Duration = Duration::from_secs(300);
 struct Blocks(Vec<Bytes>);
 
 impl StateMachine for Blocks {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        self.0[entry.index as usize % BLOCKS] = entry.command.clone();
-        Bytes::new()
-    }
+    type Command = Bytes;
+    type Response = ();
 
+    fn apply(&mut self, block: Bytes, entry: &Entry) {
+        self.0[entry.index as usize % BLOCKS] = block;
+    }
+}
+
+impl State for Blocks {
     fn snapshot(&self) -> Snapshot {
         let blocks = self.0.clone();
         Snapshot::new(move |file| blocks.iter().try_for_each(|block| file.write_all(block)))
@@ -47,7 +51,7 @@ fn block() -> Bytes {
 fn fill(replica: &Replica<Blocks>) {
     for _ in 0..BLOCKS / 256 {
         let pending: Vec<_> = (0..256).map(|_| replica.submit(block()).unwrap()).collect();
-        pending.into_iter().for_each(|pending| drop(pending.wait(PATIENCE).unwrap()));
+        pending.into_iter().for_each(|pending| pending.wait(PATIENCE).unwrap());
     }
 }
 
@@ -72,7 +76,7 @@ fn await_half(folder: &Path) -> u64 {
             let name = file.file_name().into_string().unwrap();
             let size = file.metadata().map_or(0, |file| file.len() as usize);
             if name.ends_with(".incoming") && size > BLOCKS * BLOCK / 2 {
-                return name.split('-').next().unwrap().parse().unwrap();
+                return name.split('-').nth(1).unwrap().parse().unwrap();
             }
         }
         thread::sleep(Duration::from_millis(20));
@@ -98,21 +102,22 @@ fn a_large_state_is_sent_once_and_causes_no_election() {
     fill(&one);
     tell("two servers have written 1 GiB, and the third one starts");
     let is_done = AtomicBool::new(false);
-    let (three, snapshot, times) = thread::scope(|scope| {
+    let (three, events, snapshot, times) = thread::scope(|scope| {
         let load = scope.spawn(|| load(&one, &is_done));
         let three = start(3);
         let snapshot = await_half(&data(3));
         tell("it has half of the snapshot, and starts again");
         drop(three);
         let three = start(3);
+        let events = three.events();
         three.propose(block()).unwrap();
         tell("it has caught up");
         is_done.store(true, Ordering::Relaxed);
-        (three, snapshot, load.join().unwrap())
+        (three, events, snapshot, load.join().unwrap())
     });
     let [median, slow, longest] = [50, 99, 100].map(|part| times[(times.len() - 1) * part / 100]);
     println!("writes meanwhile: median {median:.1?}, 99 % {slow:.1?}, longest {longest:.1?}");
-    let received = three.events().try_iter().filter(|it| matches!(it, Event::SnapshotReceived(_)));
+    let received = events.try_iter().filter(|it| matches!(it, Event::SnapshotReceived(_)));
     assert_eq!(received.collect::<Vec<_>>(), [Event::SnapshotReceived(snapshot)]);
     assert_eq!(one.status().term, 1, "there was an election");
     assert!(one.read(Blocks::clone).unwrap() == three.read(Blocks::clone).unwrap());

@@ -9,54 +9,56 @@
 //! Then kill any server, continue with the other two, and start it again.
 
 use std::error::Error;
-use std::io::{self, Read};
+use std::{env, io};
 
-use raft_replica::{Bytes, Config, Entry, Pid, Replica, Snapshot, StateMachine};
+use raft_replica::{Config, Entry, Pid, Replica, StateMachine};
+use serde::{Deserialize, Serialize};
 
-#[derive(Default)]
-struct Counter(i64);
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Counter(u64);
 
 impl StateMachine for Counter {
-    /// Adds the number in the command, and responds with the sum.
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        let number = entry.command[..].try_into().map_or(0, i64::from_le_bytes);
-        self.0 = self.0.wrapping_add(number);
-        self.0.to_string().into()
-    }
+    type Command = u64;
+    type Response = u64;
 
-    fn snapshot(&self) -> Snapshot {
-        let sum = self.0;
-        Snapshot::new(move |file| file.write_all(&sum.to_le_bytes()))
-    }
-
-    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        let mut sum = [0; 8];
-        file.read_exact(&mut sum)?;
-        self.0 = i64::from_le_bytes(sum);
-        Ok(())
+    fn apply(&mut self, add: u64, _: &Entry) -> u64 {
+        self.0 += add;
+        self.0
     }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let pid: Pid = std::env::args().nth(1).ok_or("which server? Add 1, 2 or 3")?.parse()?;
-    let config = Config::load(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/counter.json"))?;
-    let directory = std::env::temp_dir().join(format!("counter-{pid}"));
+    let pid: Pid = env::args().nth(1).ok_or("which server? Add 1, 2 or 3")?.parse()?;
+    let config = Config::load(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/config.json"))?;
+    let directory = env::temp_dir().join(format!("counter-{pid}"));
     let replica = Replica::start(&config, pid, directory, Counter::default())?;
     println!("Type a number to add it, or press Enter to see the sum.");
     for line in io::stdin().lines() {
-        match line?.trim() {
-            "" => match replica.read(|counter| counter.0) {
-                Ok(sum) => println!("The sum is {sum}. This server {}.", replica.status()),
-                Err(error) => println!("{error}: {}", replica.status()),
-            },
-            text => match text.parse::<i64>() {
-                Ok(number) => match replica.propose(number.to_le_bytes().to_vec()) {
-                    Ok(sum) => println!("The sum is {}.", String::from_utf8_lossy(&sum)),
-                    Err(error) => println!("{error}: {}", replica.status()),
-                },
-                Err(_) => println!("{text:?} is not a number."),
-            },
+        match execute(&replica, line?.trim()) {
+            Ok(sum) => println!("The sum is {sum}."),
+            Err(error) => println!("{error} ({})", replica.status()),
         }
     }
     Ok(())
+}
+
+fn execute(replica: &Replica<Counter>, line: &str) -> Result<u64, Box<dyn Error>> {
+    if line.is_empty() {
+        return Ok(replica.read(|counter| counter.0)?);
+    }
+    // A huge number could overflow the sum, and a panic in `apply` stops all servers.
+    let number: u32 = line.parse()?;
+    Ok(replica.propose(number.into())?)
+}
+
+#[test]
+fn the_sum_survives_a_power_cut_of_all_servers() {
+    let mut cluster = raft_replica::testing::Cluster::new(3, 1, Counter::default);
+    let five = cluster.propose(Pid::new(1), 5);
+    assert_eq!(cluster.wait(five), Some(5));
+    for pid in [1, 2, 3].map(Pid::new) {
+        cluster.cut_power(pid);
+        cluster.start(pid);
+    }
+    assert_eq!(cluster.read(Pid::new(3), |counter| counter.0), Some(5));
 }

@@ -77,10 +77,10 @@ impl Raft {
     }
 
     /// Starts a cluster. This member leads the first term without an election, since no other one has a log.
-    pub(crate) fn bootstrap(&mut self, membership: Membership) {
+    pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
         debug_assert_eq!(self.log().last().index, 0);
         self.node.state = HardState { term: self.term() + 1, vote: Some(self.id()) };
-        self.become_leader(Payload::Membership(membership.into()));
+        self.become_leader(Payload::Membership(membership.into()), now);
     }
 
     pub(crate) fn id(&self) -> MemberId {

@@ -7,6 +7,7 @@ mod apply_queue;
 mod calls;
 mod clock;
 mod context;
+mod deadlines;
 mod divergence;
 mod health;
 mod lifecycle;
@@ -32,6 +33,7 @@ use self::calls::Calls;
 pub(crate) use self::calls::{Call, CallError, CallId};
 use self::clock::Clock;
 use self::context::Context;
+use self::deadlines::Deadlines;
 use self::divergence::Divergence;
 use self::health::Health;
 use self::lifecycle::Lifecycle;
@@ -47,7 +49,7 @@ pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
 use self::timer::Timer;
 use crate::consensus::{Body, Log, Message, Raft};
-use crate::entry::{OpenSession, Timestamp};
+use crate::entry::{EncodedCommand, OpenSession, Timestamp};
 use crate::event::Event;
 use crate::id::{MemberId, SessionId};
 use crate::machine::StoredSnapshot;
@@ -67,6 +69,7 @@ pub(crate) struct Engine {
     proposer: Proposer,
     admission: Admission,
     calls: Calls,
+    deadlines: Deadlines,
     divergence: Divergence,
     health: Health,
     /// The leader that the last event has named.
@@ -85,8 +88,6 @@ impl Engine {
         let (settings, mut random) = (setup.settings.clone(), Rng::with_seed(setup.seed));
         let mut log = snapshot.as_ref().map_or_else(Log::default, StoredSnapshot::empty_log);
         entries.into_iter().for_each(|entry| log.push(entry));
-        let lacks_key = setup.key.is_none()
-            && log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
         let mut cx = Context {
             raft: Raft::new(member, settings.raft.clone(), state, log, random.u64(..)),
             clock: Clock::new(settings.peer_timeout()),
@@ -98,18 +99,16 @@ impl Engine {
         cx.output.apply.extend(snapshot.map(|snapshot| cx.applying.restore(snapshot)));
         cx.output.events.extend(damage.map(|damage| Event::Damaged(damage.to_string())));
         let session = SessionId { member, nonce: random.u64(..) };
-        let open = OpenSession { session, replaces: None, key: setup.key.clone() };
+        let open =
+            OpenSession { session, replaces: None, key: setup.key.clone(), version: setup.version };
         Self {
-            lifecycle: if lacks_key {
-                Lifecycle::Stopped(Stop::KeysRequired)
-            } else {
-                Lifecycle::Running
-            },
+            lifecycle: Lifecycle::start(&setup, cx.raft.log(), cx.applying.sessions().clone()),
             members: Members::new(&setup, &cx.raft, random),
             snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: Admission::default(),
             calls: Calls::new(settings.heartbeat_interval()),
+            deadlines: Deadlines::new(settings.clone()),
             divergence: Divergence::default(),
             health: Health::new(settings.clone()),
             reported_leader: None,
@@ -145,12 +144,13 @@ impl Engine {
         self.members.tick(elapsed);
         self.snapshots.tick(elapsed);
         self.proposer.tick(elapsed);
+        self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
         self.health.tick(elapsed, cx, &self.snapshots, self.proposer.pending());
     }
 
     /// Proposes the next command of this process.
-    pub(crate) fn propose(&mut self, command: Bytes) {
+    pub(crate) fn propose(&mut self, command: EncodedCommand) {
         self.proposer.push(command);
     }
 
@@ -197,11 +197,13 @@ impl Engine {
 
     fn dispatch(&mut self, Packet { cluster, from, clock, content, .. }: Packet) {
         let cx = &mut self.cx;
+        if cluster == cx.router.cluster() {
+            cx.clock.observe(from.member, clock);
+        }
         match content {
-            Content::Raft(message) => {
-                cx.clock.observe(from.member, clock);
-                self.handle_message(from.member, message);
-            }
+            Content::Raft(message) => self.handle_message(from.member, message),
+            Content::Deadline(_) if self.snapshots.compaction().is_log_full(cx.raft.log()) => {}
+            Content::Deadline(deadline) => self.deadlines.handle_deadline(deadline, cx),
             Content::Proposal(proposal) => {
                 if let Some(response) = self.handle_proposal(proposal) {
                     self.cx.router.respond(from, Content::Retransmit(response));
@@ -257,6 +259,7 @@ impl Engine {
             Report::Applied(applied) => {
                 self.cx.applying.handle_applied(applied.index);
                 self.proposer.handle_answered(applied.answered);
+                self.deadlines.handle_applied(applied.deadline);
                 self.divergence.handle_applied(applied.checksums);
             }
             Report::Snapshot(report) if self.lifecycle.takes_part() => {
@@ -273,6 +276,9 @@ impl Engine {
             self.calls.poll(&mut self.cx);
             self.members.poll(&mut self.cx);
             self.send_proposals();
+            if !self.is_log_full() {
+                self.deadlines.poll(&mut self.cx);
+            }
             if let Some(successor) = self.health.poll_successor(&self.cx.raft) {
                 self.cx.raft.transfer_leadership(successor);
             }
@@ -293,7 +299,11 @@ impl Engine {
     /// Returns the latest time for the next turn.
     pub(crate) fn poll_timeout(&self) -> Duration {
         let longest = self.settings.heartbeat_interval();
-        if self.lifecycle.takes_part() { longest.min(self.raft().poll_timeout()) } else { longest }
+        if !self.lifecycle.takes_part() {
+            return longest;
+        }
+        let deadline = self.deadlines.poll_timeout(&self.cx).filter(|_| !self.is_log_full());
+        longest.min(self.raft().poll_timeout()).min(deadline.unwrap_or(longest))
     }
 
     fn apply_committed(&mut self) {
@@ -342,8 +352,11 @@ impl Engine {
     }
 
     fn accepts_proposals(&self) -> bool {
-        self.raft().accepts_proposals()
-            && !self.snapshots.compaction().is_log_full(self.raft().log())
+        self.raft().accepts_proposals() && !self.is_log_full()
+    }
+
+    fn is_log_full(&self) -> bool {
+        self.snapshots.compaction().is_log_full(self.raft().log())
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -72,6 +72,8 @@ pub(crate) struct OpenSession {
     pub replaces: Option<SessionId>,
     /// The public key that the process uses.
     pub key: Option<Key>,
+    /// The `VERSION` of its program.
+    pub version: u32,
 }
 
 /// A command, with the numbers that ensure that it is applied exactly once.
@@ -82,8 +84,23 @@ pub(crate) struct Command {
     pub sequence: u64,
     /// The proposer has the responses up to this sequence number.
     pub acknowledged: u64,
+    pub body: EncodedCommand,
+}
+
+/// A command of the application.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct EncodedCommand {
+    /// The version that the command requires. Older programs cannot decode the bytes.
+    pub version: u32,
     #[serde(with = "encoding::shared")]
     pub bytes: Bytes,
+}
+
+#[cfg(test)]
+impl<B: Into<Bytes>> From<B> for EncodedCommand {
+    fn from(bytes: B) -> Self {
+        Self { version: 0, bytes: bytes.into() }
+    }
 }
 
 impl LogEntry {
@@ -95,7 +112,7 @@ impl LogEntry {
     /// Returns about how many bytes the entry takes in memory, in a message and on the disk.
     pub(crate) fn size(&self) -> usize {
         match &self.payload {
-            Payload::Command(command) => ENTRY_OVERHEAD + command.bytes.len(),
+            Payload::Command(command) => ENTRY_OVERHEAD + command.body.bytes.len(),
             Payload::Membership(membership) => ENTRY_OVERHEAD + membership.members.len() * 16,
             _ => ENTRY_OVERHEAD,
         }

@@ -7,10 +7,10 @@ use raft_cluster::Pid;
 
 use crate::status::list;
 
-/// Something that happened to a replica. [`Replica::events`](crate::Replica::events) returns the channel
+/// Something that happened to a replica. [`Replica::events`](crate::Replica::events) returns a channel
 /// of events.
 ///
-/// The channel holds 1,024 events. If the application does not read it, later events are dropped.
+/// Each channel holds 1,024 events. If the application does not read it, later events are dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {

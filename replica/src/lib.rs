@@ -4,51 +4,269 @@
 //! The API is blocking: it uses threads, and no async runtime is needed. The servers agree by the
 //! Raft protocol, and send their messages with [`raft_cluster`].
 //!
-//! # Example
+//! This page is a course: [a first service](#a-first-service), [waiting](#waiting), [time](#time),
+//! [clients](#clients-of-your-service), [testing](#testing), [upgrading](#upgrading), [large states](#large-states)
+//! and [async](#async). The [guarantees](#guarantees) and the operation of a cluster follow.
 //!
-//! A [`StateMachine`] is an ordinary struct. Each server has a copy, and applies the same commands in
-//! the same order:
+//! # A first service
+//!
+//! A [`StateMachine`] is an ordinary struct. Each server has a copy, and applies the same commands in the same order.
+//! Besides this crate, you need `serde` with its feature `derive`.
 //!
 //! ```
-//! use raft_replica::{Bytes, Config, Entry, Pid, Replica, Snapshot, StateMachine};
+//! use raft_replica::{Config, Entry, Pid, Replica, StateMachine};
+//! use serde::{Deserialize, Serialize};
 //!
-//! #[derive(Default)]
+//! #[derive(Clone, Default, Serialize, Deserialize)]
 //! struct Counter(u64);
 //!
 //! impl StateMachine for Counter {
-//!     fn apply(&mut self, entry: &Entry) -> Bytes {
-//!         self.0 += u64::from(entry.command[0]);
-//!         self.0.to_string().into()
-//!     }
+//!     type Command = u64;
+//!     type Response = u64;
 //!
-//!     fn snapshot(&self) -> Snapshot {
-//!         let count = self.0;
-//!         Snapshot::new(move |file| file.write_all(&count.to_le_bytes()))
-//!     }
-//!
-//!     fn restore(&mut self, file: &mut dyn std::io::Read) -> std::io::Result<()> {
-//!         let mut count = [0; 8];
-//!         file.read_exact(&mut count)?;
-//!         self.0 = u64::from_le_bytes(count);
-//!         Ok(())
+//!     fn apply(&mut self, add: u64, _: &Entry) -> u64 {
+//!         self.0 += add;
+//!         self.0
 //!     }
 //! }
 //!
 //! # let temporary = tempfile::tempdir()?;
 //! # let directory = temporary.path().join("data");
-//! # let url = format!("ipc://{}", temporary.path().join("socket").display());
-//! # let text = format!(r#"{{"object": {{"total": 1, "Servers": [{{"mypid": 1, "url": "{url}"}}]}}}}"#);
-//! let config: Config = text.parse()?;                          // or Config::load("config.json")
+//! let config = Config::local(1); // a cluster of one, to try it
 //! let replica = Replica::start(&config, Pid::new(1), directory, Counter::default())?;
-//! let response = replica.propose(vec![1])?;                    // on any server
-//! assert_eq!(response, "1");
-//! let count = replica.read(|counter| counter.0)?;              // on any server
-//! assert_eq!(count, 1);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! assert_eq!(replica.propose(5)?, 5);
+//! assert_eq!(replica.read(|counter| counter.0)?, 5);
+//! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
 //!
-//! The configuration lists the servers. It is the same file that [`raft_cluster`] reads: see
-//! [`Config`].
+//! For a real cluster, each process [loads](Config::load) the same file, and has its own pid and data directory.
+//! [`propose`](Replica::propose) and [`read`](Replica::read) work on every server, and from any number of threads.
+//!
+//! ```json
+//! {"object": {"total": 3, "Servers": [
+//!     {"mypid": 1, "url": "127.0.0.1:4701"},
+//!     {"mypid": 2, "url": "127.0.0.1:4702"},
+//!     {"mypid": 3, "url": "127.0.0.1:4703"}]}}
+//! ```
+//!
+//! A larger service has an enum of commands, and responds with a `Result` to reject some. `apply` has three rules:
+//!
+//! - **It is deterministic.** Use [`Entry::time`] instead of the clock, and [`Entry::seed`] for random numbers. Iterate
+//!   over a `BTreeMap`, never over a `HashMap`.
+//! - **It changes only the state.** It runs on every server, and again after a restart. So it sends no mail, and does not
+//!   call its replica.
+//! - **It does not panic.** All servers would stop at the same command.
+//!
+//! # Waiting
+//!
+//! [`wait_for`](Replica::wait_for) blocks a thread until a closure finds something in the state:
+//!
+//! ```no_run
+//! # use std::time::Duration;
+//! # use raft_replica::{Entry, Replica, StateMachine};
+//! # #[derive(Clone, serde::Serialize, serde::Deserialize)]
+//! # struct Jobs { ready: Vec<String> }
+//! # #[derive(serde::Serialize, serde::Deserialize)]
+//! # enum Command { Claim }
+//! # impl StateMachine for Jobs {
+//! #     type Command = Command;
+//! #     type Response = Option<String>;
+//! #     fn apply(&mut self, _: Command, _: &Entry) -> Option<String> { self.ready.pop() }
+//! # }
+//! # fn work(replica: &Replica<Jobs>) -> Result<(), Box<dyn std::error::Error>> {
+//! loop {
+//!     replica.wait_for(Duration::MAX, |jobs| (!jobs.ready.is_empty()).then_some(()))?;
+//!     // Workers on all servers wake up. The command decides which one gets the job.
+//!     if let Some(job) = replica.propose(Command::Claim)? {
+//!         println!("running {job}");
+//!     }
+//! }
+//! # }
+//! ```
+//!
+//! Such a worker is the place for effects on the outside world. Do not notify it from `apply`: a server that catches up by
+//! a snapshot skips commands. To see every change, keep the recent ones in the state, as the example `watch` does.
+//!
+//! # Time
+//!
+//! Leases, expiry and recurring jobs need no timer thread. Keep their times in the state, and return the earliest one from
+//! [`deadline`](StateMachine::deadline). When it is due, all servers call [`on_deadline`](StateMachine::on_deadline) at the
+//! same place in the log.
+//!
+//! ```
+//! # use std::time::{Duration, SystemTime};
+//! # use raft_replica::{Entry, StateMachine};
+//! # use serde::{Deserialize, Serialize};
+//! #[derive(Clone, Default, Serialize, Deserialize)]
+//! struct Lock {
+//!     held_until: Option<SystemTime>,
+//! }
+//!
+//! impl StateMachine for Lock {
+//!     type Command = ();
+//!     /// A fencing token, if the lock was free. Each holder gets a higher one.
+//!     type Response = Option<u64>;
+//!
+//!     fn apply(&mut self, (): (), entry: &Entry) -> Option<u64> {
+//!         if self.held_until.is_some() {
+//!             return None;
+//!         }
+//!         self.held_until = Some(entry.time + Duration::from_secs(30));
+//!         Some(entry.index)
+//!     }
+//!
+//!     fn deadline(&self) -> Option<SystemTime> {
+//!         self.held_until
+//!     }
+//!
+//!     fn on_deadline(&mut self, _: &Entry) {
+//!         self.held_until = None;
+//!     }
+//! }
+//! ```
+//!
+//! A deadline survives restarts and changes of the leader. It can be late, for example during an election. A read may then
+//! still see the lease, but a command never does. The example `locks` has many leases.
+//!
+//! # Clients of your service
+//!
+//! A command is applied exactly once for the process that proposes it. After [`TimedOut`](ProposeError::TimedOut), do not
+//! propose it again: the error has the pending command, and you can wait longer.
+//!
+//! If a client of your service gets no answer and asks another server, that server proposes a second command. So let clients
+//! number their requests, and let `apply` remember each client's last number and response. The example `scheduler` shows the idea.
+//!
+//! A command that is late is still applied. If it must not be, put a time into it, and compare that with [`Entry::time`].
+//!
+//! # Testing
+//!
+//! A unit test calls `apply` with an [`Entry`] of its own. But the worst mistakes only show between copies, or after a
+//! snapshot. To find them, enable the feature `testing` in your `[dev-dependencies]`. Derive `Debug` and `PartialEq` for the
+//! state, and `Debug` for commands and responses:
+//!
+//! ```
+//! # use std::collections::BTreeSet;
+//! # use raft_replica::{Entry, StateMachine};
+//! # use serde::{Deserialize, Serialize};
+//! use raft_replica::testing::Simulation;
+//!
+//! #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+//! struct Seats {
+//!     taken: BTreeSet<u8>,
+//!     #[serde(skip)] // a mistake
+//!     sold: usize,
+//! }
+//! # impl StateMachine for Seats {
+//! #     type Command = u8;
+//! #     type Response = ();
+//! #     fn apply(&mut self, seat: u8, _: &Entry) { self.sold += usize::from(self.taken.insert(seat)) }
+//! # }
+//!
+//! let result = Simulation::new(Seats::default, |_seats, random| random.u8(..10))
+//!     .invariant("no seat is sold twice", |seats| seats.sold == seats.taken.len())
+//!     .repeat(|_command| true) // as clients do
+//!     .run();
+//!
+//! let failure = result.unwrap_err();
+//! assert_eq!(failure.check, "a snapshot does not restore the whole state");
+//! assert_eq!(failure.entries.len(), 1); // shrunk to one command
+//! assert!(failure.details.ends_with("- Seats > sold: 1\n+ Seats > sold: 0"));
+//! ```
+//!
+//! Your own test returns the result of `run`. For a scenario with killed servers and broken links, `testing::Cluster` runs
+//! whole servers in virtual time. In production, the servers compare their responses, and [`Status::diverged`] names a
+//! server that differs.
+//!
+//! # Upgrading
+//!
+//! During a rolling upgrade, old and new servers apply the same log. So a new program says which commands are new:
+//!
+//! ```
+//! # use raft_replica::{Entry, StateMachine};
+//! # use serde::{Deserialize, Serialize};
+//! #[derive(Clone, Default, Serialize, Deserialize)]
+//! struct Counter {
+//!     sum: u64,
+//!     #[serde(default)] // old snapshots lack this field
+//!     changes: u64,
+//! }
+//!
+//! #[derive(Serialize, Deserialize)]
+//! enum Command {
+//!     Add(u64),
+//!     Reset,
+//! }
+//!
+//! impl StateMachine for Counter {
+//!     type Command = Command;
+//!     type Response = u64;
+//!     const VERSION: u32 = 1;
+//!
+//!     fn required_version(command: &Command) -> u32 {
+//!         match command {
+//!             Command::Add(_) => 0,
+//!             Command::Reset => 1,
+//!         }
+//!     }
+//!
+//!     fn apply(&mut self, command: Command, entry: &Entry) -> u64 {
+//!         if entry.version >= 1 {
+//!             self.changes += 1;
+//!         }
+//!         self.sum = match command {
+//!             Command::Add(number) => self.sum + number,
+//!             Command::Reset => 0,
+//!         };
+//!         self.sum
+//!     }
+//! }
+//! ```
+//!
+//! `Reset` fails with [`NotUpgraded`](ProposeError::NotUpgraded) until all members run version 1. The first one that passes
+//! raises [`Entry::version`]. Until then, you can roll back. Afterwards, the old program refuses to run.
+//!
+//! - Begin with named fields for the state, and an enum for the commands, so that both can grow. Never rename or remove
+//!   their parts.
+//! - Add a variant rather than a field to a command. An old server stops at an unknown field.
+//! - Keep the old behaviour, and the defaults of new fields, until `entry.version` has risen. If a version has no new
+//!   command, add one that does nothing, and propose it after the upgrade.
+//! - Keep a copy of the old state machine in your tests. `Simulation::upgrade_from` checks these rules with it.
+//!
+//! # Large states
+//!
+//! The state must fit in memory, and twice while a snapshot is written or restored. For a snapshot, the server clones the
+//! state, and another thread encodes the clone. Commands wait only for the clone.
+//!
+//! If that pause is too long, use collections whose clones share their memory, such as `imbl::OrdMap`. Keep large values in
+//! [`Bytes`]. For a file format of your own, implement [`State`] instead of deriving `Serialize`.
+//!
+//! To load much data, [`submit`](Replica::submit) many commands before you wait for them. They share their writes to disk.
+//!
+//! # Async
+//!
+//! [`submit`](Replica::submit) and [`barrier`](Replica::barrier) return futures. They work on any runtime, and need no thread:
+//!
+//! ```no_run
+//! # use raft_replica::{Entry, Replica, StateMachine};
+//! # #[derive(Clone, serde::Serialize, serde::Deserialize)]
+//! # struct Counter(u64);
+//! # impl StateMachine for Counter {
+//! #     type Command = u64;
+//! #     type Response = u64;
+//! #     fn apply(&mut self, add: u64, _: &Entry) -> u64 { self.0 += add; self.0 }
+//! # }
+//! # async fn serve(replica: &Replica<Counter>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+//! let sum = replica.submit(5)?.await?;
+//!
+//! replica.barrier().await?; // now the local copy is as fresh as `read` would be
+//! let sum = replica.read_local(|counter| counter.0);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Add a timeout with your runtime. Dropping a future does not cancel its command. [`read_local`](Replica::read_local) blocks
+//! while the server applies a batch or restores a snapshot. Call `wait_for` and `shutdown` where blocking is allowed, such as
+//! in tokio's `spawn_blocking`.
 //!
 //! # Guarantees
 //!
@@ -61,29 +279,10 @@
 //!    they began, on all servers.
 //! 4. **Availability.** The cluster works as long as a majority of the servers runs and is connected. A
 //!    killed leader is replaced within a second, a silent one within two.
-//! 5. **Bounded resources.** [Snapshots](StateMachine::snapshot) replace the log. If commands arrive
+//! 5. **Bounded resources.** [Snapshots](State) replace the log. If commands arrive
 //!    faster than the cluster can handle them, `propose` fails with [`Busy`](ProposeError::Busy).
 //!
 //! Clocks never decide what is committed. They only give the entries their [time](Entry::time).
-//!
-//! # Clients of your service
-//!
-//! *Exactly once* holds for the process that proposes a command. If a client of your service gets no answer
-//! and asks another server, that server proposes a second command. Give such requests an id, and let `apply`
-//! remember the last id of each client.
-//!
-//! A command that is late is still applied. If it must not be, give it a deadline, and compare that with
-//! [`Entry::time`]. A lock service can return [`Entry::index`] as the token that fences off former holders.
-//!
-//! # State machines
-//!
-//! [`apply`](StateMachine::apply) must be deterministic, or the copies drift apart. Use
-//! [`Entry::time`] instead of the clock, and [`Entry::seed`] for random numbers. The module
-//! `raft_replica::testing`, which the feature `testing` adds, finds such mistakes: it runs the state
-//! machine on simulated servers that fail at random. In production, the servers compare what they respond,
-//! and [`Status::diverged`] names a server that differs.
-//!
-//! A state machine must not call its own replica. That would wait forever, so it panics.
 //!
 //! # The data directory
 //!
@@ -161,7 +360,7 @@ pub mod testing;
 
 pub use bytes::Bytes;
 pub use event::Event;
-pub use machine::{Entry, Snapshot, StateMachine};
+pub use machine::{Entry, Snapshot, State, StateMachine};
 pub use raft_cluster::{Config, Pid, SecretKey};
 pub use replica::{
     Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, Salvaged,

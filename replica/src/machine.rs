@@ -1,7 +1,8 @@
-//! The trait that users implement, and the code that applies entries to it.
+//! The traits that users implement, and the code that applies entries to them.
 
 mod applier;
 mod checksum;
+pub(crate) mod codec;
 mod responses;
 mod sessions;
 mod shared;
@@ -10,70 +11,141 @@ mod snapshot;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
-use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-pub(crate) use applier::{Applied, Applier, MachineError, Outcome};
-pub(crate) use checksum::{Checksum, Checksums};
-pub(crate) use sessions::Sessions;
-pub(crate) use shared::{SharedMachine, Unreadable, assert_outside};
-pub use snapshot::Snapshot;
-pub(crate) use snapshot::{CapturedSnapshot, StoredSnapshot};
+pub(crate) use self::applier::{Applied, Applier, Deadline, MachineError};
+pub(crate) use self::checksum::{Checksum, Checksums};
+pub(crate) use self::codec::{CodecError, decode_response};
+pub(crate) use self::responses::Outcome;
+pub(crate) use self::sessions::{Sessions, TooOld};
+pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
+pub use self::snapshot::Snapshot;
+pub(crate) use self::snapshot::{CapturedSnapshot, StoredSnapshot};
+use crate::entry::EncodedCommand;
 
 /// The state of a service, and how commands change it.
 ///
-/// Each server has a copy, and applies the same commands in the same order.
+/// Each server has a copy, and applies the same commands in the same order. The state must fit in memory.
 ///
 /// ```
-/// use raft_replica::{Bytes, Entry, Snapshot, StateMachine};
+/// use raft_replica::{Entry, StateMachine};
+/// use serde::{Deserialize, Serialize};
 ///
-/// #[derive(Clone, Default)]
+/// #[derive(Clone, Default, Serialize, Deserialize)]
 /// struct Counter(u64);
 ///
 /// impl StateMachine for Counter {
-///     fn apply(&mut self, entry: &Entry) -> Bytes {
-///         self.0 += u64::from(entry.command[0]);
-///         self.0.to_string().into()
-///     }
+///     type Command = u64;
+///     type Response = u64;
 ///
+///     fn apply(&mut self, add: u64, _: &Entry) -> u64 {
+///         self.0 += add;
+///         self.0
+///     }
+/// }
+///
+/// assert_eq!(Counter(2).apply(3, &Entry::default()), 5);
+/// ```
+///
+/// # Encoding
+///
+/// Commands, responses and snapshots are MessagePack with the names of fields and variants. So you can reorder and add
+/// them, but not rename them. Use [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
+///
+/// As in JSON, `Some(None)` and `Some(())` have the same encoding as `None`. A command or response with such a value
+/// gets an error. Do not keep such values in the state.
+pub trait StateMachine: State + Send + Sync + 'static {
+    /// A change of the state, usually an enum. Its encoding may have up to 8 MiB.
+    type Command: Serialize + DeserializeOwned;
+
+    /// The result of a command.
+    ///
+    /// The servers compare their encoded responses, and report an [`Event::Divergence`](crate::Event::Divergence).
+    /// So respond with a `BTreeMap` rather than a `HashMap`, whose order differs between servers.
+    type Response: Serialize + DeserializeOwned;
+
+    /// The version of this program. Raise it when you add a command: see
+    /// [`required_version`](Self::required_version).
+    const VERSION: u32 = 0;
+
+    /// Applies a committed command. The server that proposed it gets the response.
+    ///
+    /// This must be deterministic: the result may depend only on the state, the command and the entry. Take the time
+    /// from [`Entry::time`] and random numbers from [`Entry::seed`]. Never depend on the order of a `HashMap`.
+    ///
+    /// To reject a command, respond with an error of your own. A panic stops the server, and its next process panics
+    /// at the same entry.
+    fn apply(&mut self, command: Self::Command, entry: &Entry) -> Self::Response;
+
+    /// Returns the first [`VERSION`](Self::VERSION) that knows this command.
+    ///
+    /// Until all members run that version, the command fails with
+    /// [`NotUpgraded`](crate::ProposeError::NotUpgraded). The first command that passes raises the
+    /// [version of the cluster](Entry::version). From then on, older programs refuse to run.
+    ///
+    /// A new version must apply old commands as before, as long as `entry.version` is the old one. A server stops at a
+    /// command that it cannot decode, or that has an unknown field. Serde hides such fields in types with `tag`,
+    /// `untagged` or `flatten`, so avoid these attributes in commands.
+    fn required_version(_command: &Self::Command) -> u32 {
+        0
+    }
+
+    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) has work, such as the end of a lease.
+    ///
+    /// The result must follow from the state alone. The server asks before each entry, so this must be quick: keep
+    /// many deadlines in a `BTreeSet`, and return the first one.
+    fn deadline(&self) -> Option<SystemTime> {
+        None
+    }
+
+    /// Handles everything that is due at `entry.time`. This must be deterministic, as `apply` is.
+    ///
+    /// Each server calls this once before each entry whose time has reached the [`deadline`](Self::deadline). So a
+    /// command never sees an expired lease. If that entry is a command, `apply` follows with the same index and time.
+    ///
+    /// An idle leader appends an empty entry when the deadline is due, by default at most 50 per second.
+    fn on_deadline(&mut self, _entry: &Entry) {}
+}
+
+/// A state that can be written to a snapshot, and restored from it.
+///
+/// Every type that is `Clone`, `Serialize` and `Deserialize` has this trait. The server clones the state, and another
+/// thread encodes the clone. So clones must share nothing mutable, such as an `Arc<Mutex<_>>`. Commands wait for the
+/// clone: keep a large state in persistent collections, such as those of the crate `imbl`.
+///
+/// Other types implement the trait themselves:
+///
+/// ```
+/// use std::io::{self, Read};
+/// use std::sync::Arc;
+///
+/// use raft_replica::{Snapshot, State};
+///
+/// struct Image(Arc<Vec<u8>>);
+///
+/// impl State for Image {
 ///     fn snapshot(&self) -> Snapshot {
-///         let count = self.0;
-///         Snapshot::new(move |file| file.write_all(&count.to_le_bytes()))
+///         let pixels = Arc::clone(&self.0);
+///         Snapshot::new(move |file| file.write_all(&pixels))
 ///     }
 ///
-///     fn restore(&mut self, file: &mut dyn std::io::Read) -> std::io::Result<()> {
-///         let mut count = [0; 8];
-///         file.read_exact(&mut count)?;
-///         self.0 = u64::from_le_bytes(count);
+///     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+///         let mut pixels = Vec::new();
+///         file.read_to_end(&mut pixels)?;
+///         self.0 = Arc::new(pixels);
 ///         Ok(())
 ///     }
 /// }
 /// ```
-pub trait StateMachine: Send + Sync + 'static {
-    /// Applies a committed command. The server that proposed it gets the response.
-    ///
-    /// This must be deterministic: the result may depend only on the state and the entry. Take the time
-    /// from [`Entry::time`] and random numbers from [`Entry::seed`]. The order of a `HashMap` differs
-    /// between servers, so a response must not depend on it.
-    ///
-    /// The servers compare checksums of their responses every few seconds, and report an
-    /// [`Event::Divergence`](crate::Event::Divergence). They do not compare the states. So a difference is
-    /// found when a response shows it: return what the command has changed, rather than nothing.
-    ///
-    /// A new version of the service must apply old commands as before, since a server applies the end of
-    /// its log again after a restart. It also shares the log with servers of the old version during an
-    /// upgrade. So introduce new behaviour as new commands, and propose them once all servers are upgraded.
-    ///
-    /// To reject a command, respond with an error of your own. A panic stops the server, and its next
-    /// process panics at the same entry.
-    fn apply(&mut self, entry: &Entry) -> Bytes;
-
-    /// Captures the state. Another thread writes it to a file later.
-    ///
-    /// No command is applied until this returns, so it must be quick. Keep the parts of a large state in
-    /// `Arc`s, and clone these.
+#[diagnostic::on_unimplemented(
+    note = "derive `Clone`, `Serialize` and `Deserialize` for `{Self}`, or implement `State`"
+)]
+pub trait State {
+    /// Captures the state. Another thread writes it to a file later. No command is applied until this returns.
     fn snapshot(&self) -> Snapshot;
 
-    /// Replaces the state by that of a snapshot. The reader is buffered.
+    /// Replaces the whole state by that of a snapshot. The reader is buffered.
     ///
     /// # Errors
     ///
@@ -81,17 +153,25 @@ pub trait StateMachine: Send + Sync + 'static {
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()>;
 }
 
-/// A committed command, as [`StateMachine::apply`] receives it.
+impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
+    fn snapshot(&self) -> Snapshot {
+        let state = self.clone();
+        Snapshot::new(move |file| codec::write_state(&state, file))
+    }
+
+    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+        *self = codec::read_state(file)?;
+        Ok(())
+    }
+}
+
+/// The place of a command in the log. All fields are the same on all servers.
 ///
-/// All fields are the same on all servers.
+/// For a unit test, make one with `Entry { index: 7, ..Entry::default() }`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     pub index: u64,
-    /// The command, as it was proposed.
-    ///
-    /// It shares a buffer with other commands. To keep a small part for long, copy it.
-    pub command: Bytes,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
     /// It never goes back, and it advances with the leader's monotonic clock. It jumps forward only to a time that
@@ -99,4 +179,24 @@ pub struct Entry {
     pub time: SystemTime,
     /// A random number. Use it to seed a random generator.
     pub seed: u64,
+    /// The version of the cluster. No program with a lower [`VERSION`](StateMachine::VERSION) applies this entry.
+    ///
+    /// A new field of the state must keep its default until this version knows it. An older server would drop it
+    /// from a snapshot.
+    pub version: u32,
+}
+
+impl Default for Entry {
+    fn default() -> Self {
+        Self { index: 0, time: SystemTime::UNIX_EPOCH, seed: 0, version: 0 }
+    }
+}
+
+pub(crate) fn encode_command<M: StateMachine>(
+    command: &M::Command,
+) -> Result<EncodedCommand, CodecError> {
+    Ok(EncodedCommand {
+        version: M::required_version(command),
+        bytes: codec::encode_command(command)?,
+    })
 }

@@ -13,6 +13,8 @@ pub(crate) struct Membership {
     pub cluster: ClusterId,
     /// Grows by one with each change.
     pub version: u64,
+    /// The lowest `VERSION` of the programs that have bootstrapped the cluster.
+    pub first_program_version: u32,
     /// No two members have the same pid.
     pub members: BTreeMap<MemberId, Member>,
     /// The servers of the last `reconfigure`. The leader makes them the members, step by step.

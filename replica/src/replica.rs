@@ -2,26 +2,28 @@
 
 mod builder;
 mod error;
+mod pending;
 mod salvage;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 use raft_cluster::{Config, Pid};
 
 pub use self::builder::Builder;
 pub use self::error::{ProposeError, ReadError, ReconfigureError, StartError, TransferError};
+pub use self::pending::Pending;
+#[cfg(feature = "testing")]
+pub(crate) use self::pending::into_result;
 pub use self::salvage::{Salvaged, salvage};
 use crate::engine::Call;
 use crate::event::Event;
-use crate::machine::{Outcome, SharedMachine, StateMachine, Unreadable, assert_outside};
+use crate::machine::{SharedMachine, StateMachine, assert_outside, encode_command};
 use crate::membership::servers_of;
-use crate::runtime::{Rejection, Shared, Slot, Threads};
+use crate::runtime::{Rejection, Shared, Threads};
 use crate::status::Status;
 
 /// The largest command in bytes.
@@ -39,7 +41,6 @@ pub struct Replica<M: StateMachine> {
     machine: Arc<SharedMachine<M>>,
     pub(crate) shared: Arc<Shared>,
     threads: Mutex<Option<Threads>>,
-    events: Receiver<Event>,
     /// The configuration with which the server has started.
     config: Config,
     timeout: Duration,
@@ -87,7 +88,7 @@ impl<M: StateMachine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    pub fn propose(&self, command: impl Into<Bytes>) -> Result<Bytes, ProposeError> {
+    pub fn propose(&self, command: M::Command) -> Result<M::Response, ProposeError<M::Response>> {
         self.submit(command)?.wait(self.timeout)
     }
 
@@ -97,9 +98,9 @@ impl<M: StateMachine> Replica<M> {
     /// ```no_run
     /// # use raft_replica::{ProposeError, Replica, StateMachine};
     /// # use std::time::Duration;
-    /// # fn example<M: StateMachine>(replica: &Replica<M>) -> Result<(), ProposeError> {
-    /// let first = replica.submit("first")?;
-    /// let second = replica.submit("second")?;
+    /// # fn example<M: StateMachine<Command = u64>>(replica: &Replica<M>) -> Result<(), ProposeError<M::Response>> {
+    /// let first = replica.submit(1)?;
+    /// let second = replica.submit(2)?;
     /// let responses = [first, second].map(|pending| pending.wait(Duration::from_secs(10)));
     /// # Ok(())
     /// # }
@@ -107,20 +108,25 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// `Busy`, `TooLarge` or `Stopped`. Nothing was proposed then. If the server is busy, wait for an
+    /// `Busy`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy, wait for an
     /// earlier command before you repeat the call.
     ///
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    pub fn submit(&self, command: impl Into<Bytes>) -> Result<Pending, ProposeError> {
+    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
+    pub fn submit(
+        &self,
+        command: M::Command,
+    ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
-        let command = command.into();
-        if command.len() > MAX_COMMAND {
-            return Err(ProposeError::TooLarge { size: command.len(), limit: MAX_COMMAND });
+        let command = encode_command::<M>(&command)
+            .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
+        if command.bytes.len() > MAX_COMMAND {
+            return Err(ProposeError::TooLarge { size: command.bytes.len(), limit: MAX_COMMAND });
         }
         match self.shared.commands.submit(command, &self.shared.engine) {
-            Ok(slot) => Ok(Pending(slot)),
+            Ok(slot) => Ok(Pending::new(slot)),
             Err(Rejection::Busy) => Err(ProposeError::Busy),
             Err(Rejection::Stopped) => Err(ProposeError::Stopped),
         }
@@ -140,21 +146,79 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
-        assert_outside();
         let begun = Instant::now();
-        match self.shared.reads.submit(&self.shared.engine).wait(self.timeout) {
-            Poll::Ready(Some(())) => {}
-            Poll::Ready(None) => return Err(ReadError::Stopped),
-            Poll::Pending => return Err(ReadError::TimedOut),
+        self.catch_up(self.timeout)?;
+        Ok(self.machine.read(self.timeout.saturating_sub(begun.elapsed()), read)?)
+    }
+
+    /// Blocks until a closure finds something in the state, and returns that.
+    ///
+    /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy has changed. It may
+    /// not see each intermediate state, so look for something that stays, such as a later revision.
+    ///
+    /// Two runs are at least 0.1 ms apart for each other thread that waits. So many waiters do not starve the commands.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ReadError, Replica, StateMachine};
+    /// # use std::time::Duration;
+    /// # fn example<M: StateMachine + AsRef<[String]>>(replica: &Replica<M>) -> Result<(), ReadError> {
+    /// let first_job = replica.wait_for(Duration::from_secs(60), |jobs| jobs.as_ref().first().cloned())?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the timeout passes, or if the server stops. `Duration::MAX` waits without a limit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state machine, or a closure that reads it, calls this.
+    pub fn wait_for<R>(
+        &self,
+        timeout: Duration,
+        mut find: impl FnMut(&M) -> Option<R>,
+    ) -> Result<R, ReadError> {
+        let begun = Instant::now();
+        let left = || timeout.saturating_sub(begun.elapsed());
+        self.catch_up(timeout)?;
+        loop {
+            let seen = self.shared.changes.count();
+            if self.shared.has_stopped() {
+                return Err(ReadError::Stopped);
+            }
+            if let Some(found) = self.machine.read(left(), &mut find)? {
+                return Ok(found);
+            }
+            if left().is_zero() || !self.shared.changes.wait(seen, left()) {
+                return Err(ReadError::TimedOut);
+            }
         }
-        let left = self.timeout.saturating_sub(begun.elapsed());
-        self.machine.read(left, read).map_err(|cause| match cause {
-            Unreadable::Locked => ReadError::TimedOut,
-            Unreadable::Poisoned => ReadError::Stopped,
+    }
+
+    /// Begins a linearizable read without blocking. When the result is ready, [`read_local`](Self::read_local) sees
+    /// every command that was answered before this call.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ProposeError, Replica, StateMachine};
+    /// # async fn example<M: StateMachine + Clone>(replica: &Replica<M>) -> Result<(), ProposeError<()>> {
+    /// replica.barrier().await?;
+    /// let state = replica.read_local(|state| state.clone());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn barrier(&self) -> Pending<()> {
+        Pending::new(self.shared.reads.submit(&self.shared.engine))
+    }
+
+    fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
+        self.barrier().wait(timeout).map_err(|error| match error {
+            ProposeError::TimedOut(_) => ReadError::TimedOut,
+            _ => ReadError::Stopped,
         })
     }
 
-    /// Reads the copy of this server at once. It can be behind, by about a heartbeat or by as long as the
+    /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the
     /// server is cut off. After a start, it has the first state until the server has read its data directory and
     /// heard the leader. The call blocks while the state machine applies commands or restores a snapshot.
     ///
@@ -213,8 +277,8 @@ impl<M: StateMachine> Replica<M> {
         self.shared.status()
     }
 
-    /// Returns the channel of events, such as changes of the leader. It ends when the server stops, also
-    /// by itself. [`status`](Self::status) then says why.
+    /// Returns a new channel of events. It begins with the current leader and members, if they are known. It ends
+    /// when the server stops, also by itself. [`status`](Self::status) then says why.
     ///
     /// ```no_run
     /// # fn example<M: raft_replica::StateMachine>(replica: &raft_replica::Replica<M>) {
@@ -224,8 +288,8 @@ impl<M: StateMachine> Replica<M> {
     /// eprintln!("{}", replica.status()); // such as "stopped: the log cannot be written: ..."
     /// # }
     /// ```
-    pub fn events(&self) -> &Receiver<Event> {
-        &self.events
+    pub fn events(&self) -> Receiver<Event> {
+        self.shared.events.subscribe()
     }
 
     /// Stops the server, and waits until it has ended. A leader first transfers its leadership, for at
@@ -248,27 +312,4 @@ impl<M: StateMachine> Replica<M> {
 pub struct Report {
     /// Why the server had stopped by itself before, such as a disk that failed, or which thread has not ended.
     pub failure: Option<String>,
-}
-
-/// A proposed command. Dropping it cancels nothing.
-#[derive(Debug)]
-#[must_use = "the response is lost if this is dropped"]
-pub struct Pending(Arc<Slot<Outcome>>);
-
-impl Pending {
-    /// Blocks until this server has applied the command, and returns the response.
-    ///
-    /// # Errors
-    ///
-    /// [`TimedOut`](ProposeError::TimedOut) gives the pending command back. [`Stopped`](ProposeError::Stopped)
-    /// means that the server has stopped, and the command may have been applied.
-    pub fn wait(self, timeout: Duration) -> Result<Bytes, ProposeError> {
-        assert_outside();
-        match self.0.wait(timeout) {
-            Poll::Ready(Some(Outcome::Response(response))) => Ok(response),
-            Poll::Ready(Some(Outcome::ResponseLost)) => Err(ProposeError::ResponseLost),
-            Poll::Ready(None) => Err(ProposeError::Stopped),
-            Poll::Pending => Err(ProposeError::TimedOut(self)),
-        }
-    }
 }

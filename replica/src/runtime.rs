@@ -10,8 +10,10 @@
 //!
 //! The engine bounds the queues of jobs: it accepts no entries while the log is full.
 
+mod changes;
 mod commands;
 mod engine_thread;
+mod events;
 pub(crate) mod histogram;
 mod network;
 mod reads;
@@ -37,8 +39,6 @@ pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Slot;
 use self::workers::{LogWorker, Parts};
 use crate::engine::output::{LogJob, Report};
-use crate::event::Event;
-use crate::machine::StateMachine;
 use crate::storage::{Files, Upkeep, WriteError};
 
 /// The pause before the log tries a delayed write again.
@@ -59,15 +59,14 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    pub(crate) fn start<M: StateMachine, F: Files>(
+    pub(crate) fn start<F: Files>(
         pid: Pid,
-        parts: Parts<M, F>,
+        parts: Parts<F>,
         network: Network,
-        events: Sender<Event>,
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
         let Parts { engine, log, upkeep, mut apply, mut snapshots } = parts;
-        let ((shared, inputs), (alive, ended)) = (Shared::new(events), bounded(0));
+        let ((shared, inputs), (alive, ended)) = (Shared::new(), bounded(0));
         let (shared, running) = (Arc::new(shared), (Some(alive), ended));
         let mut threads = Self { pid, shared, handles: Vec::new(), running, shutdown_timeout };
         let (log_jobs, apply_jobs, snapshot_jobs) = (unbounded(), unbounded(), unbounded());
@@ -85,6 +84,7 @@ impl Threads {
                 let (report, outcomes) = apply.run(job)?;
                 shared.report(report);
                 shared.commands.complete(outcomes, &shared.response_times);
+                shared.changes.notify();
             }
             Ok(())
         })?;

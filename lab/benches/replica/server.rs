@@ -1,16 +1,14 @@
 //! A server of `raft-replica` in a process of its own, and its clients.
 
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use lab::Result;
 use lab::children::{orders, tell};
-use raft_replica::{Config, Entry, Pid, ProposeError, Replica, Snapshot, StateMachine};
+use raft_replica::{Config, Entry, Pid, ProposeError, Replica, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::floor;
@@ -51,41 +49,19 @@ pub enum News {
 }
 
 /// A table of keys and values. Each command has both.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Table {
-    values: HashMap<[u8; 8], [u8; 8]>,
+    values: HashMap<u64, u64>,
     commands: u64,
 }
 
 impl StateMachine for Table {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        let (key, value) = entry.command.split_at(8);
-        self.values.insert(key.try_into().unwrap(), value.try_into().unwrap());
+    type Command = (u64, u64);
+    type Response = ();
+
+    fn apply(&mut self, (key, value): (u64, u64), _: &Entry) {
+        self.values.insert(key, value);
         self.commands += 1;
-        Bytes::new()
-    }
-
-    fn snapshot(&self) -> Snapshot {
-        let Self { values, commands } = self.clone();
-        Snapshot::new(move |file| {
-            file.write_all(&commands.to_le_bytes())?;
-            values.iter().try_for_each(|(key, value)| {
-                file.write_all(key)?;
-                file.write_all(value)
-            })
-        })
-    }
-
-    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        let mut words = bytes.chunks_exact(8).map(|word| word.try_into().unwrap());
-        self.commands = words.next().map_or(0, u64::from_le_bytes);
-        self.values.clear();
-        while let (Some(key), Some(value)) = (words.next(), words.next()) {
-            self.values.insert(key, value);
-        }
-        Ok(())
     }
 }
 
@@ -112,7 +88,7 @@ fn work_on(replica: &Replica<Table>, work: Work, lasts: Duration) -> Result<Vec<
     let mut numbers = 0_u64..;
     let mut next = || command(numbers.next().unwrap_or_default());
     match work {
-        Work::Write => Ok(latencies(lasts, || replica.propose(next()).map(drop))?),
+        Work::Write => Ok(latencies(lasts, || replica.propose(next()))?),
         Work::Writes => pipeline(replica, OUTSTANDING, lasts, next),
         Work::Commands => pipeline(replica, MANY, lasts, next),
         Work::Read => Ok(latencies(lasts, || replica.read(|_| ()))?),
@@ -121,9 +97,8 @@ fn work_on(replica: &Replica<Table>, work: Work, lasts: Duration) -> Result<Vec<
 }
 
 /// Returns a command with one of 65,536 keys.
-fn command(number: u64) -> Bytes {
-    let key = number % (1 << 16);
-    [key.to_le_bytes(), number.to_le_bytes()].concat().into()
+fn command(number: u64) -> (u64, u64) {
+    (number % (1 << 16), number)
 }
 
 /// Keeps this many commands outstanding. Returns how many were answered per second.
@@ -131,7 +106,7 @@ fn pipeline(
     replica: &Replica<Table>,
     outstanding: usize,
     lasts: Duration,
-    mut next: impl FnMut() -> Bytes,
+    mut next: impl FnMut() -> (u64, u64),
 ) -> Result<Vec<f64>> {
     let before = replica.read(|table| table.commands)?;
     let (mut answered, mut pending) = (0, VecDeque::new());
@@ -146,7 +121,7 @@ fn pipeline(
         answered += 1;
         while let Some(first) = pending.pop_front() {
             match first.wait(Duration::ZERO) {
-                Ok(_) => answered += 1,
+                Ok(()) => answered += 1,
                 Err(ProposeError::TimedOut(first)) => {
                     pending.push_front(first);
                     break;
@@ -157,7 +132,7 @@ fn pipeline(
     }
     let rate = answered as f64 / began.elapsed().as_secs_f64();
     answered += pending.len() as u64;
-    pending.into_iter().try_for_each(|pending| pending.wait(PATIENCE).map(drop))?;
+    pending.into_iter().try_for_each(|pending| pending.wait(PATIENCE))?;
     let applied = replica.read(|table| table.commands)? - before;
     if applied != answered {
         return Err(format!("{answered} responses to {applied} applied commands").into());

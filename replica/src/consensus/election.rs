@@ -20,8 +20,8 @@ impl Raft {
     }
 
     /// Begins to lead. The first entry commits those of earlier terms (Ongaro's thesis, §6.4).
-    pub(super) fn become_leader(&mut self, first: Payload) {
-        self.node.append(first, Timestamp::default());
+    pub(super) fn become_leader(&mut self, first: Payload, now: Timestamp) {
+        self.node.append(first, now);
         self.node.reads.retry();
         self.role = Role::Leader(Leader::new(&self.node));
         self.timer.handle_leader();
@@ -113,7 +113,7 @@ impl Raft {
     pub(super) fn tally_votes(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
         if candidate.has_won(&self.node) {
-            self.become_leader(Payload::Noop);
+            self.become_leader(Payload::Noop, self.log().last_time());
         } else if candidate.has_won_pre_vote(&self.node) {
             self.campaign(VoteKind::Vote);
         }

@@ -11,12 +11,17 @@ use crate::id::MemberId;
 /// The leader drops further `ReadIndex` requests. Their senders retry.
 pub(super) const MAX_PENDING_READS: usize = 4096;
 
+/// If no entries carry a new commit index within this time, a heartbeat does. Applications wait for changes on followers.
+const COMMIT_NOTICE: Duration = Duration::from_millis(2);
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
     followers: BTreeMap<MemberId, Progress>,
     /// The last round of heartbeats.
     round: u64,
     until_heartbeat: Duration,
+    /// For how long a follower has not been told the commit index.
+    untold_for: Option<Duration>,
     reads: VecDeque<PendingRead>,
     transfer: Option<Transfer>,
 }
@@ -117,6 +122,7 @@ impl Leader {
 
     pub(super) fn tick(&mut self, node: &Node, elapsed: Duration) {
         self.until_heartbeat = self.until_heartbeat.saturating_sub(elapsed);
+        self.untold_for = self.untold_for.map(|time| time + elapsed);
         self.followers.values_mut().for_each(|progress| progress.tick(elapsed));
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
@@ -131,7 +137,13 @@ impl Leader {
 
     pub(super) fn poll_timeout(&self) -> Duration {
         let probes = self.followers.values().filter_map(Progress::poll_timeout);
-        probes.fold(self.until_heartbeat, Duration::min)
+        probes.fold(self.until_round(), Duration::min)
+    }
+
+    fn until_round(&self) -> Duration {
+        let until_notice =
+            self.untold_for.map_or(Duration::MAX, |time| COMMIT_NOTICE.saturating_sub(time));
+        self.until_heartbeat.min(until_notice)
     }
 
     /// Commits the entries that a quorum has on disk. The leader need not be part of it (Ongaro's thesis, §10.2.1).
@@ -146,7 +158,7 @@ impl Leader {
 
     pub(super) fn send_messages(&mut self, node: &mut Node) {
         let is_read_waiting = self.reads.back().is_some_and(|read| read.round > self.round);
-        let is_new_round = self.until_heartbeat.is_zero() || is_read_waiting;
+        let is_new_round = self.until_round().is_zero() || is_read_waiting;
         if is_new_round {
             self.round += 1;
             self.until_heartbeat = node.config.heartbeat_interval();
@@ -159,6 +171,8 @@ impl Leader {
                 node.send(id, progress.heartbeat(self.round, node.commit));
             }
         }
+        let is_untold = self.followers.values().any(|progress| progress.lacks_commit(node));
+        self.untold_for = is_untold.then(|| self.untold_for.unwrap_or(Duration::ZERO));
         self.send_timeout_now(node);
         self.confirm_reads(node);
     }

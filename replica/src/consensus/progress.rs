@@ -153,6 +153,10 @@ impl Progress {
         Body::Heartbeat { round, matched: self.matched, commit }
     }
 
+    pub(super) fn lacks_commit(&self, node: &Node) -> bool {
+        self.state == State::Replicate && self.sent_commit < node.commit.min(self.sent)
+    }
+
     /// Returns whether the follower waits for a commit that it was not told. Other commits can wait for the next message.
     pub(super) fn awaits_commit(&self, node: &Node, id: MemberId) -> bool {
         let untold = node.log.entries_from(self.sent_commit + 1);

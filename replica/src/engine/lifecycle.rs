@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::packet::Eviction;
+use super::settings::Setup;
 use super::timer::Timer;
+use crate::consensus::Log;
+use crate::machine::{Sessions, TooOld};
 
 /// Why the engine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +23,8 @@ pub(crate) enum Stop {
         "the cluster uses keys, but the configuration has none; start the server with the current file"
     )]
     KeysRequired,
+    #[error(transparent)]
+    TooOld(TooOld),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,20 @@ pub(super) enum Lifecycle {
 }
 
 impl Lifecycle {
+    /// Refuses a process that does not fit its log. `sessions` are those before the first entry.
+    pub(super) fn start(setup: &Setup, log: &Log, mut sessions: Sessions) -> Self {
+        // Each of these entries may be committed.
+        for entry in log.entries_from(log.start().index + 1) {
+            sessions.apply(&entry.payload);
+        }
+        let has_keys = log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
+        match sessions.check_version(setup.version) {
+            Err(too_old) => Self::Stopped(Stop::TooOld(too_old)),
+            Ok(()) if has_keys && setup.key.is_none() => Self::Stopped(Stop::KeysRequired),
+            Ok(()) => Self::Running,
+        }
+    }
+
     pub(super) fn takes_part(self) -> bool {
         matches!(self, Self::Running | Self::Transferring(_))
     }

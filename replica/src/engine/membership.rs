@@ -171,8 +171,15 @@ impl Members {
         if cx.router.cluster().is_some() {
             self.joining.handle_joined();
         } else if let Some(members) = self.joining.poll_bootstrap(&self.applicants) {
-            let (cluster, target) = (self.new_cluster, self.addresses.file().clone());
-            cx.raft.bootstrap(Membership { cluster, members, target, ..Membership::default() });
+            let first = Membership {
+                cluster: self.new_cluster,
+                first_program_version: self.joining.lowest_version(),
+                members,
+                target: self.addresses.file().clone(),
+                ..Membership::default()
+            };
+            cx.clock.synchronize(&first);
+            cx.raft.bootstrap(first, cx.clock.now());
         }
         if cx.raft.leader().is_some() {
             self.joining.handle_leader();

@@ -100,6 +100,10 @@ pub(crate) enum Receipt {
 impl Report {
     /// Returns whether the engine needs a turn now. `Applied` is urgent too while reads wait.
     pub(crate) fn is_urgent(&self) -> bool {
-        !matches!(self, Self::Written { is_awaited: false, .. } | Self::Applied(_))
+        match self {
+            Self::Written { is_awaited, .. } => *is_awaited,
+            Self::Applied(applied) => applied.is_deadline_near,
+            _ => true,
+        }
     }
 }

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
-use crate::entry::{OpenSession, Timestamp};
+use crate::entry::{EncodedCommand, OpenSession, Timestamp};
 use crate::id::{ClusterId, MemberId, SessionId, SnapshotId};
-use crate::machine::Checksum;
+use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 
 const PROTOCOL_VERSION: u8 = 4;
@@ -46,6 +46,8 @@ pub(crate) enum Content {
     InstallSnapshotResponse(Chunk, ChunkResult),
     /// The latest checksums of the sender's responses.
     Checksums(Vec<Checksum>),
+    /// Reminds the leader of a deadline that is overdue.
+    Deadline(Deadline),
     SetTarget(SetTarget),
     JoinRequest(JoinRequest),
     JoinResponse(JoinResponse),
@@ -70,7 +72,7 @@ pub(crate) struct Commands {
     /// The sequence number before the first command.
     pub previous: u64,
     pub acknowledged: u64,
-    pub commands: Vec<Slice>,
+    pub commands: Vec<EncodedCommand>,
 }
 
 /// Rejects [`Commands`], since the leader has the commands of the session only up to `last`.
@@ -114,6 +116,8 @@ pub(crate) struct JoinRequest {
     pub challenge: Option<u64>,
     /// The sender would bootstrap a cluster of these servers.
     pub bootstrap: Option<Vec<Pid>>,
+    /// The `VERSION` of its program.
+    pub version: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

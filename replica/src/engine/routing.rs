@@ -205,7 +205,8 @@ mod tests {
     use crate::membership::tests::voters;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
-    const JOIN: Content = Content::JoinRequest(JoinRequest { challenge: None, bootstrap: None });
+    const JOIN: Content =
+        Content::JoinRequest(JoinRequest { challenge: None, bootstrap: None, version: 0 });
     const ORDINARY: Content = Content::Checksums(Vec::new());
     const EVICT: Content = Content::Evict(Eviction::Removed);
 

@@ -13,6 +13,8 @@ pub(crate) struct Setup {
     pub pid: Pid,
     /// The public key that this process uses.
     pub key: Option<Key>,
+    /// The `VERSION` of the program.
+    pub version: u32,
     /// The servers in the configuration file.
     pub listed: Servers,
     /// The server never helps to bootstrap a cluster.

@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 use super::packet::PeerIdentity;
 use super::{Settings, Setup};
 use crate::consensus::{Config, Log, Raft};
-use crate::entry::HardState;
+use crate::entry::{HardState, Timestamp};
 use crate::id::MemberId;
 use crate::membership::tests::voters;
 use crate::membership::{Address, Key, Membership, Servers};
@@ -28,7 +28,7 @@ pub(super) fn peer(pid: u32, member: u64) -> PeerIdentity {
 
 pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
     let (pid, settings) = (Pid::new(pid), Settings::default());
-    Setup { pid, key: None, listed, is_join_only: false, settings, seed: 0 }
+    Setup { pid, key: None, version: 0, listed, is_join_only: false, settings, seed: 0 }
 }
 
 /// Returns one key for each letter.
@@ -62,7 +62,7 @@ pub(super) fn follower(log: Log) -> Raft {
 /// Returns member 1 after it has bootstrapped a cluster.
 pub(super) fn leader(membership: Membership) -> Raft {
     let mut raft = follower(Log::default());
-    raft.bootstrap(membership);
+    raft.bootstrap(membership, Timestamp(0));
     flush(&mut raft);
     raft
 }

@@ -15,6 +15,10 @@ impl Timer {
         self.0 = self.0.saturating_sub(elapsed);
     }
 
+    pub(super) fn remaining(self) -> Duration {
+        self.0
+    }
+
     pub(super) fn has_expired(self) -> bool {
         self.0.is_zero()
     }

@@ -3,16 +3,23 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checksum::Checksums;
+use super::codec::{self, CodecError};
+use super::responses::Outcome;
+use super::sessions::TooOld;
 use super::shared::SharedMachine;
 use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
 use super::{Entry, StateMachine};
-use crate::entry::{Command, LogEntry, Payload};
-use crate::id::{LogId, SessionId};
+use crate::entry::{Command, LogEntry, Payload, Timestamp};
+use crate::id::SessionId;
+
+/// A deadline within this time after the last entry is reported at once.
+const NEAR: Duration = Duration::from_secs(1);
 
 /// Applies entries in order, each command once.
 #[derive(Debug)]
@@ -20,18 +27,19 @@ pub(crate) struct Applier<M> {
     machine: Arc<SharedMachine<M>>,
     header: Header,
     checksums: Checksums,
+    /// The result of `deadline` after the last job.
+    deadline: Option<Timestamp>,
     /// The session of this process.
     own: SessionId,
     /// The limit for the kept responses of a session.
     max_response_bytes: usize,
 }
 
-/// The result of a command of this process. Each command gets one, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Response(Bytes),
-    /// A snapshot includes the command, but not its response.
-    ResponseLost,
+/// The deadline of the state machine after the entry with this index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deadline {
+    pub time: Timestamp,
+    pub after: u64,
 }
 
 /// The progress of the state machine.
@@ -41,6 +49,9 @@ pub(crate) struct Applied {
     /// The commands of this process up to this sequence number have their outcomes.
     pub answered: u64,
     pub checksums: Checksums,
+    pub deadline: Option<Deadline>,
+    /// The deadline may be due before the engine wakes up for a heartbeat.
+    pub is_deadline_near: bool,
 }
 
 /// A failure in the application's code. It stops the server.
@@ -54,6 +65,13 @@ pub(crate) enum MachineError {
         "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
     )]
     Restore(io::Error),
+    #[error(
+        "the command of entry {index} cannot be decoded: {cause}; start a program that knows it, and give new commands \
+         a `required_version`"
+    )]
+    UnknownCommand { index: u64, cause: CodecError },
+    #[error(transparent)]
+    TooOld(#[from] TooOld),
 }
 
 impl MachineError {
@@ -76,12 +94,16 @@ impl<M: StateMachine> Applier<M> {
         max_response_bytes: usize,
     ) -> Self {
         let (header, checksums) = (Header::default(), Checksums::after(0));
-        Self { machine, header, checksums, own, max_response_bytes }
+        Self { machine, header, checksums, deadline: None, own, max_response_bytes }
     }
 
     pub(crate) fn applied(&self) -> Applied {
         let answered = self.header.sessions.get(self.own).map_or(0, |session| session.last);
-        Applied { index: self.header.last.index, answered, checksums: self.checksums }
+        let index = self.header.last.index;
+        let deadline = self.deadline.map(|time| Deadline { time, after: index });
+        let soon = self.header.time.since_epoch() + NEAR;
+        let is_deadline_near = self.deadline.is_some_and(|time| time.since_epoch() < soon);
+        Applied { index, answered, checksums: self.checksums, deadline, is_deadline_near }
     }
 
     /// Applies the entries that follow the last applied one.
@@ -91,7 +113,7 @@ impl<M: StateMachine> Applier<M> {
             for entry in entries {
                 outcomes.extend(self.apply_entry(machine, entry)?);
             }
-            Ok(())
+            self.update_deadline(machine)
         })?;
         self.header.responses.release(&self.header.sessions);
         Ok(outcomes)
@@ -106,35 +128,61 @@ impl<M: StateMachine> Applier<M> {
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
         (self.header.last, self.header.time) = (entry.id, entry.time);
         let takes_effect = self.header.sessions.apply(&entry.payload);
-        match &entry.payload {
-            Payload::Command(command) if takes_effect => {
-                let response = self.apply_command(machine, command)?;
-                return Ok((command.session == self.own).then_some(Outcome::Response(response)));
-            }
-            Payload::Membership(membership) => self.header.membership = Arc::clone(membership),
-            _ => {}
+        self.header.sessions.check_version(M::VERSION)?;
+        if let Payload::Membership(membership) = &entry.payload {
+            self.header.membership = Arc::clone(membership);
         }
-        Ok(None)
-    }
-
-    fn apply_command(&mut self, machine: &mut M, command: &Command) -> Result<Bytes, MachineError> {
-        let entry = Entry {
-            index: self.header.last.index,
-            command: command.bytes.clone(),
-            time: self.header.time.to_system_time(),
-            seed: self.seed(),
+        self.update_deadline(machine)?;
+        if self.deadline.is_some_and(|deadline| deadline <= entry.time) {
+            let entry = self.current_entry();
+            // The command of the same entry must get other random numbers.
+            let entry = Entry { seed: !entry.seed, ..entry };
+            MachineError::catch("on_deadline", entry.index, || machine.on_deadline(&entry))?;
+        }
+        let (Payload::Command(command), true) = (&entry.payload, takes_effect) else {
+            return Ok(None);
         };
-        let response = MachineError::catch("apply", entry.index, || machine.apply(&entry))?;
-        self.checksums.add_response(&response);
-        self.header.responses.push(command.session, response.clone(), self.max_response_bytes);
-        Ok(response)
+        let outcome =
+            MachineError::catch("apply", entry.id.index, || self.apply_command(machine, command))??;
+        self.checksums.add_response(outcome.bytes());
+        let own = (command.session == self.own).then(|| outcome.clone());
+        self.header.responses.push(command.session, outcome, self.max_response_bytes);
+        Ok(own)
     }
 
-    /// Returns a number for the current entry that looks random, and is the same on all servers.
-    fn seed(&self) -> u64 {
-        let LogId { index, .. } = self.header.last;
-        let cluster = self.header.membership.cluster;
-        xxhash_rust::xxh3::xxh3_64_with_seed(&index.to_le_bytes(), cluster.0 ^ self.header.time.0)
+    fn apply_command(&self, machine: &mut M, command: &Command) -> Result<Outcome, MachineError> {
+        let entry = self.current_entry();
+        if command.body.version > entry.version {
+            let older = self.header.sessions.older_than(command.body.version);
+            return Ok(Outcome::NotUpgraded(self.header.membership.pids(older)));
+        }
+        let command = codec::decode_command(&command.body.bytes)
+            .map_err(|cause| MachineError::UnknownCommand { index: entry.index, cause })?;
+        Ok(match codec::encode_response(&machine.apply(command, &entry)) {
+            Ok(bytes) => Outcome::Response(bytes),
+            Err(error) => Outcome::InvalidResponse(error.to_string()),
+        })
+    }
+
+    fn current_entry(&self) -> Entry {
+        let Header { last, time, membership, sessions, .. } = &self.header;
+        Entry {
+            index: last.index,
+            time: time.to_system_time(),
+            seed: xxh3_64_with_seed(&last.index.to_le_bytes(), membership.cluster.0 ^ time.0),
+            version: sessions.version(),
+        }
+    }
+
+    fn update_deadline(&mut self, machine: &M) -> Result<(), MachineError> {
+        let deadline =
+            MachineError::catch("deadline", self.header.last.index, || machine.deadline())?;
+        self.deadline = deadline.map(|time| {
+            // A time before 1970 is due. Entries have whole microseconds, so the time is rounded up.
+            let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
+            Timestamp::after_epoch(since_epoch.saturating_add(Duration::from_nanos(999)))
+        });
+        Ok(())
     }
 
     /// Captures the state after the last applied entry.
@@ -153,18 +201,19 @@ impl<M: StateMachine> Applier<M> {
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Outcome>, MachineError> {
         let StoredSnapshot { header, mut state, .. } = snapshot;
-        self.machine.write(|machine| {
+        header.sessions.check_version(M::VERSION)?;
+        Arc::clone(&self.machine).write(|machine| {
             MachineError::catch("restore", header.last.index, || machine.restore(&mut state))?
                 // The reader repeats an error that the application has ignored.
                 .and_then(|()| io::copy(&mut state, &mut io::sink()).map(drop))
-                .map_err(MachineError::Restore)
+                .map_err(MachineError::Restore)?;
+            self.update_deadline(machine)
         })?;
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last.index);
         self.header = header;
         let outcome = |sequence| {
-            let response = self.header.responses.get(self.own, sequence);
-            response.map_or(Outcome::ResponseLost, Outcome::Response)
+            self.header.responses.get(self.own, sequence).unwrap_or(Outcome::ResponseLost)
         };
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }

@@ -8,15 +8,31 @@ use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
 use crate::membership::Key;
 
-/// The latest session of each member. The table follows from the log alone, so all servers have the same one.
+/// The latest session of each member, and the version of the cluster. They follow from the log alone, so all servers
+/// decide alike.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sessions(BTreeMap<MemberId, Option<Session>>);
+pub(crate) struct Sessions {
+    by_member: BTreeMap<MemberId, Option<Session>>,
+    version: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the cluster has reached version {cluster}, but this program has version {program}; the data is unchanged, so start \
+     a program of version {cluster} or later"
+)]
+pub(crate) struct TooOld {
+    pub cluster: u32,
+    pub program: u32,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub id: SessionId,
     /// The public key that the process uses.
     pub key: Option<Key>,
+    /// The `VERSION` of its program.
+    pub version: u32,
     /// The sequence number of the last command.
     pub last: u64,
     /// The process has the responses up to this sequence number.
@@ -30,23 +46,39 @@ impl Sessions {
         match payload {
             Payload::Noop => true,
             Payload::Membership(membership) => {
+                self.version = self.version.max(membership.first_program_version);
                 let members = membership.members.keys();
-                self.0 = members.map(|id| (*id, self.0.remove(id).flatten())).collect();
+                self.by_member =
+                    members.map(|id| (*id, self.by_member.remove(id).flatten())).collect();
                 true
             }
             Payload::OpenSession(open) => self.open(open),
-            Payload::Command(command) => {
-                self.get_mut(command.session).is_some_and(|session| session.advance(command))
-            }
+            Payload::Command(command) => self.advance(command),
             Payload::Acknowledge { session, sequence } => {
                 self.get_mut(*session).is_some_and(|session| session.acknowledge(*sequence))
             }
         }
     }
 
+    /// Returns the version of the cluster. A command that requires a later one is not applied.
+    pub(crate) fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Checks that a program may run in this cluster.
+    pub(crate) fn check_version(&self, program: u32) -> Result<(), TooOld> {
+        if program < self.version { Err(TooOld { cluster: self.version, program }) } else { Ok(()) }
+    }
+
+    /// Returns the members that are not known to run this version.
+    pub(super) fn older_than(&self, version: u32) -> impl Iterator<Item = MemberId> {
+        let members = self.by_member.keys().copied();
+        members.filter(move |id| self.of(*id).is_none_or(|session| session.version < version))
+    }
+
     /// Returns the current session of a member.
     pub(crate) fn of(&self, member: MemberId) -> Option<&Session> {
-        self.0.get(&member)?.as_ref()
+        self.by_member.get(&member)?.as_ref()
     }
 
     /// Returns a session, if it is open.
@@ -55,15 +87,24 @@ impl Sessions {
     }
 
     fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
-        self.0.get_mut(&id.member)?.as_mut().filter(|session| session.id == id)
+        self.by_member.get_mut(&id.member)?.as_mut().filter(|session| session.id == id)
+    }
+
+    fn advance(&mut self, command: &Command) -> bool {
+        let is_next = self.get_mut(command.session).is_some_and(|session| session.advance(command));
+        let required = command.body.version;
+        if is_next && required > self.version && self.older_than(required).next().is_none() {
+            self.version = required;
+        }
+        is_next
     }
 
     fn open(&mut self, open: &OpenSession) -> bool {
-        let Some(current) = self.0.get_mut(&open.session.member) else { return false };
+        let Some(current) = self.by_member.get_mut(&open.session.member) else { return false };
         let is_next = current.as_ref().map(|session| session.id) == open.replaces;
         if is_next {
-            let key = open.key.clone();
-            *current = Some(Session { id: open.session, key, last: 0, acknowledged: 0 });
+            let (key, version) = (open.key.clone(), open.version);
+            *current = Some(Session { id: open.session, key, version, last: 0, acknowledged: 0 });
         }
         is_next
     }
@@ -102,13 +143,14 @@ mod tests {
     }
 
     fn open(nonce: u64, replaces: Option<u64>) -> Payload {
-        let open = OpenSession { session: id(nonce), replaces: replaces.map(id), key: None };
+        let open =
+            OpenSession { session: id(nonce), replaces: replaces.map(id), key: None, version: 0 };
         Payload::OpenSession(open.into())
     }
 
     fn command(nonce: u64, sequence: u64) -> Payload {
-        let (session, bytes) = (id(nonce), "".into());
-        Payload::Command(Command { session, sequence, acknowledged: 0, bytes })
+        let (session, body) = (id(nonce), "".into());
+        Payload::Command(Command { session, sequence, acknowledged: 0, body })
     }
 
     /// Opens session 7, and returns which of the entries take effect afterwards.

@@ -15,7 +15,7 @@ use crate::id::{LogId, SnapshotId};
 use crate::membership::Membership;
 use crate::storage::{Files, Snapshots};
 
-/// A captured state that can be written to a file. [`snapshot`](crate::StateMachine::snapshot) returns it.
+/// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
 pub struct Snapshot {
     write: Box<WriteState>,
 }
@@ -28,6 +28,10 @@ impl Snapshot {
     /// If any write fails, the server discards the snapshot, even if the closure returns `Ok`.
     pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
         Self { write: Box::new(write) }
+    }
+
+    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<()> {
+        (self.write)(file)
     }
 }
 
@@ -62,7 +66,7 @@ impl CapturedSnapshot {
         encode(&self.header, &mut header);
         file.write_all(&(header.len() as u64).to_le_bytes())?;
         file.write_all(&header)?;
-        (self.state.write)(file)
+        self.state.write_to(file)
     }
 }
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use raft_cluster::{Config, Mailbox, Pid, SecretKey, Server};
 
@@ -119,18 +118,20 @@ impl<M: StateMachine> Builder<M> {
             self.open(Arc::clone(&machine), MemberId(random()?), random()?).map_err(|error| {
                 StartError::Directory { directory: self.directory.clone(), source: error.into() }
             })?;
+        if let Some(stop) = parts.engine.stopped() {
+            return Err(StartError::Incompatible { reason: stop.to_string() });
+        }
         let transport = self.connect(&own_config)?;
         #[cfg(feature = "prometheus")]
         let metrics = (transport.1.monitor(), self.directory);
-        let (network, (publish, events)) = (Network::new(own_config, transport), bounded(1_024));
+        let network = Network::new(own_config, transport);
         let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
-        let threads = Threads::start(pid, parts, network, publish, shutdown_timeout)
+        let threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
         Ok(Replica {
             machine,
             shared: Arc::clone(threads.shared()),
             threads: Mutex::new(Some(threads)),
-            events,
             config: self.config,
             timeout: self.timeout,
             #[cfg(feature = "prometheus")]
@@ -143,14 +144,22 @@ impl<M: StateMachine> Builder<M> {
         machine: Arc<SharedMachine<M>>,
         new_member: MemberId,
         seed: u64,
-    ) -> Result<Parts<M, Directory>, OpenError> {
+    ) -> Result<Parts<Directory>, OpenError> {
         let Self { pid, is_join_only, .. } = *self;
         let (listed, cluster_name) =
             (servers_of(&self.config), self.config.cluster().map(str::to_owned));
         let owner = Owner { pid, cluster_name, new_member, listed_servers: listed.len() };
         let opened = storage::open(Directory::open(&self.directory)?, &owner)?;
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
-        let setup = Setup { pid, key, listed, is_join_only, settings: self.settings.clone(), seed };
+        let setup = Setup {
+            pid,
+            key,
+            version: M::VERSION,
+            listed,
+            is_join_only,
+            settings: self.settings.clone(),
+            seed,
+        };
         Ok(Parts::new(setup, opened, machine)?)
     }
 

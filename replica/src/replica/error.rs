@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use raft_cluster::Pid;
 
 use crate::engine::{CallError, Refusal};
+use crate::machine::Unreadable;
 use crate::replica::Pending;
+use crate::status::list;
 
 /// Why a server does not start.
 #[derive(thiserror::Error)]
@@ -29,6 +31,12 @@ pub enum StartError {
         /// The cause.
         source: raft_cluster::StartError,
     },
+    /// The cluster needs a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it needs keys.
+    #[error("{reason}")]
+    Incompatible {
+        /// The cause, and how to correct it.
+        reason: String,
+    },
     /// The operating system has refused a thread or a random number.
     #[error("cannot start the threads of the server")]
     Threads {
@@ -37,10 +45,10 @@ pub enum StartError {
     },
 }
 
-/// Why there is no response to a command.
+/// Why there is no response to a command. `R` is the type of the response.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
-pub enum ProposeError {
+pub enum ProposeError<R> {
     /// Too many commands wait for their responses. Nothing was proposed. Try again later.
     #[error("too many commands wait for their responses; nothing was proposed")]
     Busy,
@@ -52,13 +60,26 @@ pub enum ProposeError {
         /// The size of the largest command in bytes.
         limit: usize,
     },
+    /// The command does not survive [encoding and decoding](crate::StateMachine#encoding). Nothing was proposed.
+    #[error("the command does not survive encoding: {0}; nothing was proposed")]
+    InvalidCommand(String),
+    /// These servers are not known to run the version that the command
+    /// [requires](crate::StateMachine::required_version). The command was not applied.
+    #[error("the command needs a later version of the program on {}; it was not applied", list(.0))]
+    NotUpgraded(Vec<Pid>),
+    /// The command was applied, but its response does not survive
+    /// [encoding and decoding](crate::StateMachine#encoding).
+    #[error("the command was applied, but its response does not survive encoding: {0}")]
+    InvalidResponse(String),
     /// The response has not arrived in time. The command is still under way, and is never applied twice.
     /// [`wait`](Pending::wait) again, or drop it.
     #[error("there is no response yet; the command is still under way")]
-    TimedOut(Pending),
-    /// The command was applied once, but its response is gone. This server has caught up by a snapshot, which keeps
+    TimedOut(Pending<R>),
+    /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
     /// only its latest 16 MiB of responses.
-    #[error("the command was applied, but its response is gone, since this server was far behind")]
+    #[error(
+        "the command was committed, but its response is gone, since this server was far behind"
+    )]
     ResponseLost,
     /// The server has stopped. The command may have been applied.
     /// [`Replica::status`](crate::Replica::status) says why.
@@ -70,8 +91,9 @@ pub enum ProposeError {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader has answered in time, or the state machine is blocked.
-    #[error("the read has timed out; the status of the server says why")]
+    /// No leader has answered in time, the state machine is blocked, or the condition of
+    /// [`wait_for`](crate::Replica::wait_for) has not become true.
+    #[error("the read has timed out")]
     TimedOut,
     /// The server has stopped. [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped")]
@@ -128,6 +150,15 @@ pub enum ReconfigureError {
     Stopped,
 }
 
+impl From<Unreadable> for ReadError {
+    fn from(cause: Unreadable) -> Self {
+        match cause {
+            Unreadable::Locked => Self::TimedOut,
+            Unreadable::Poisoned => Self::Stopped,
+        }
+    }
+}
+
 impl From<CallError> for ReconfigureError {
     fn from(error: CallError) -> Self {
         match error {
@@ -137,6 +168,12 @@ impl From<CallError> for ReconfigureError {
             CallError::Refused(Refusal::KeyInUse(pid)) => Self::KeyInUse(pid),
             CallError::Refused(Refusal::KeyReused(pid)) => Self::KeyReused(pid),
         }
+    }
+}
+
+impl<R> fmt::Debug for ProposeError<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -153,4 +190,4 @@ macro_rules! print_with_causes {
     };
 }
 
-print_with_causes!(StartError, ProposeError, ReadError, ReconfigureError, TransferError);
+print_with_causes!(StartError, ReadError, ReconfigureError, TransferError);

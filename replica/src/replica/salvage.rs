@@ -34,13 +34,13 @@ pub struct Salvaged<M> {
 /// The data in the directory stays as it is.
 ///
 /// ```no_run
-/// # use raft_replica::{Bytes, Entry, Pid, Snapshot, StateMachine};
-/// # #[derive(Default)]
+/// # use raft_replica::{Entry, Pid, StateMachine};
+/// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 /// # struct Counter(u64);
 /// # impl StateMachine for Counter {
-/// #     fn apply(&mut self, _: &Entry) -> Bytes { Bytes::new() }
-/// #     fn snapshot(&self) -> Snapshot { Snapshot::new(|_| Ok(())) }
-/// #     fn restore(&mut self, _: &mut dyn std::io::Read) -> std::io::Result<()> { Ok(()) }
+/// #     type Command = ();
+/// #     type Response = ();
+/// #     fn apply(&mut self, (): (), _: &Entry) {}
 /// # }
 /// let salvaged = raft_replica::salvage(Pid::new(1), "data/1", Counter::default())?;
 /// println!("server 1 had entry {}: the counter is {}", salvaged.index, salvaged.machine.0);

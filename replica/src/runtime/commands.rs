@@ -5,12 +5,12 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::histogram::Histogram;
 use super::shared::Signal;
 use super::slot::Slot;
+use crate::entry::EncodedCommand;
 use crate::machine::Outcome;
 
 /// How many commands may wait, and how many bytes they may have.
@@ -23,7 +23,7 @@ pub(crate) struct Commands(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The commands that the engine has not taken yet.
-    fresh: Vec<Bytes>,
+    fresh: Vec<EncodedCommand>,
     /// All commands without an outcome, in order.
     waiting: VecDeque<Waiting>,
     bytes: usize,
@@ -32,7 +32,7 @@ struct State {
 
 #[derive(Debug)]
 struct Waiting {
-    slot: Arc<Slot<Outcome>>,
+    slot: Arc<Slot>,
     size: usize,
     /// When the command was submitted. Only the first command of a turn has this.
     since: Option<Instant>,
@@ -48,10 +48,10 @@ pub(crate) enum Rejection {
 impl Commands {
     pub(crate) fn submit(
         &self,
-        command: Bytes,
+        command: EncodedCommand,
         engine: &Signal,
-    ) -> Result<Arc<Slot<Outcome>>, Rejection> {
-        let (slot, size) = (Slot::new(), command.len());
+    ) -> Result<Arc<Slot>, Rejection> {
+        let (slot, size) = (Slot::new(), command.bytes.len());
         let mut state = self.0.lock();
         if state.is_closed {
             return Err(Rejection::Stopped);
@@ -70,7 +70,7 @@ impl Commands {
         Ok(slot)
     }
 
-    pub(super) fn take_fresh(&self) -> Vec<Bytes> {
+    pub(super) fn take_fresh(&self) -> Vec<EncodedCommand> {
         mem::take(&mut self.0.lock().fresh)
     }
 

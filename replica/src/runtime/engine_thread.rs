@@ -106,7 +106,7 @@ impl EngineThread {
                 self.engine.handle_undeliverable(to);
             }
         }
-        output.events.into_iter().for_each(|event| shared.publish(event));
+        output.events.into_iter().for_each(|event| shared.events.publish(event));
         output.log.into_iter().for_each(|job| deliver(&self.jobs.log, job));
         output.apply.into_iter().for_each(|job| deliver(&self.jobs.apply, job));
         output.snapshots.into_iter().for_each(|job| deliver(&self.jobs.snapshots, job));

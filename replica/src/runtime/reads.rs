@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::shared::Signal;
 use super::slot::Slot;
+use crate::machine::Outcome;
 
 /// The number of a read that the engine has not begun yet.
 const FRESH: u64 = u64::MAX;
@@ -18,12 +19,12 @@ pub(crate) struct Reads(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The reads with their numbers, in order.
-    waiting: Vec<(u64, Arc<Slot<()>>)>,
+    waiting: Vec<(u64, Arc<Slot>)>,
     is_closed: bool,
 }
 
 impl Reads {
-    pub(crate) fn submit(&self, engine: &Signal) -> Arc<Slot<()>> {
+    pub(crate) fn submit(&self, engine: &Signal) -> Arc<Slot> {
         let slot = Slot::new();
         let mut state = self.0.lock();
         // Without a leader, the reads of callers that have given up would pile up.
@@ -60,7 +61,7 @@ impl Reads {
         let count = state.waiting.partition_point(|(number, _)| *number <= ready);
         let completed: Vec<_> = state.waiting.drain(..count).collect();
         drop(state);
-        completed.iter().for_each(|(_, slot)| slot.fill(Some(())));
+        completed.iter().for_each(|(_, slot)| slot.fill(Some(Outcome::unit())));
     }
 
     /// Fails all waiting and later reads.

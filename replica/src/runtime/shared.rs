@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
-use parking_lot::Mutex;
 
+use super::changes::Changes;
 use super::commands::Commands;
+use super::events::Events;
 use super::histogram::Histogram;
 use super::reads::Reads;
 use crate::engine::output::Report;
 use crate::engine::{Call, CallError, Stop};
-use crate::event::Event;
 use crate::machine::MachineError;
 use crate::status::{Problem, Role, Status};
 
@@ -21,6 +21,8 @@ use crate::status::{Problem, Role, Status};
 pub(crate) struct Shared {
     pub commands: Commands,
     pub reads: Reads,
+    pub changes: Changes,
+    pub events: Events,
     pub engine: Signal,
     pub sync_times: Histogram,
     pub response_times: Histogram,
@@ -28,8 +30,6 @@ pub(crate) struct Shared {
     requests: Sender<Request>,
     /// Each job has one report, and the engine limits the jobs.
     reports: Sender<Report>,
-    /// `None` after the server has stopped, so that the application sees the end of the channel.
-    events: Mutex<Option<Sender<Event>>>,
     failure: OnceLock<Failure>,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
 }
 
 impl Shared {
-    pub(super) fn new(events: Sender<Event>) -> (Self, Inputs) {
+    pub(super) fn new() -> (Self, Inputs) {
         // Without a buffer, no request is left behind when the engine ends.
         let ((engine, signal), requests, reports) = (Signal::new(), bounded(0), unbounded());
         let shared = Self {
@@ -99,7 +99,8 @@ impl Shared {
             has_stopped: AtomicBool::new(false),
             requests: requests.0,
             reports: reports.0,
-            events: Mutex::new(Some(events)),
+            events: Events::default(),
+            changes: Changes::default(),
             failure: OnceLock::new(),
         };
         (shared, Inputs { signal, requests: requests.1, reports: reports.1 })
@@ -140,13 +141,6 @@ impl Shared {
         }
     }
 
-    pub(super) fn publish(&self, event: Event) {
-        if let Some(events) = &*self.events.lock() {
-            // An application that reads no events misses them.
-            let _ = events.try_send(event);
-        }
-    }
-
     /// Stops the server, and ends all calls. The first failure counts, since it has caused the others.
     pub(super) fn stop(&self, result: Result<(), Failure>) {
         if let Err(failure) = result {
@@ -156,10 +150,11 @@ impl Shared {
         self.engine.notify();
         self.reads.close();
         self.commands.close();
-        self.events.lock().take();
+        self.events.close();
+        self.changes.notify();
     }
 
-    pub(super) fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self) -> bool {
         self.has_stopped.load(Ordering::Acquire)
     }
 }

@@ -8,22 +8,24 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::machine::Outcome;
+
 /// The place of a result. The result is `None` if the server has stopped.
 #[derive(Debug)]
-pub(crate) struct Slot<T>(Mutex<State<T>>);
+pub(crate) struct Slot(Mutex<State>);
 
 #[derive(Debug)]
-enum State<T> {
+enum State {
     Empty(Option<Waker>),
-    Filled(Option<T>),
+    Filled(Option<Outcome>),
 }
 
-impl<T> Slot<T> {
+impl Slot {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self(Mutex::new(State::Empty(None))))
     }
 
-    pub(super) fn fill(&self, result: Option<T>) {
+    pub(super) fn fill(&self, result: Option<Outcome>) {
         let before = mem::replace(&mut *self.0.lock(), State::Filled(result));
         if let State::Empty(Some(waker)) = before {
             waker.wake();
@@ -31,7 +33,7 @@ impl<T> Slot<T> {
     }
 
     /// Takes the result, or registers the waker for it.
-    pub(crate) fn poll(&self, waker: &Waker) -> Poll<Option<T>> {
+    pub(crate) fn poll(&self, waker: &Waker) -> Poll<Option<Outcome>> {
         match &mut *self.0.lock() {
             State::Filled(result) => Poll::Ready(result.take()),
             State::Empty(registered) => {
@@ -42,7 +44,7 @@ impl<T> Slot<T> {
     }
 
     /// Blocks until there is a result, or until the timeout.
-    pub(crate) fn wait(&self, timeout: Duration) -> Poll<Option<T>> {
+    pub(crate) fn wait(&self, timeout: Duration) -> Poll<Option<Outcome>> {
         if let State::Filled(result) = &mut *self.0.lock() {
             return Poll::Ready(result.take());
         }

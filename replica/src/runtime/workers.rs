@@ -19,16 +19,16 @@ use crate::machine::{
 use crate::storage::{Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError};
 
 /// The parts of a process, one for each thread.
-pub(crate) struct Parts<M, F: Files> {
+pub(crate) struct Parts<F: Files> {
     pub engine: Engine,
     pub log: LogWorker<F>,
     pub upkeep: Upkeep<F>,
-    pub apply: ApplyWorker<M>,
+    pub apply: Box<dyn ApplyWorker>,
     pub snapshots: SnapshotWorker<F>,
 }
 
-impl<M: StateMachine, F: Files> Parts<M, F> {
-    pub(crate) fn new(
+impl<F: Files> Parts<F> {
+    pub(crate) fn new<M: StateMachine>(
         setup: Setup,
         opened: Opened<F>,
         machine: Arc<SharedMachine<M>>,
@@ -41,7 +41,7 @@ impl<M: StateMachine, F: Files> Parts<M, F> {
         Ok(Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
-            apply: ApplyWorker(Applier::new(machine, engine.session(), response_bytes)),
+            apply: Box::new(Applier::new(machine, engine.session(), response_bytes)),
             snapshots: SnapshotWorker { snapshots, incoming: None, completed: 0 },
             engine,
         })
@@ -113,23 +113,25 @@ impl<F: Files> LogWorker<F> {
     }
 }
 
-/// Runs the state machine.
-pub(crate) struct ApplyWorker<M>(Applier<M>);
-
-impl<M: StateMachine> ApplyWorker<M> {
+/// Runs the state machine, and hides its type.
+pub(crate) trait ApplyWorker: Send {
     /// Does a job. Also returns the outcomes of the next commands of this process.
-    pub(crate) fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError> {
+    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError>;
+}
+
+impl<M: StateMachine> ApplyWorker for Applier<M> {
+    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError> {
         let outcomes = match job {
-            ApplyJob::Apply(entries) => self.0.apply(&entries)?,
-            ApplyJob::Restore(snapshot) => self.0.restore(snapshot)?,
+            ApplyJob::Apply(entries) => self.apply(&entries)?,
+            ApplyJob::Restore(snapshot) => self.restore(snapshot)?,
             ApplyJob::Capture => {
                 return Ok((
-                    Report::Snapshot(SnapshotReport::Captured(self.0.capture()?)),
+                    Report::Snapshot(SnapshotReport::Captured(self.capture()?)),
                     Vec::new(),
                 ));
             }
         };
-        Ok((Report::Applied(self.0.applied()), outcomes))
+        Ok((Report::Applied(self.applied()), outcomes))
     }
 }
 

@@ -70,7 +70,7 @@ fn entry(term: u64, index: u64) -> LogEntry {
     let length = usize::try_from((term * 31 + index * 57) % 256).unwrap();
     let bytes = Bytes::from(vec![u8::try_from(index % 256).unwrap(); length]);
     let session = SessionId { member: MemberId(9), nonce: term };
-    let command = Command { session, sequence: index, acknowledged: 0, bytes };
+    let command = Command { session, sequence: index, acknowledged: 0, body: bytes.into() };
     LogEntry { id: at(term, index), time: Timestamp(index), payload: Payload::Command(command) }
 }
 

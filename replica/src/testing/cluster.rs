@@ -8,6 +8,7 @@ mod requests;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -19,7 +20,7 @@ pub use self::requests::Ticket;
 pub(super) use self::requests::{CallTicket, ReadTicket};
 use super::agenda::Agenda;
 use super::network::Network;
-use super::process::{Exit, Input, Process, Worker};
+use super::process::{Exit, Input, Process, Program, Worker};
 use super::server::{Server, file};
 use crate::consensus::Raft;
 use crate::engine::packet::Packet;
@@ -28,13 +29,39 @@ use crate::machine::{Outcome, StateMachine};
 use crate::membership::Servers;
 use crate::storage::{Fault, OpenError, SimulatedDisk};
 
-/// A simulated cluster. See the [module](crate::testing) for an example.
+/// A simulated cluster.
 ///
-/// Each server has a copy of the state machine, and a disk. A server that was killed or lost power can be
-/// started again with the same disk.
+/// It runs in the thread of the test, in virtual time: a minute takes milliseconds. The same seed always gives the
+/// same run. Only threads, sockets and disks are simulated; everything else is the code that runs in production.
+///
+/// ```
+/// use raft_replica::testing::Cluster;
+/// # use raft_replica::{Entry, Pid, StateMachine};
+/// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+/// # struct Counter(u64);
+/// # impl StateMachine for Counter {
+/// #     type Command = u64;
+/// #     type Response = u64;
+/// #     fn apply(&mut self, add: u64, _: &Entry) -> u64 { self.0 += add; self.0 }
+/// # }
+///
+/// let mut cluster = Cluster::new(3, 4711, Counter::default);
+/// let two = cluster.propose(Pid::new(1), 2);
+/// assert_eq!(cluster.wait(two), Some(2));
+///
+/// let leader = cluster.leader().unwrap();
+/// cluster.kill(leader);
+/// let other = cluster.running().next().unwrap();
+/// let three = cluster.propose(other, 3);
+/// assert_eq!(cluster.wait(three), Some(5));
+///
+/// cluster.start(leader);
+/// assert_eq!(cluster.read(leader, |counter| counter.0), Some(5));
+/// ```
 pub struct Cluster<M> {
-    pub(super) servers: BTreeMap<Pid, Server<M>>,
-    new_machine: Box<dyn FnMut() -> M>,
+    pub(super) servers: BTreeMap<Pid, Server>,
+    program: Program,
+    machine: PhantomData<M>,
     pub(super) settings: Settings,
     pub(super) network: Network,
     pub(super) random: Rng,
@@ -75,7 +102,8 @@ impl<M: StateMachine> Cluster<M> {
     ) -> Self {
         let mut cluster = Self {
             servers: BTreeMap::new(),
-            new_machine: Box::new(machine),
+            program: Program::new(machine),
+            machine: PhantomData,
             settings,
             network: Network::new(),
             random: Rng::with_seed(seed),
@@ -115,7 +143,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Sets up a new machine with an empty disk, without starting it. It replaces any other one with this pid.
-    pub(super) fn install(&mut self, pid: Pid, file: Servers) -> &mut Server<M> {
+    pub(super) fn install(&mut self, pid: Pid, file: Servers) -> &mut Server {
         let mut server = Server::new(pid, file, self.new_disk());
         if self.servers.contains_key(&pid) {
             self.kill(pid);
@@ -144,17 +172,34 @@ impl<M: StateMachine> Cluster<M> {
         if self.process(pid).is_some() {
             return Ok(());
         }
-        let (machine, now) = ((self.new_machine)(), self.now());
-        let (settings, seed) = (self.settings.clone(), self.random.u64(..));
-        let server = self.server(pid);
-        let (key, listed) = (server.key.clone(), server.file.clone());
-        let setup = Setup { pid, key, listed, is_join_only: server.is_join_only, settings, seed };
-        server.process =
-            Some(Process::start(setup, server.disk.start_process(), machine, now)?.into());
+        let now = self.now();
+        let server = self.servers.get_mut(&pid).expect("the cluster has this server");
+        let program = server.program.as_mut().unwrap_or(&mut self.program);
+        let setup = Setup {
+            pid,
+            key: server.key.clone(),
+            version: program.version,
+            listed: server.file.clone(),
+            is_join_only: server.is_join_only,
+            settings: self.settings.clone(),
+            seed: self.random.u64(..),
+        };
+        server.process = Some((program.start)(setup, server.disk.start_process(), now)?.into());
         server.starts += 1;
         (server.suspended_until, server.planned_turn) = (Duration::ZERO, Duration::MAX);
         self.wake(pid);
         Ok(())
+    }
+
+    /// Restarts a server with another version of the program: an upgrade or a rollback. A program that is too old for
+    /// the cluster stops again.
+    ///
+    /// Create the cluster with the latest version, since it takes the commands and responses from that. To begin with
+    /// an older one, deploy it on a server before any time has passed.
+    pub fn deploy<V: StateMachine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
+        self.kill(pid);
+        self.server(pid).program = Some(Program::new(machine));
+        self.start(pid);
     }
 
     /// Tries to start a server that does not run, as a supervisor does.
@@ -234,11 +279,11 @@ impl<M: StateMachine> Cluster<M> {
         )
     }
 
-    pub(super) fn server(&mut self, pid: Pid) -> &mut Server<M> {
+    pub(super) fn server(&mut self, pid: Pid) -> &mut Server {
         self.servers.get_mut(&pid).unwrap_or_else(|| panic!("the cluster has no server {pid}"))
     }
 
-    pub(super) fn process(&self, pid: Pid) -> Option<&Process<M>> {
+    pub(super) fn process(&self, pid: Pid) -> Option<&Process> {
         self.servers.get(&pid)?.process.as_deref()
     }
 

@@ -1,5 +1,6 @@
 //! A process of a simulated server. It drives the engine and the workers as the threads of the runtime do.
 
+use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -12,7 +13,7 @@ use raft_cluster::Pid;
 use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Call, CallId, Link, Setup, Stop};
-use crate::entry::Timestamp;
+use crate::entry::{EncodedCommand, Timestamp};
 use crate::id::MemberId;
 use crate::machine::{MachineError, Outcome, SharedMachine, StateMachine};
 use crate::membership::{Key, Servers};
@@ -48,15 +49,16 @@ pub(super) enum Input {
     Packet(Pid, Bytes),
     Link(Pid, Link),
     Undeliverable(Pid),
-    Command(Bytes),
+    Command(EncodedCommand),
     Read(u64),
     Call(u64, Call, Duration),
     Shutdown,
 }
 
-pub(super) struct Process<M> {
-    pub parts: Parts<M, SimulatedFiles>,
-    pub machine: Arc<SharedMachine<M>>,
+pub(super) struct Process {
+    pub parts: Parts<SimulatedFiles>,
+    /// A [`SharedMachine`].
+    pub machine: Arc<dyn Any>,
     /// The configuration file at the start.
     pub file: Servers,
     pub url: String,
@@ -96,11 +98,26 @@ pub(super) struct Work {
     pub is_urgent: bool,
 }
 
-impl<M: StateMachine> Process<M> {
-    pub(super) fn start(
+/// Starts the processes of one version of an application.
+pub(super) struct Program {
+    pub version: u32,
+    pub start: Box<Start>,
+}
+
+type Start = dyn FnMut(Setup, SimulatedFiles, Duration) -> Result<Process, OpenError>;
+
+impl Program {
+    pub(super) fn new<M: StateMachine>(mut machine: impl FnMut() -> M + 'static) -> Self {
+        let start = move |setup, files, now| Process::start(setup, files, machine(), now);
+        Self { version: M::VERSION, start: Box::new(start) }
+    }
+}
+
+impl Process {
+    fn start(
         setup: Setup,
         files: SimulatedFiles,
-        machine: M,
+        machine: impl StateMachine,
         now: Duration,
     ) -> Result<Self, OpenError> {
         let (pid, listed_servers) = (setup.pid, setup.listed.len());
@@ -205,7 +222,8 @@ impl<M: StateMachine> Process<M> {
         match &report {
             Report::WriteDelayed(_) => work.pause = WRITE_RETRY,
             Report::Applied(applied) => {
-                (self.applied, work.is_urgent) = (applied.index, !self.reads.is_empty());
+                self.applied = applied.index;
+                work.is_urgent |= !self.reads.is_empty();
             }
             _ => {}
         }
@@ -215,7 +233,10 @@ impl<M: StateMachine> Process<M> {
 
     fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<Report>, Exit> {
         let disk_failed = |error: std::io::Error| Exit::DiskFailed(error.to_string());
-        let machine_failed = |error: MachineError| Exit::MachineFailed(error.to_string());
+        let machine_failed = |error| match error {
+            MachineError::TooOld(cause) => Exit::Stopped(Stop::TooOld(cause)),
+            error => Exit::MachineFailed(error.to_string()),
+        };
         let report;
         match worker {
             Worker::Log => {

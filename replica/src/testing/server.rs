@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
-use super::process::{Exit, Process, Worker};
+use super::process::{Exit, Process, Program, Worker};
 use crate::entry::Timestamp;
 use crate::event::Event;
-use crate::machine::StateMachine;
 use crate::membership::{Address, Key, Servers};
 use crate::storage::SimulatedDisk;
 
@@ -17,13 +16,15 @@ pub(super) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 pub(super) const DISK_DELAY: Duration = Duration::from_micros(500);
 pub(super) const APPLY_DELAY: Duration = Duration::from_micros(20);
 
-pub(super) struct Server<M> {
+pub(super) struct Server {
     pub disk: SimulatedDisk,
     /// The configuration file of the next process. It listens at its own url in this file.
     pub file: Servers,
     /// The key of the next process.
     pub key: Option<Key>,
     pub is_join_only: bool,
+    /// The program of the next process, if it is not that of the cluster.
+    pub program: Option<Program>,
     /// The wall clock at the beginning of the simulation.
     pub clock_offset: Duration,
     /// How long a write to the disk takes.
@@ -34,7 +35,7 @@ pub(super) struct Server<M> {
     pub snapshot_delay: Duration,
     /// How long the engine takes to wake up. The inputs of that time share a turn.
     pub turn_delay: Duration,
-    pub process: Option<Box<Process<M>>>,
+    pub process: Option<Box<Process>>,
     /// How many processes have started.
     pub starts: u64,
     /// The events of all processes.
@@ -46,7 +47,7 @@ pub(super) struct Server<M> {
     pub planned_turn: Duration,
 }
 
-impl<M: StateMachine> Server<M> {
+impl Server {
     /// Returns a server that uses its first key in the file.
     pub(super) fn new(pid: Pid, file: Servers, disk: SimulatedDisk) -> Self {
         Self {
@@ -54,6 +55,7 @@ impl<M: StateMachine> Server<M> {
             key: file.get(&pid).and_then(|address| address.keys.first().cloned()),
             file,
             is_join_only: false,
+            program: None,
             clock_offset: EPOCH,
             disk_delay: DISK_DELAY,
             apply_delay: APPLY_DELAY,

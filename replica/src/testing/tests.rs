@@ -9,6 +9,8 @@ use std::ops::Range;
 use std::panic::{RefUnwindSafe, catch_unwind};
 use std::thread;
 
+use crate::engine::Settings;
+
 /// Reads a number from the environment.
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
@@ -28,4 +30,25 @@ fn run_all(seeds: Range<u64>, run: impl Fn(u64) + RefUnwindSafe + Sync) {
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+/// Returns settings with which servers take many snapshots.
+fn small_log() -> Settings {
+    Settings {
+        snapshot_after_bytes: 4_000,
+        trailing_bytes: 1_000,
+        chunk_bytes: 1_000,
+        ..Settings::default()
+    }
+}
+
+/// Prints the seed if the test panics.
+struct NameSeed(u64);
+
+impl Drop for NameSeed {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("This happened with seed {}.", self.0);
+        }
+    }
 }

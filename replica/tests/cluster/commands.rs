@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Sum};
 fn all_servers_agree_and_remember() {
     let cluster = Cluster::new(3);
     let servers = cluster.start_all();
-    for (server, sum) in servers.iter().zip(["1", "2", "3"]) {
+    for (server, sum) in servers.iter().zip(1..) {
         assert_eq!(server.propose(vec![1]).unwrap(), sum);
     }
     for server in &servers {
@@ -16,7 +16,7 @@ fn all_servers_agree_and_remember() {
     }
     drop(servers);
     let servers = cluster.start_all();
-    assert_eq!(servers[0].propose(vec![1]).unwrap(), "4");
+    assert_eq!(servers[0].propose(vec![1]).unwrap(), 4);
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn two_of_three_servers_continue() {
     servers[0].propose(vec![1]).unwrap();
     let leader = servers[0].status().leader.unwrap().as_u32();
     drop(servers.remove(leader as usize - 1));
-    assert_eq!(servers[0].propose(vec![1]).unwrap(), "2");
+    assert_eq!(servers[0].propose(vec![1]).unwrap(), 2);
     let returned = cluster.start(leader).unwrap();
     assert_eq!(returned.read(|state| state.0).unwrap(), 2);
 }

@@ -30,7 +30,7 @@ fn a_server_with_a_damaged_directory_rejoins() {
     assert_rejoins(|cluster| {
         damage_log(&cluster.data(1));
         let server = cluster.start(1).unwrap();
-        wait_for_event(&server, |event| matches!(event, Event::Damaged(_)));
+        wait_for_event(&server.events(), |event| matches!(event, Event::Damaged(_)));
         server
     });
 }
@@ -39,20 +39,20 @@ fn a_server_with_a_damaged_directory_rejoins() {
 fn assert_rejoins(restart: impl FnOnce(&Cluster) -> Replica<Sum>) {
     let cluster = Cluster::new(3);
     let [one, two, three] = [1, 2, 3].map(|pid| cluster.start(pid).unwrap());
-    assert_eq!(one.propose(vec![5]).unwrap(), "5");
+    assert_eq!(one.propose(vec![5]).unwrap(), 5);
     drop(one);
     let one = restart(&cluster);
     assert_eq!(one.read(|sum| sum.0), Ok(5));
     wait_for_status(&one, |status| matches!(status.role, Role::Follower | Role::Leader));
     drop(three);
-    assert_eq!(two.propose(vec![1]).unwrap(), "6");
+    assert_eq!(two.propose(vec![1]).unwrap(), 6);
 }
 
 #[test]
 fn the_state_of_a_lost_cluster_can_be_read() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
-    assert_eq!(server.propose(vec![7]).unwrap(), "7");
+    assert_eq!(server.propose(vec![7]).unwrap(), 7);
     drop(server);
     let salvaged = raft_replica::salvage(Pid::new(1), cluster.data(1), Sum::default()).unwrap();
     assert_eq!(salvaged.machine.0, 7);
@@ -69,7 +69,7 @@ fn a_directory_of_another_cluster_is_recognized() {
     let mixed = Replica::start(&other.config, Pid::new(1), one.data(1), Sum::default()).unwrap();
     let _never_applied = mixed.submit(vec![1]).unwrap();
     wait_for_status(&mixed, |status| matches!(status.problem, Some(Problem::ForeignCluster(_))));
-    assert_eq!(servers[0].propose(vec![2]).unwrap(), "4", "the other servers are not disturbed");
+    assert_eq!(servers[0].propose(vec![2]).unwrap(), 4, "the other servers are not disturbed");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_refused_directory_is_not_changed() {
     assert_refused("orders", "00000001.log is missing, damaged or incomplete");
 }
 
-fn contents(directory: impl AsRef<Path>) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn contents(directory: impl AsRef<Path>) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }

@@ -3,34 +3,24 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, tick};
-use raft_replica::{
-    Builder, Bytes, Config, Entry, Event, Pid, Replica, Snapshot, StartError, StateMachine, Status,
-};
+use crossbeam_channel::{Receiver, RecvTimeoutError, tick};
+use raft_replica::{Builder, Config, Entry, Event, Pid, Replica, StartError, StateMachine, Status};
+use serde::{Deserialize, Serialize};
 
 /// Much longer than anything takes here.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds the first byte of each command.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sum(pub u64);
 
 impl StateMachine for Sum {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        self.0 += u64::from(entry.command[0]);
-        self.0.to_string().into()
-    }
+    type Command = Vec<u8>;
+    type Response = u64;
 
-    fn snapshot(&self) -> Snapshot {
-        let sum = self.0;
-        Snapshot::new(move |file| file.write_all(&sum.to_le_bytes()))
-    }
-
-    fn restore(&mut self, file: &mut dyn std::io::Read) -> std::io::Result<()> {
-        let mut sum = [0; 8];
-        file.read_exact(&mut sum)?;
-        self.0 = u64::from_le_bytes(sum);
-        Ok(())
+    fn apply(&mut self, command: Vec<u8>, _: &Entry) -> u64 {
+        self.0 += u64::from(command[0]);
+        self.0
     }
 }
 
@@ -76,15 +66,11 @@ pub(crate) fn config(directory: &Path, pids: impl IntoIterator<Item = u32>) -> C
     pids.into_iter().fold(Config::builder(), add).build().unwrap()
 }
 
-/// Blocks until the server reports such an event.
+/// Blocks until such an event arrives.
 #[track_caller]
-pub(crate) fn wait_for_event(
-    server: &Replica<impl StateMachine>,
-    is_awaited: impl Fn(&Event) -> bool,
-) {
+pub(crate) fn wait_for_event(events: &Receiver<Event>, is_awaited: impl Fn(&Event) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
-    let mut events = std::iter::from_fn(|| server.events().recv_deadline(deadline).ok());
-    assert!(events.any(|event| is_awaited(&event)), "{}", server.status());
+    while !is_awaited(&events.recv_deadline(deadline).unwrap()) {}
 }
 
 /// Blocks until the server has such a status. This polls, since not every change has an event.
@@ -102,8 +88,8 @@ pub(crate) fn wait_for_status(
 #[track_caller]
 pub(crate) fn wait_for_stop(server: &Replica<impl StateMachine>, reason: &str) {
     let deadline = Instant::now() + TIMEOUT;
-    let end =
-        std::iter::repeat_with(|| server.events().recv_deadline(deadline)).find_map(Result::err);
+    let events = server.events();
+    let end = std::iter::repeat_with(|| events.recv_deadline(deadline)).find_map(Result::err);
     let status = server.status().to_string();
     assert_eq!(end, Some(RecvTimeoutError::Disconnected), "{status}");
     assert!(status.starts_with("stopped: ") && status.contains(reason), "{status}");

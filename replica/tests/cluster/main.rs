@@ -6,4 +6,6 @@ mod harness;
 mod membership;
 mod metrics;
 mod options;
+mod programs;
 mod state_machine;
+mod waiting;

@@ -17,7 +17,7 @@ fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
     drop(one);
     let one = cluster.start_with(&config(cluster.directory.path(), [1]), 1).unwrap();
     one.reconfigure(&cluster.config).unwrap();
-    assert_eq!(two.propose(vec![1]).unwrap(), "1");
+    assert_eq!(two.propose(vec![1]).unwrap(), 1);
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn a_server_listens_at_the_address_of_the_builder() {
     let (url, address) = (occupied.local_addr().unwrap().to_string(), free_address().to_string());
     cluster.config = Config::builder().server(Pid::new(1), url).build().unwrap();
     let server = cluster.builder(1).listen(&address).start(Sum::default()).unwrap();
-    assert_eq!(server.propose(vec![1]).unwrap(), "1");
+    assert_eq!(server.propose(vec![1]).unwrap(), 1);
     TcpStream::connect(address).unwrap();
 }
 
@@ -45,19 +45,21 @@ fn a_server_that_listens_elsewhere_connects_with_new_members() {
         first().server(Pid::new(2), cluster.config.url(Pid::new(2)).unwrap()).build().unwrap();
     let two = cluster.start_with(&both, 2).unwrap();
     one.reconfigure(&both).unwrap();
-    assert_eq!(two.propose(vec![1]).unwrap(), "1");
+    assert_eq!(two.propose(vec![1]).unwrap(), 1);
 }
 
 #[test]
 fn an_early_snapshot_replaces_the_log_for_a_new_server() {
     let cluster = Cluster::new(1);
     let one = cluster.builder(1).snapshot_after(1_000).start(Sum::default()).unwrap();
+    let events = one.events();
     one.propose(vec![7; 1_000]).unwrap();
-    wait_for_event(&one, |event| matches!(event, Event::Snapshot(_)));
+    wait_for_event(&events, |event| matches!(event, Event::Snapshot(_)));
     let both = config(cluster.directory.path(), [1, 2]);
     let two = cluster.start_with(&both, 2).unwrap();
+    let events = two.events();
     one.reconfigure(&both).unwrap();
-    wait_for_event(&two, |event| matches!(event, Event::SnapshotReceived(_)));
+    wait_for_event(&events, |event| matches!(event, Event::SnapshotReceived(_)));
     drop(two);
     assert_eq!(cluster.start_with(&both, 2).unwrap().read(|sum| sum.0), Ok(7));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 use raft_replica::{
-    Builder, Bytes, Entry, Event, Pid, Problem, ProposeError, ReadError, Replica, Snapshot,
+    Builder, Entry, Event, Pid, Problem, ProposeError, ReadError, Replica, Snapshot, State,
     StateMachine,
 };
 
@@ -35,18 +35,23 @@ fn pause(pauses: &Sender<Pause>) {
 }
 
 impl StateMachine for Paused {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        let response = self.sum.apply(entry);
+    type Command = Vec<u8>;
+    type Response = u64;
+
+    fn apply(&mut self, command: Vec<u8>, entry: &Entry) -> u64 {
+        let response = self.sum.apply(command, entry);
         pause(&self.pauses);
         response
     }
+}
 
+impl State for Paused {
     fn snapshot(&self) -> Snapshot {
         let (sum, pauses) = (self.sum.0, self.pauses.clone());
         Snapshot::new(move |file| {
             // The buffer writes when it is dropped, and ignores an error then.
             let mut buffer = BufWriter::new(file);
-            buffer.write_all(&sum.to_le_bytes())?;
+            buffer.write_all(&rmp_serde::to_vec(&sum).unwrap())?;
             pause(&pauses);
             Ok(())
         })
@@ -123,9 +128,10 @@ fn reads_and_shutdown_do_not_wait_for_a_hanging_apply() {
 fn a_server_with_another_state_is_reported() {
     let cluster = Cluster::new(2);
     let [one, _two] = [1, 2].map(|pid| cluster.builder(pid).start(Sum(pid.into())).unwrap());
+    let events = one.events();
     one.propose(vec![1]).unwrap();
     wait_for_event(
-        &one,
+        &events,
         |event| matches!(event, Event::Divergence { server, .. } if server.as_u32() == 2),
     );
     assert_eq!(one.status().diverged, [Pid::new(2)]);

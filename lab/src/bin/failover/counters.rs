@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{self, Read};
 
-use raft_replica::{Bytes, Entry, Snapshot, StateMachine};
+use raft_replica::{Bytes, Entry, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// How long the servers write to one counter.
@@ -45,7 +44,7 @@ pub struct Counters {
     sums: BTreeMap<Key, u64>,
     counts: BTreeMap<u32, u32>,
     last_written: Key,
-    paddings: VecDeque<String>,
+    paddings: VecDeque<Bytes>,
 }
 
 impl Key {
@@ -59,10 +58,6 @@ impl Add {
     /// Returns the sum after this write. The amount is a hash, so no other writes give that sum.
     pub fn add_to(self, sum: u64) -> u64 {
         sum.wrapping_add(hash(&self))
-    }
-
-    pub fn encode(self, padding_bytes: usize) -> serde_json::Result<Vec<u8>> {
-        serde_json::to_vec(&(self, " ".repeat(padding_bytes)))
     }
 }
 
@@ -92,23 +87,16 @@ impl Counters {
 }
 
 impl StateMachine for Counters {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        let (add, padding) = serde_json::from_slice(&entry.command).expect("the command is intact");
+    /// A write, and padding that varies its size.
+    type Command = (Add, Bytes);
+    type Response = Added;
+
+    fn apply(&mut self, (add, padding): (Add, Bytes), _: &Entry) -> Added {
         self.paddings.push_back(padding);
         if self.paddings.len() > PADDINGS {
             self.paddings.pop_front();
         }
-        serde_json::to_vec(&self.add(add)).expect("numbers can be written").into()
-    }
-
-    fn snapshot(&self) -> Snapshot {
-        let state = self.clone();
-        Snapshot::new(move |file| Ok(serde_json::to_writer(file, &state)?))
-    }
-
-    fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        *self = serde_json::from_str(&io::read_to_string(file)?)?;
-        Ok(())
+        self.add(add)
     }
 }
 

@@ -19,7 +19,7 @@ use raft_replica::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::counters::{Add, Counters, Key};
+use crate::counters::{Add, Added, Counters, Key};
 use crate::history::Record;
 
 /// The time between two writes, and between two reads.
@@ -83,6 +83,7 @@ pub struct Report {
 /// What the threads of a server share.
 struct Server {
     replica: Replica<Counters>,
+    pid: Pid,
     writer: u32,
     diary: Mutex<Diary>,
     full_disks: AtomicU32,
@@ -99,7 +100,7 @@ struct Diary {
 }
 
 /// A write, and its future response.
-type Begun = (Add, Pending);
+type Begun = (Add, Pending<Added>);
 
 /// What a thread of a server does.
 type Task = Box<dyn FnOnce(&Server) -> Result<()> + Send>;
@@ -110,6 +111,7 @@ pub fn run(role: &str) -> Result<()> {
     let config: Config = config.parse()?;
     let server = Arc::new(Server {
         replica: Replica::start(&config, Pid::new(pid), folder, Counters::default())?,
+        pid: Pid::new(pid),
         writer,
         diary: Mutex::new(Diary {
             last: Instant::now(),
@@ -162,9 +164,9 @@ impl Server {
             let began = now()?;
             let add = Add { key: Key::at(began), writer: self.writer, number };
             let largest = if number % 1_000 == 0 { 1 << 20 } else { 2 << 10 };
-            let command = add.encode(fastrand::usize(..largest))?;
+            let padding = vec![b' '; fastrand::usize(..largest)].into();
             tell(&News::Record(Record::Invoked { add, begun: began }))?;
-            let pending = match self.replica.submit(command) {
+            let pending = match self.replica.submit((add, padding)) {
                 Ok(pending) => pending,
                 Err(ProposeError::Stopped) => break,
                 Err(error) => return Err(error.into()),
@@ -185,7 +187,7 @@ impl Server {
                 Err(ProposeError::Stopped) => break,
                 Err(error) => return Err(format!("{add:?}: {error}").into()),
             };
-            let (ended, response) = (now()?, serde_json::from_slice(&response)?);
+            let ended = now()?;
             self.diary.lock().unwrap().note();
             tell(&News::Record(Record::Answered { add, response, ended }))?;
         }
@@ -237,7 +239,13 @@ impl Server {
     /// Returns whether this process is a voter. Until a read shows that it has caught up, its status
     /// can describe a former server with the same pid.
     fn is_voter(&self) -> bool {
-        self.has_read.load(Ordering::SeqCst) && self.replica.status().adding.is_empty()
+        self.has_read.load(Ordering::SeqCst)
+            && self
+                .replica
+                .status()
+                .members
+                .iter()
+                .any(|member| member.pid == self.pid && member.voter)
     }
 
     fn reconfigure(&self, config: &Config) -> std::result::Result<(), String> {

@@ -9,6 +9,7 @@ use crate::consensus::message::{Body, Message};
 use crate::consensus::timer::ElectionTimer;
 use crate::consensus::writes::Writes;
 use crate::consensus::{Config, Raft};
+use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::{self, Membership};
 
@@ -81,7 +82,7 @@ impl Cluster {
     pub(super) fn with_seed(size: u64, servers: u64, seed: u64) -> Self {
         let mut cluster = Self::without_members(servers, seed);
         let members: Vec<u64> = (1..=size).collect();
-        cluster.act(1, |server| server.bootstrap(voters(&members)));
+        cluster.act(1, |server| server.bootstrap(voters(&members), Timestamp(0)));
         cluster.settle();
         cluster
     }

@@ -12,7 +12,7 @@ use crate::membership::Suffrage;
 #[test]
 fn a_bootstrap_is_silent_until_it_is_durable() {
     let mut cluster = Cluster::without_members(3, 0);
-    cluster.act(1, |server| server.bootstrap(voters(&[1, 2, 3])));
+    cluster.act(1, |server| server.bootstrap(voters(&[1, 2, 3]), Timestamp(0)));
     cluster.read(1);
     cluster.inject(2, 1, 0, Body::RequestVote { kind: VoteKind::PreVote, last: LogId::default() });
     (0..9).for_each(|_| _ = cluster.act(1, |server| server.tick(SECOND)));

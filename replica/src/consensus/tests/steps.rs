@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, Progress, Raft, VoteKind};
@@ -65,7 +63,7 @@ impl Cluster {
             session,
             sequence: self.number,
             acknowledged: 0,
-            bytes: Bytes::new(),
+            body: "".into(),
         })
     }
 

@@ -17,6 +17,9 @@ use crate::status::Problem;
 pub(in crate::engine) struct Joining {
     settings: Settings,
     me: PeerIdentity,
+    version: u32,
+    /// The versions of the programs that would bootstrap a cluster with this one.
+    versions: BTreeMap<Pid, u32>,
     /// The pids in the configuration file, in order.
     listed: Vec<Pid>,
     state: State,
@@ -48,6 +51,8 @@ impl Joining {
         Self {
             settings: setup.settings.clone(),
             me,
+            version: setup.version,
+            versions: BTreeMap::new(),
             listed: setup.listed.keys().copied().collect(),
             state: if setup.is_join_only { State::JoinOnly } else { State::MayBootstrap },
             heard: BTreeMap::new(),
@@ -81,7 +86,9 @@ impl Joining {
             None => Heard::JoinOnly,
         };
         self.hear(from, heard);
-        self.leads_bootstrap() && self.heard.get(&from) == Some(&Heard::SameList)
+        let agrees = self.leads_bootstrap() && self.heard.get(&from) == Some(&Heard::SameList);
+        self.versions.extend(agrees.then_some((from, request.version)));
+        agrees
     }
 
     /// Returns the answer if the response is a challenge.
@@ -124,6 +131,11 @@ impl Joining {
         self.listed.iter().map(voter).collect()
     }
 
+    /// Returns the version of a new cluster.
+    pub(super) fn lowest_version(&self) -> u32 {
+        self.versions.values().copied().fold(self.version, u32::min)
+    }
+
     /// Returns why this server is not part of the cluster of the others.
     pub(in crate::engine) fn problem(&self) -> Option<Problem> {
         let said = |what| Some(self.others(|heard| heard == what)).filter(|pids| !pids.is_empty());
@@ -148,7 +160,7 @@ impl Joining {
 
     fn request(&self, challenge: Option<u64>) -> JoinRequest {
         let bootstrap = (self.state == State::MayBootstrap).then(|| self.listed.clone());
-        JoinRequest { challenge, bootstrap }
+        JoinRequest { challenge, bootstrap, version: self.version }
     }
 
     fn hear(&mut self, from: Pid, heard: Heard) {
@@ -179,7 +191,7 @@ mod tests {
     fn hear(joining: &mut Joining, from: u32, list: Option<&[u32]>) -> bool {
         joining.handle_request(
             Pid::new(from),
-            &JoinRequest { challenge: None, bootstrap: list.map(pids) },
+            &JoinRequest { challenge: None, bootstrap: list.map(pids), version: 0 },
         )
     }
 
@@ -219,7 +231,9 @@ mod tests {
         assert_eq!(joining.poll_request().unwrap().bootstrap, Some(pids(ALL)));
         joining.handle_joined();
         joining.handle_leader();
-        for expected in [None, Some(JoinRequest { challenge: None, bootstrap: None }), None] {
+        for expected in
+            [None, Some(JoinRequest { challenge: None, bootstrap: None, version: 0 }), None]
+        {
             joining.tick(election_timeouts(1) / 2);
             assert_eq!(joining.poll_request(), expected);
         }

@@ -38,8 +38,8 @@ impl Admission {
                 if previous > last {
                     return Some(Retransmit { session, attempt, last });
                 }
-                for (sequence, bytes) in (previous + 1..).zip(commands) {
-                    let command = Command { session, sequence, acknowledged, bytes: bytes.0 };
+                for (sequence, body) in (previous + 1..).zip(commands) {
+                    let command = Command { session, sequence, acknowledged, body };
                     self.append(Payload::Command(command), raft, now);
                 }
             }
@@ -69,7 +69,6 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::Slice;
     use crate::engine::tests::{flush, leader};
     use crate::entry::OpenSession;
     use crate::id::{MemberId, SessionId};
@@ -77,11 +76,15 @@ mod tests {
     use crate::membership::tests::voters;
 
     const SESSION: SessionId = SessionId { member: MemberId(1), nonce: 7 };
-    const OPEN: Proposal =
-        Proposal::OpenSession(OpenSession { session: SESSION, replaces: None, key: None });
+    const OPEN: Proposal = Proposal::OpenSession(OpenSession {
+        session: SESSION,
+        replaces: None,
+        key: None,
+        version: 0,
+    });
 
     fn commands(previous: u64, count: usize) -> Proposal {
-        let commands = vec![Slice("".into()); count];
+        let commands = vec!["".into(); count];
         Proposal::Commands(Commands {
             session: SESSION,
             attempt: 5,
@@ -129,7 +132,8 @@ mod tests {
         committed.poll_entries(&raft);
         raft.compact(index, 0);
         let session = SessionId { member: MemberId(2), nonce: 7 };
-        let open = Proposal::OpenSession(OpenSession { session, replaces: None, key: None });
+        let open =
+            Proposal::OpenSession(OpenSession { session, replaces: None, key: None, version: 0 });
         admission.handle_proposal(open, &mut raft, &committed, Timestamp(0));
         assert_eq!((raft.log().start().index, raft.log().last().index), (index, index + 1));
     }

@@ -3,13 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::encoding::Slice;
 use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
-use crate::entry::{ENTRY_OVERHEAD, OpenSession};
+use crate::entry::{ENTRY_OVERHEAD, EncodedCommand, OpenSession};
 use crate::id::SessionId;
 use crate::machine::Sessions;
 
@@ -23,7 +20,7 @@ pub(in crate::engine) struct Proposer {
     /// The sequence number of the last committed command.
     committed: u64,
     /// The commands after it.
-    pending: VecDeque<Bytes>,
+    pending: VecDeque<EncodedCommand>,
     /// How many of them were sent.
     sent: usize,
     in_flight_bytes: usize,
@@ -77,7 +74,7 @@ impl Proposer {
         self.pending.len()
     }
 
-    pub(in crate::engine) fn push(&mut self, command: Bytes) {
+    pub(in crate::engine) fn push(&mut self, command: EncodedCommand) {
         self.pending.push_back(command);
     }
 
@@ -164,7 +161,7 @@ impl Proposer {
             }
             packet_bytes += size(command);
             self.in_flight_bytes += size(command);
-            commands.push(Slice(command.clone()));
+            commands.push(command.clone());
         }
         self.sent += commands.len();
         let Self { session, attempt, answered: acknowledged, .. } = *self;
@@ -172,8 +169,8 @@ impl Proposer {
     }
 }
 
-fn size(command: &Bytes) -> usize {
-    ENTRY_OVERHEAD + command.len()
+fn size(command: &EncodedCommand) -> usize {
+    ENTRY_OVERHEAD + command.bytes.len()
 }
 
 #[cfg(test)]
@@ -188,7 +185,7 @@ mod tests {
     const OTHER: SessionId = SessionId { nonce: 8, ..OWN };
 
     fn opening(session: SessionId, replaces: Option<SessionId>) -> OpenSession {
-        OpenSession { session, replaces, key: None }
+        OpenSession { session, replaces, key: None, version: 0 }
     }
 
     /// Returns the table after a session has committed `count` commands.
@@ -201,7 +198,7 @@ mod tests {
                 session,
                 sequence,
                 acknowledged: 0,
-                bytes: "".into(),
+                body: "".into(),
             }));
         }
         sessions

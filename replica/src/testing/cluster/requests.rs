@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::Cluster;
 use crate::engine::Call;
-use crate::machine::{Outcome, StateMachine};
+use crate::machine::{Outcome, SharedMachine, StateMachine, encode_command};
+use crate::replica::{ProposeError, into_result};
 use crate::testing::process::Input;
 
 /// How long a request waits, in virtual time.
@@ -34,9 +34,11 @@ impl<M: StateMachine> Cluster<M> {
     ///
     /// # Panics
     ///
-    /// Panics if the server does not run.
-    pub fn propose(&mut self, server: Pid, command: impl Into<Bytes>) -> Ticket {
-        let ticket = self.request(server, |_| Input::Command(command.into()));
+    /// Panics if the server does not run, or if the command does not survive encoding.
+    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
+    pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
+        let command = encode_command::<M>(&command).expect("the command survives encoding");
+        let ticket = self.request(server, |_| Input::Command(command));
         let Some(process) = &mut self.server(server).process else {
             panic!("server {server} does not run")
         };
@@ -45,11 +47,14 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Returns the response to a command, if it has arrived.
-    pub fn response(&self, ticket: Ticket) -> Option<&Bytes> {
-        match self.outcome(ticket)? {
-            Outcome::Response(response) => Some(response),
-            Outcome::ResponseLost => None,
-        }
+    pub fn response(&self, ticket: Ticket) -> Option<M::Response> {
+        // `error` returns the other case.
+        into_result(self.outcome(ticket)?.clone()).ok()
+    }
+
+    /// Returns the error that has arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded).
+    pub fn error(&self, ticket: Ticket) -> Option<ProposeError<M::Response>> {
+        into_result(self.outcome(ticket)?.clone()).err()
     }
 
     pub(in crate::testing) fn outcome(&self, ticket: Ticket) -> Option<&Outcome> {
@@ -57,16 +62,20 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
-    pub fn wait(&mut self, ticket: Ticket) -> Option<Bytes> {
+    pub fn wait(&mut self, ticket: Ticket) -> Option<M::Response> {
         self.run_until(TIMEOUT, |cluster| {
             cluster.outcome(ticket).is_some() || !cluster.can_answer(ticket)
         });
-        self.response(ticket).cloned()
+        self.response(ticket)
     }
 
     /// Reads the state as [`Replica::read`](crate::Replica::read) does: the closure sees every command that
     /// was answered before this call. Lets time pass until that is possible, for at most a minute. Returns
     /// `None` if it is not, or if the server does not run.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server runs [another version](Self::deploy).
     pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
         let ticket = self.begin_read(server)?;
         self.run_until(TIMEOUT, |cluster| cluster.is_read_ready(ticket));
@@ -74,9 +83,29 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Reads the copy of a server, if it runs.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server runs [another version](Self::deploy).
     pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
+        self.read_local_as(server, read)
+    }
+
+    /// Reads the copy of a server with [another version](Self::deploy), if it runs.
+    ///
+    /// # Panics
+    ///
+    /// Panics if its state machine is not a `V`.
+    pub fn read_local_as<V: StateMachine, R>(
+        &self,
+        server: Pid,
+        read: impl FnOnce(&V) -> R,
+    ) -> Option<R> {
+        let Some(machine) = self.process(server)?.machine.downcast_ref::<SharedMachine<V>>() else {
+            panic!("server {server} runs another version; use `read_local_as` with its type")
+        };
         // A process whose state machine is unreadable has ended.
-        self.process(server)?.machine.read(Duration::ZERO, read).ok()
+        machine.read(Duration::ZERO, read).ok()
     }
 
     /// Begins a linearizable read, if the server runs.

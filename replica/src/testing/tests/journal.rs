@@ -1,31 +1,109 @@
-//! A state machine that remembers every command. Its responses show the whole order.
+//! A state machine that remembers every command, has an alarm, and comes in two versions.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
 
-use crate::machine::{Entry, Snapshot, StateMachine};
+use crate::machine::{Entry, Snapshot, State, StateMachine};
+use crate::testing::Cluster;
 
-/// The ids of the applied commands, in order.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Journal(pub Vec<u64>);
+#[derive(Debug)]
+pub(super) struct Journal<const VERSION: u32> {
+    content: Content,
+    record: Record,
+}
 
-impl StateMachine for Journal {
-    /// A command begins with its id. Responds with the position of the command, from 1.
-    fn apply(&mut self, entry: &Entry) -> Bytes {
-        self.0.push(u64::from_le_bytes(entry.command[..8].try_into().unwrap()));
-        Bytes::copy_from_slice(&(self.0.len() as u64).to_le_bytes())
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Content {
+    /// The ids of the appended commands, in order.
+    pub ids: Vec<u64>,
+    pub alarm: Option<SystemTime>,
+    /// How often `apply` and `on_deadline` were called.
+    calls: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Command {
+    /// Has an id and padding.
+    Append(u64, Bytes),
+    SetAlarm(Duration),
+    RaiseVersion,
+}
+
+/// The entry of each call that any copy has got, by the number of the call.
+pub(super) type Record = Arc<Mutex<BTreeMap<u64, Entry>>>;
+
+impl<const VERSION: u32> Journal<VERSION> {
+    pub(super) fn factory(record: &Record) -> impl FnMut() -> Self + use<VERSION> {
+        let record = Arc::clone(record);
+        move || Self { content: Content::default(), record: Arc::clone(&record) }
     }
 
+    fn check_call(&mut self, entry: &Entry) {
+        assert!(entry.version <= VERSION, "an old program runs in an upgraded cluster");
+        self.content.calls += 1;
+        let mut record = self.record.lock();
+        let first = record.entry(self.content.calls).or_insert_with(|| entry.clone());
+        assert_eq!(first, entry, "two copies have got different calls");
+    }
+}
+
+impl<const VERSION: u32> StateMachine for Journal<VERSION> {
+    type Command = Command;
+    /// The length of the journal. So the responses show the whole order.
+    type Response = usize;
+    const VERSION: u32 = VERSION;
+
+    fn apply(&mut self, command: Command, entry: &Entry) -> usize {
+        self.check_call(entry);
+        assert!(self.content.alarm.is_none_or(|time| time > entry.time), "an alarm is late");
+        match command {
+            Command::Append(id, _) => self.content.ids.push(id),
+            Command::SetAlarm(delay) => self.content.alarm = Some(entry.time + delay),
+            Command::RaiseVersion => assert_eq!(entry.version, 1),
+        }
+        self.content.ids.len()
+    }
+
+    fn required_version(command: &Command) -> u32 {
+        matches!(command, Command::RaiseVersion).into()
+    }
+
+    fn deadline(&self) -> Option<SystemTime> {
+        self.content.alarm
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) {
+        self.check_call(entry);
+        assert!(self.content.alarm.take().unwrap() <= entry.time, "an alarm is early");
+    }
+}
+
+impl<const VERSION: u32> State for Journal<VERSION> {
     fn snapshot(&self) -> Snapshot {
-        let ids = self.0.clone();
-        Snapshot::new(move |file| ids.iter().try_for_each(|id| file.write_all(&id.to_le_bytes())))
+        self.content.snapshot()
     }
 
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        self.0 = bytes.chunks(8).map(|id| u64::from_le_bytes(id.try_into().unwrap())).collect();
-        Ok(())
+        self.content.restore(file)
     }
+}
+
+/// Reads the copy of a running server of either version.
+pub(super) fn read<R>(
+    cluster: &Cluster<Journal<1>>,
+    pid: Pid,
+    read: impl FnOnce(&Content) -> R,
+) -> R {
+    let result = match cluster.servers[&pid].program {
+        Some(_) => cluster.read_local_as(pid, |old: &Journal<0>| read(&old.content)),
+        None => cluster.read_local(pid, |new| read(&new.content)),
+    };
+    result.unwrap()
 }

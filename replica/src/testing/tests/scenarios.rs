@@ -4,6 +4,7 @@ mod addresses;
 mod availability;
 mod bootstrap;
 mod damage;
+mod deadlines;
 mod disks;
 mod fixture;
 mod identity;
@@ -16,6 +17,7 @@ mod recorder;
 mod sessions;
 mod snapshots;
 mod time;
+mod versions;
 
 use std::time::Duration;
 
@@ -23,11 +25,11 @@ use raft_cluster::Pid;
 
 use self::fixture::Scenario;
 use self::recorder::{Command, Recorder};
+use super::{NameSeed, small_log};
 use crate::engine::packet::Eviction;
 use crate::engine::{CallError, Refusal, Settings, Stop};
 use crate::event::Event;
 use crate::status::{Problem, Waiting};
-use crate::testing::explore::{NameSeed, small_log};
 use crate::testing::process::Exit;
 use crate::testing::server::{DISK_DELAY, file};
 

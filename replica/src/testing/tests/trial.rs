@@ -7,11 +7,14 @@
 //! | `SIMULATION_THREADS` | the number of threads; by default, one for each core |
 //! | `SIMULATION_TRACE` | if it is 1, prints all packets and the actions of the operator |
 
+mod alarms;
 mod durability;
+mod faults;
 mod history;
 mod members;
 mod operator;
 mod recovery;
+mod releases;
 mod safety;
 mod site;
 
@@ -22,23 +25,22 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
+use self::faults::Faults;
 use self::operator::Operator;
 use self::recovery::await_recovery;
+use self::releases::Releases;
 use self::site::Site;
-use super::journal::Journal;
-use super::{run_all, setting};
+use super::journal::{Journal, Record};
+use super::{NameSeed, run_all, setting};
 use crate::consensus::Config;
 use crate::engine::Settings;
 use crate::event::Event;
 use crate::membership::Key;
 use crate::testing::cluster::Cluster;
-use crate::testing::explore::NameSeed;
-use crate::testing::faults::Faults;
 use crate::testing::process::Exit;
-use crate::testing::recorded::{Record, Recorded};
 use crate::testing::server::file;
 
-type Journals = Cluster<Recorded<Journal>>;
+type Journals = Cluster<Journal<1>>;
 
 /// How many bytes a command has at most, beside its id.
 const MAX_PADDING: usize = 512;
@@ -54,8 +56,11 @@ fn histories_are_linearizable() {
 fn run(seed: u64) {
     let _name = NameSeed(seed);
     let mut random = Rng::with_seed(!seed);
-    let mut site = Site::new(random_cluster(&mut random), Pid::new(random.u32(1..=4)));
+    let record = Record::default();
+    let mut site = Site::new(random_cluster(&mut random, &record), Pid::new(random.u32(1..=4)));
     let (mut faults, mut operator) = (Faults::new(seed), Operator::new(random.fork()));
+    let mut releases = Releases::new(&mut site.cluster, record, random.fork());
+    let has_alarms = random.u8(..3) == 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
         // Otherwise the faults hit the bootstrap, which needs all servers.
@@ -64,13 +69,21 @@ fn run(seed: u64) {
     }
     for _ in 0..if seed % 100 == 99 { 600 } else { 60 } {
         operator.step(&mut site);
+        releases.step(&mut site.cluster);
+        if has_alarms && random.u8(..4) == 0 {
+            alarms::set(&mut site.cluster, &mut random);
+        }
         begin_operations(&mut site, max_padding, &mut random);
         faults.step(&mut site.cluster);
     }
     trace(&site.cluster, format_args!("operator: ends {faults:?}"));
+    releases.end(&mut site.cluster);
     Faults::end(&mut site.cluster);
     let victim = operator.is_idle().then(|| disable_a_server(&mut site, &mut random)).flatten();
     await_recovery(&mut site, victim);
+    if has_alarms {
+        alarms::await_ring(&mut site, victim);
+    }
     if random.u8(..16) == 0 {
         destroy_a_majority(&mut site, &mut random);
     }
@@ -78,7 +91,7 @@ fn run(seed: u64) {
 }
 
 /// Starts a cluster with random limits. They are small, so that a few commands reach them.
-fn random_cluster(random: &mut Rng) -> Journals {
+fn random_cluster(random: &mut Rng, record: &Record) -> Journals {
     let settings = Settings {
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
@@ -95,8 +108,7 @@ fn random_cluster(random: &mut Rng) -> Journals {
     if random.bool() {
         file.iter_mut().for_each(|(pid, address)| address.keys = [Key(format!("k{pid}"))].into());
     }
-    let record = Record::default();
-    let machine = move || Recorded::new(Journal::default(), &record);
+    let machine = Journal::factory(record);
     let mut cluster = Cluster::with_file(&file, random.u64(..), settings, machine);
     // A read error lets `restore` fail.
     cluster.expects_machine_failures = true;

@@ -12,6 +12,7 @@ use crate::engine::Call;
 use crate::engine::packet::{Content, Packet, PeerIdentity};
 use crate::entry::Timestamp;
 use crate::id::{ClusterId, LogId, MemberId};
+use crate::machine::encode_command;
 use crate::testing::process::{Input, Process, Worker};
 use crate::testing::server::EPOCH;
 use crate::testing::tests::{run_all, setting};
@@ -62,7 +63,7 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
     cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
     cluster.add(&[FOUR], &[ONE, TWO, THREE, FOUR]);
     cluster.run(millis(90));
-    let mut processes: BTreeMap<Pid, Box<Process<Recorder>>> = cluster
+    let mut processes: BTreeMap<Pid, Box<Process>> = cluster
         .servers
         .iter_mut()
         .map(|(pid, server)| (*pid, server.process.take().unwrap()))
@@ -72,7 +73,7 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
             40 => Input::Call(step, Call::TransferLeadership(THREE), FOREVER),
             80 => Input::Call(step, Call::Reconfigure(file([TWO, THREE, FOUR])), FOREVER),
             _ if random.bool() => Input::Read(step),
-            _ => Input::Command(Command::from(step).encode()),
+            _ => Input::Command(encode_command::<Recorder>(&Command::from(step).encode()).unwrap()),
         };
         processes.entry(TWO).and_modify(|process| process.inputs.push(request));
         for from in cluster.pids() {
@@ -91,7 +92,7 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
 }
 
 /// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly way.
-fn turn(process: &mut Process<Recorder>, now: Duration) -> Option<Vec<(Pid, Packet)>> {
+fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
     let mut packets = process.turn(now, Timestamp::after_epoch(EPOCH + now)).packets;
     for worker in [Worker::Log, Worker::Apply, Worker::Snapshots] {
         process.begin_work(worker);

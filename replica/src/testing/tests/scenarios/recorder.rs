@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Entry, Snapshot, StateMachine};
+use crate::machine::{Entry, Snapshot, State, StateMachine};
 
 /// Records the ids of all commands.
 #[derive(Clone, Debug, Default)]
@@ -45,19 +45,24 @@ impl Command {
 
 impl From<u64> for Command {
     fn from(id: u64) -> Self {
-        Self::sized(id, 6)
+        Self::sized(id, 4)
     }
 }
 
 impl StateMachine for Recorder {
-    fn apply(&mut self, entry: &Entry) -> Bytes {
+    type Command = Bytes;
+    type Response = Bytes;
+
+    fn apply(&mut self, command: Bytes, entry: &Entry) -> Bytes {
         // Forged packets can carry anything.
-        let command: Command = postcard::from_bytes(&entry.command).unwrap_or_default();
+        let command: Command = postcard::from_bytes(&command).unwrap_or_default();
         self.ids.push(command.id);
         self.time = Some(entry.time);
         if self.diverges_at == Some(command.id) { Bytes::new() } else { command.response() }
     }
+}
 
+impl State for Recorder {
     fn snapshot(&self) -> Snapshot {
         let bytes: Vec<u8> = self.ids.iter().flat_map(|id| id.to_le_bytes()).collect();
         Snapshot::new(move |file| file.write_all(&bytes))

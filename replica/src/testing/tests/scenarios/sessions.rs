@@ -68,8 +68,12 @@ fn a_removed_process_does_not_repeat_its_commands() {
 fn a_process_stops_without_a_response_if_its_session_is_replaced() {
     let mut cluster = Scenario::new(3);
     let own = cluster.process(THREE).unwrap().parts.engine.session();
-    let open =
-        OpenSession { session: SessionId { nonce: 0, ..own }, replaces: Some(own), key: None };
+    let open = OpenSession {
+        session: SessionId { nonce: 0, ..own },
+        replaces: Some(own),
+        key: None,
+        version: 0,
+    };
     let real = Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
     let packet = Packet { content: Content::Proposal(Proposal::OpenSession(open)), ..real };
     cluster.inject(THREE, ONE, packet.encode());

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::Journals;
 use crate::testing::cluster::{ReadTicket, Ticket};
+use crate::testing::tests::journal;
 
 #[derive(Default)]
 pub(super) struct History {
@@ -41,7 +41,8 @@ impl History {
         padding: usize,
     ) -> Ticket {
         let id = self.commands.len();
-        let ticket = cluster.propose(server, command(id as u64, padding));
+        let ticket =
+            cluster.propose(server, journal::Command::Append(id as u64, vec![0; padding].into()));
         let open = self.open_commands.entry(server).or_default();
         let previous =
             open.back().copied().filter(|id| self.commands[*id].ticket.start == ticket.start);
@@ -68,7 +69,8 @@ impl History {
         }
         while let Some(&(ticket, seen_before)) = self.open_reads.get(&pid).and_then(VecDeque::front)
         {
-            if let Some(length) = cluster.end_read(ticket, |copy| self.compare(&copy.machine.0)) {
+            if cluster.is_read_ready(ticket) {
+                let length = journal::read(cluster, pid, |content| self.compare(&content.ids));
                 assert!(length >= seen_before, "a read at server {pid} is stale");
                 self.seen = self.seen.max(length);
             } else if cluster.can_answer(ticket.0) {
@@ -80,16 +82,12 @@ impl History {
 
     fn check_outcome(&mut self, cluster: &Journals, id: usize) {
         let ticket = self.commands[id].ticket;
-        cluster.read_local(ticket.server, |copy| self.compare(&copy.machine.0));
+        journal::read(cluster, ticket.server, |content| self.compare(&content.ids));
         let Some(position) = self.commands[id].position else {
             panic!("command {id} was answered, but not applied")
         };
         if let Some(response) = cluster.response(ticket) {
-            assert_eq!(
-                position_in(response),
-                position,
-                "command {id} has the response of another one"
-            );
+            assert_eq!(response, position, "command {id} has the response of another one");
         }
         self.seen = self.seen.max(position);
     }
@@ -112,12 +110,4 @@ impl History {
         }
         journal.len()
     }
-}
-
-fn command(id: u64, padding: usize) -> Vec<u8> {
-    [&id.to_le_bytes()[..], &vec![0; padding]].concat()
-}
-
-fn position_in(response: &Bytes) -> usize {
-    u64::from_le_bytes(response[..].try_into().unwrap()) as usize
 }

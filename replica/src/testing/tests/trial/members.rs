@@ -99,6 +99,7 @@ impl Members {
             None | Some(Stop::Shutdown) => true,
             Some(Stop::Evicted(Eviction::Removed)) => is_removed(raft.id()),
             Some(Stop::Evicted(Eviction::LostEntries)) => self.forgotten.contains_key(&raft.id()),
+            Some(Stop::TooOld(_)) => cluster.servers[&pid].program.is_some(),
             Some(_) => false,
         };
         assert!(is_justified, "server {pid} stops without a reason: {stop:?}");

@@ -1,0 +1,138 @@
+//! Kills the leader of three servers while a client counts.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::json;
+
+const COUNTERS: u64 = 100;
+
+/// How long the client counts in each phase.
+const PHASE: Duration = Duration::from_secs(2);
+
+pub fn run() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let config = write_config(directory.path())?;
+    let start = |pid| Server::start(pid, &config);
+
+    println!("Three servers start. Each is a process with its own copy of the data.");
+    let mut servers = [start(1)?, start(2)?, start(3)?];
+    let leader = servers[0].await_leader()?;
+    let follower = leader % 3 + 1;
+    let mut total = 0;
+
+    println!("Server {leader} leads. A client of server {follower} counts.");
+    servers[follower - 1].count(&mut total)?;
+
+    println!("Server {leader} is killed with `kill -9`. The client continues.");
+    servers[leader - 1].process.kill()?;
+    servers[follower - 1].count(&mut total)?;
+
+    println!("Server {leader} starts again, and catches up.");
+    servers[leader - 1] = start(leader)?;
+    servers[follower - 1].count(&mut total)?;
+
+    println!("Each reply was the next number: nothing was lost, and nothing was counted twice.");
+    compare(&mut servers)
+}
+
+fn write_config(directory: &Path) -> Result<PathBuf> {
+    let servers = [1, 2, 3].map(|pid| {
+        let path = format!("{}/{pid}", directory.display());
+        let info = json!({"clients": "127.0.0.1:0", "folder": path});
+        json!({"mypid": pid, "url": format!("ipc://{path}.socket"), "info": info})
+    });
+    let file = directory.join("config.json");
+    fs::write(&file, json!({"object": {"total": 3, "Servers": servers}}).to_string())?;
+    Ok(file)
+}
+
+fn compare(servers: &mut [Server]) -> Result<()> {
+    let mut checksums = Vec::new();
+    for (pid, server) in (1..).zip(servers) {
+        let (keys, checksum) = (server.request("DBSIZE")?, server.request("DEBUG DIGEST")?);
+        println!("  server {pid} has {keys} counters with the checksum {checksum}");
+        checksums.push(checksum);
+    }
+    checksums.dedup();
+    ensure!(checksums.len() == 1, "the copies differ");
+    println!("All copies are equal.");
+    Ok(())
+}
+
+/// A server, and a client of it.
+struct Server {
+    process: Process,
+    output: Lines<BufReader<ChildStdout>>,
+    client: BufReader<TcpStream>,
+}
+
+impl Server {
+    fn start(pid: usize, config: &Path) -> Result<Self> {
+        let mut command = Command::new(env::current_exe()?);
+        command.args(["--pid", &pid.to_string(), "--config"]).arg(config);
+        let mut process = Process(command.stdout(Stdio::piped()).spawn()?);
+        let mut output =
+            BufReader::new(process.0.stdout.take().context("a server has no output")?).lines();
+        let line = output.next().context("a server has not started")??;
+        let (_, address) = line.rsplit_once(' ').context("a server has not printed its address")?;
+        Ok(Self { process, output, client: BufReader::new(TcpStream::connect(address)?) })
+    }
+
+    fn await_leader(&mut self) -> Result<usize> {
+        for line in &mut self.output {
+            if let ["server", pid, "leads"] = line?.split(' ').collect::<Vec<_>>()[..] {
+                return Ok(pid.parse()?);
+            }
+        }
+        bail!("a server has stopped before the first election")
+    }
+
+    /// Increments the counters in turn, and checks each reply.
+    fn count(&mut self, total: &mut u64) -> Result<()> {
+        let (begun, before, mut slowest) = (Instant::now(), *total, Duration::ZERO);
+        while begun.elapsed() < PHASE {
+            let sent = Instant::now();
+            let reply: u64 =
+                self.request(&format!("INCR counter-{}", *total % COUNTERS))?.parse()?;
+            ensure!(reply == *total / COUNTERS + 1, "the reply after {total} additions is {reply}");
+            slowest = slowest.max(sent.elapsed());
+            *total += 1;
+        }
+        println!("  {} additions. The slowest took {slowest:.0?}.", *total - before);
+        Ok(())
+    }
+
+    /// Sends an inline command, whose reply must be an integer or a status.
+    fn request(&mut self, command: &str) -> Result<String> {
+        self.client.get_mut().write_all(format!("{command}\r\n").as_bytes())?;
+        let reply = (&mut self.client).lines().next().context("a server has stopped")??;
+        let value =
+            reply.strip_prefix([':', '+']).with_context(|| format!("{command}: {reply}"))?;
+        Ok(value.to_owned())
+    }
+}
+
+/// Kills the process when it is dropped.
+struct Process(Child);
+
+impl Process {
+    fn kill(&mut self) -> Result<()> {
+        self.0.kill()?;
+        self.0.wait()?;
+        Ok(())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if let Err(error) = self.kill() {
+            eprintln!("cannot stop process {}: {error}", self.0.id());
+        }
+    }
+}

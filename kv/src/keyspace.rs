@@ -1,0 +1,146 @@
+//! The keys, with their values, expiry times and versions.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Absent keys share this many versions.
+const BUCKETS: u64 = 1 << 16;
+
+/// The collections are persistent, so a clone takes constant time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Keyspace {
+    /// The order is that of the keys' hashes. So a hash serves as the cursor of a scan, on any server.
+    values: OrdMap<(u64, Bytes), Value>,
+    expiring: OrdSet<(Timestamp, Bytes)>,
+    /// Counts the insertions.
+    revision: u64,
+    /// The last revision that has created a key in each bucket. This shows in bounded memory that a watched key
+    /// may have been created and deleted again.
+    created: OrdMap<u64, u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Value {
+    pub data: Bytes,
+    pub expires: Option<Timestamp>,
+    revision: u64,
+}
+
+/// Differs after each change of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Version {
+    Present(u64),
+    Absent(u64),
+}
+
+/// Milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Timestamp(pub i64);
+
+impl Keyspace {
+    pub fn len(&self) -> usize {
+        self.values.len()
+    }
+
+    pub fn get(&self, key: &Bytes) -> Option<&Value> {
+        self.values.get(&(hash(key), key.clone()))
+    }
+
+    pub fn version(&self, key: &Bytes) -> Version {
+        match self.get(key) {
+            Some(value) => Version::Present(value.revision),
+            None => Version::Absent(self.created.get(&bucket(key)).copied().unwrap_or(0)),
+        }
+    }
+
+    pub fn insert(&mut self, key: Bytes, data: Bytes, expires: Option<Timestamp>) {
+        self.revision += 1;
+        let value = Value { data, expires, revision: self.revision };
+        if let Some(old) = self.values.insert((hash(&key), key.clone()), value) {
+            self.cancel_expiry(&key, &old);
+        } else {
+            self.created.insert(bucket(&key), self.revision);
+        }
+        if let Some(time) = expires {
+            self.expiring.insert((time, key));
+        }
+    }
+
+    pub fn remove(&mut self, key: &Bytes) -> Option<Value> {
+        let old = self.values.remove(&(hash(key), key.clone()))?;
+        self.cancel_expiry(key, &old);
+        Some(old)
+    }
+
+    pub fn clear(&mut self) {
+        self.values.clear();
+        self.expiring.clear();
+    }
+
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        self.expiring.get_min().map(|(time, _)| *time)
+    }
+
+    pub fn remove_expired(&mut self, now: Timestamp) {
+        while let Some((_, key)) = self.expiring.get_min().filter(|(time, _)| *time <= now).cloned()
+        {
+            self.remove(&key);
+        }
+    }
+
+    /// Returns the next cursor, which is 0 at the end, and about `count` keys.
+    pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<&Bytes>) {
+        let (mut keys, mut previous) = (Vec::new(), cursor);
+        for ((hash, key), _) in self.values.range((cursor, Bytes::new())..) {
+            // A cursor cannot point between keys with the same hash.
+            if keys.len() >= count && *hash != previous {
+                return (*hash, keys);
+            }
+            keys.push(key);
+            previous = *hash;
+        }
+        (0, keys)
+    }
+
+    /// Returns a checksum of all keys, values and expiry times.
+    pub fn digest(&self) -> u64 {
+        self.values.iter().fold(0, |sum, ((_, key), value)| {
+            let expires = value.expires.map_or(0, |time| time.0).to_le_bytes();
+            let parts: [&[u8]; 3] = [key, &value.data, &expires];
+            parts.iter().fold(sum, |sum, part| xxh3_64_with_seed(part, sum))
+        })
+    }
+
+    fn cancel_expiry(&mut self, key: &Bytes, old: &Value) {
+        if let Some(time) = old.expires {
+            self.expiring.remove(&(time, key.clone()));
+        }
+    }
+}
+
+impl Timestamp {
+    /// Returns `None` if the time is too late for this system.
+    pub fn to_system_time(self) -> Option<SystemTime> {
+        UNIX_EPOCH.checked_add(Duration::from_millis(self.0.max(0).unsigned_abs()))
+    }
+}
+
+impl From<SystemTime> for Timestamp {
+    fn from(time: SystemTime) -> Self {
+        let millis = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+        Self(i64::try_from(millis).unwrap_or(i64::MAX))
+    }
+}
+
+/// Returns a hash of 53 bits, since some clients keep a cursor in a floating-point number.
+fn hash(key: &[u8]) -> u64 {
+    xxh3_64(key) >> 11
+}
+
+fn bucket(key: &[u8]) -> u64 {
+    hash(key) % BUCKETS
+}

@@ -1,0 +1,52 @@
+//! A replicated store of strings for Redis clients.
+//!
+//! A `connection` decodes `resp` into a `request`. It answers a read from this server's `store`, and proposes a write
+//! as a `command`. Each server applies that command to its store, which returns the `reply`.
+
+mod clients;
+mod command;
+mod connection;
+mod demo;
+mod keyspace;
+mod reply;
+mod request;
+mod resp;
+mod server;
+mod store;
+mod transaction;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// A replicated store of strings for Redis clients.
+///
+/// Each server accepts reads and writes. A reply to a write means that a majority of the servers has it on disk.
+#[derive(Debug, Parser)]
+#[command(
+    version,
+    arg_required_else_help = true,
+    override_usage = "raft-kv --pid <PID> --config <FILE> [OPTIONS]\n       raft-kv --demo",
+    after_help = "Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
+)]
+struct Args {
+    #[command(flatten)]
+    server: Option<server::Options>,
+    /// Start three temporary servers, and kill the leader while a client counts
+    #[arg(long, exclusive = true)]
+    demo: bool,
+}
+
+fn main() -> ExitCode {
+    let result = match Args::parse().server {
+        Some(options) => server::run(&options),
+        None => demo::run(),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Starts and stops a server.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use crossbeam_channel::{Receiver, bounded, select};
+use raft_replica::{Config, Pid, Replica, SecretKey, prometheus};
+use serde::Deserialize;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::clients::Clients;
+use crate::store::Store;
+
+/// How long a stopping server waits until its clients have their replies.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a failed `accept`. A lack of file descriptors would otherwise cause a busy loop.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The server to run: its `mypid` in the configuration
+    #[arg(long)]
+    pid: Pid,
+    /// The configuration of the cluster
+    ///
+    /// Each server needs an `info` with its address for clients and its data directory:
+    /// {"clients": "127.0.0.1:6401", "folder": "/var/lib/raft-kv"}. Add "metrics" with an address for Prometheus.
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Never help to bootstrap a cluster. Use this for a server that you add
+    #[arg(long)]
+    join_only: bool,
+    /// The secret key of this server, if the configuration has public keys
+    #[arg(long, value_name = "FILE")]
+    secret_key: Option<PathBuf>,
+    /// How many clients may be connected. Each takes a file descriptor and two threads
+    #[arg(long, value_name = "N", default_value_t = 512)]
+    max_clients: usize,
+}
+
+/// The `info` of a server in the configuration.
+#[derive(Deserialize)]
+struct Info {
+    clients: String,
+    folder: PathBuf,
+    metrics: Option<String>,
+}
+
+/// Runs a server until a signal arrives, or until the replica stops by itself.
+pub fn run(options: &Options) -> Result<()> {
+    let pid = options.pid;
+    let signal = stop_signal().context("cannot handle signals")?;
+    let config = Config::load(&options.config)?;
+    let info = config.info(pid).with_context(|| {
+        format!("the configuration has no server {pid} with an `info`; see --help")
+    })?;
+    let info = Info::deserialize(info)
+        .with_context(|| format!("the `info` of server {pid} is invalid"))?;
+    let listener = TcpListener::bind(&info.clients)
+        .with_context(|| format!("cannot listen for clients at {}", info.clients))?;
+    let replica = Arc::new(start_replica(options, &config, &info)?);
+    let events = replica.events();
+    let metrics = info.metrics.map(|address| {
+        prometheus::serve(&address, &replica)
+            .with_context(|| format!("cannot serve metrics at {address}"))
+    });
+    let _endpoint = metrics.transpose()?;
+
+    log(format_args!("server {pid} waits for clients at {}", listener.local_addr()?));
+    let clients = Arc::new(Clients::new(Arc::clone(&replica), options.max_clients));
+    let shared = Arc::clone(&clients);
+    thread::Builder::new().spawn(move || accept(&listener, &shared))?;
+    loop {
+        select! {
+            recv(signal) -> _ => break,
+            recv(events) -> event => match event {
+                Ok(event) => log(event),
+                Err(_) => break,
+            },
+        }
+    }
+
+    if let Err(error) = clients.drain(DRAIN_TIMEOUT) {
+        log(error);
+    }
+    if let Some(failure) = replica.shutdown().failure {
+        bail!("server {pid} has stopped: {failure}");
+    }
+    log(format_args!("server {pid} has stopped"));
+    Ok(())
+}
+
+fn start_replica(options: &Options, config: &Config, info: &Info) -> Result<Replica<Store>> {
+    let mut builder = Replica::builder(config, options.pid, &info.folder);
+    if options.join_only {
+        builder = builder.join_only();
+    }
+    if let Some(file) = &options.secret_key {
+        builder = builder.secret_key(SecretKey::load(file)?);
+    }
+    Ok(builder.start(Store::default())?)
+}
+
+/// Returns a channel that disconnects at the first SIGTERM or SIGINT.
+fn stop_signal() -> io::Result<Receiver<()>> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let (sender, receiver) = bounded(0);
+    thread::Builder::new().spawn(move || {
+        signals.forever().next();
+        drop(sender);
+    })?;
+    Ok(receiver)
+}
+
+fn accept(listener: &TcpListener, clients: &Clients) {
+    for stream in listener.incoming() {
+        if let Err(error) = stream.and_then(|stream| clients.admit(stream)) {
+            log(format_args!("cannot accept a client: {error}"));
+            thread::sleep(ACCEPT_BACKOFF);
+        }
+    }
+}
+
+fn log(line: impl Display) {
+    // A closed or full output must not stop the server.
+    let _ = writeln!(io::stdout(), "{line}");
+}

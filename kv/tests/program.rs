@@ -1,0 +1,159 @@
+//! Runs the program, and talks to it as a client.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+use tempfile::tempdir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_raft-kv");
+const BOUND: Duration = Duration::from_secs(60);
+
+/// The only server of a cluster.
+struct Server {
+    process: Child,
+    address: String,
+}
+
+impl Server {
+    fn start(directory: &Path, options: &[&str]) -> Self {
+        let info = json!({"clients": "127.0.0.1:0", "folder": directory.join("data")});
+        let url = format!("ipc://{}/socket", directory.display());
+        let servers = [json!({"mypid": 1, "url": url, "info": info})];
+        let config = directory.join("config.json");
+        fs::write(&config, json!({"object": {"total": 1, "Servers": servers}}).to_string())
+            .unwrap();
+        let mut command = Command::new(PROGRAM);
+        command.args(["--pid", "1", "--config"]).arg(config).args(options);
+        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        Self { process, address: line.split_whitespace().last().unwrap_or_default().to_owned() }
+    }
+
+    fn connect(&self) -> Client {
+        let stream = TcpStream::connect(&self.address).unwrap();
+        stream.set_read_timeout(Some(BOUND)).unwrap();
+        Client(BufReader::new(stream))
+    }
+
+    /// Returns the exit status and the error output.
+    fn wait(mut self) -> (Option<i32>, String) {
+        let errors = io::read_to_string(self.process.stderr.take().unwrap()).unwrap();
+        (self.process.wait().unwrap().code(), errors)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+}
+
+struct Client(BufReader<TcpStream>);
+
+impl Client {
+    /// Sends requests that are separated by semicolons, as one pipeline. Returns all replies in one line.
+    fn send(&mut self, requests: &str) -> String {
+        let pipeline = format!("{requests};PING;").replace(';', "\r\n");
+        self.0.get_mut().write_all(pipeline.as_bytes()).unwrap();
+        self.receive()
+    }
+
+    fn receive(&mut self) -> String {
+        let lines = (&mut self.0).lines().map(Result::unwrap);
+        lines.take_while(|line| line != "+PONG").collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn a_pipeline_is_executed_in_order() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let mut client = server.connect();
+    assert_eq!(client.send("GET a;INCR a;;INCR a;ECHO x;GET a"), "$-1 :1 :2 $1 x $1 2");
+    server.connect().send("INCR a");
+    assert_eq!(client.send("GET a"), "$1 3");
+    let replies = client.send("SET a 1 NX;HELLO 3;SET a 1 NX");
+    assert!(replies.starts_with("$-1 %7 ") && replies.ends_with(" _"), "{replies}");
+    assert_eq!(client.send("INCR a;QUIT;INCR a"), ":4 +OK");
+}
+
+#[test]
+fn a_failed_transaction_writes_nothing() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let mut client = server.connect();
+    client.send("WATCH w");
+    server.connect().send("SET w 1");
+    assert_eq!(client.send("MULTI;INCR a;EXEC"), "+OK +QUEUED *-1");
+    assert_eq!(client.send("MULTI;INCR a;DISCARD"), "+OK +QUEUED +OK");
+    let too_much = format!("SET b {};", "x".repeat(60_000)).repeat(150);
+    for error in ["LPUSH list 1", "GET", "KEYS *", &too_much] {
+        assert!(client.send(&format!("MULTI;INCR a;{error};EXEC")).contains("-EXECABORT"));
+    }
+    assert_eq!(client.send("WATCH w;MULTI;INCR a;EXEC"), "+OK +OK +QUEUED *1 :1");
+}
+
+#[test]
+fn replies_and_clients_are_limited() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &["--max-clients", "1"]);
+    let mut client = server.connect();
+    client.send(&format!("SET big {}", "x".repeat(60_000)));
+    assert!(client.send(&format!("MGET{}", " big".repeat(300))).contains("reply is too large"));
+    assert_eq!(server.connect().receive(), "-ERR max number of clients reached");
+}
+
+#[test]
+fn a_key_expires_without_further_writes() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let (mut client, begun) = (server.connect(), Instant::now());
+    assert_eq!(client.send("SET a 1 PX 50"), "+OK");
+    while client.send("EXISTS a") != ":0" {
+        assert!(begun.elapsed() < BOUND, "the key never expires");
+    }
+}
+
+#[test]
+fn sigterm_stops_the_server_and_keeps_its_data() {
+    let directory = tempdir().unwrap();
+    for expected in [":1", ":2"] {
+        let server = Server::start(directory.path(), &[]);
+        let mut client = server.connect();
+        assert_eq!(client.send("INCR a"), expected);
+        kill_process(Pid::from_child(&server.process), Signal::TERM).unwrap();
+        assert_eq!(client.receive(), "");
+        assert_eq!(server.wait(), (Some(0), String::new()));
+    }
+}
+
+#[test]
+fn the_program_fails_with_the_reason_when_the_replica_stops() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let (mut client, begun) = (server.connect(), Instant::now());
+    assert_eq!(client.send("INCR a"), ":1");
+    fs::rename(directory.path().join("data"), directory.path().join("moved")).unwrap();
+    let Client(mut stream) = client;
+    while stream.get_mut().write_all(b"INCR a\n").and_then(|()| stream.skip_until(b'\n')).is_ok() {
+        assert!(begun.elapsed() < BOUND, "the server never stops");
+    }
+    let (status, errors) = server.wait();
+    assert_eq!(status, Some(1));
+    assert!(errors.contains("deleted or replaced"), "{errors}");
+}
+
+#[test]
+fn the_demonstration_ends_with_equal_copies() {
+    let output = Command::new(PROGRAM).arg("--demo").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(output.stdout.ends_with(b"All copies are equal.\n"), "{output:?}");
+}

@@ -1,0 +1,253 @@
+//! Sends the same random requests to `raft-kv` and to `redis-server` 7, and compares the replies.
+//!
+//! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run.
+//! The test builds `raft-kv`, unless `RAFT_KV` is the absolute path of the program.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::{env, fs};
+
+use fastrand::Rng;
+use lab::BOUND;
+use lab::addresses::free_addresses;
+use lab::waits::poll;
+use serde_json::json;
+
+const STEPS: usize = 10_000;
+
+/// [`expand`] replaces the words in lower case.
+const REQUESTS: &[&str] = &[
+    "GET key",
+    "MGET key key key",
+    "EXISTS key key",
+    "STRLEN key",
+    "TYPE key",
+    "DBSIZE",
+    "TTL key",
+    "PTTL key",
+    "SET key value",
+    "SET key value option",
+    "SET key value option option",
+    "SET key value option option option",
+    "SETNX key value",
+    "SETEX key span value",
+    "PSETEX key span value",
+    "GETSET key value",
+    "GETDEL key",
+    "MSET key value key value",
+    "MSETNX key value key value",
+    "DEL key key",
+    "UNLINK key",
+    "INCR key",
+    "DECR key",
+    "INCRBY key value",
+    "DECRBY key value",
+    "EXPIRE key span",
+    "EXPIRE key span if",
+    "PEXPIRE key span if if",
+    "EXPIREAT key time if",
+    "PEXPIREAT key time",
+    "PERSIST key",
+    "PING",
+    "ECHO value",
+    "SELECT 0",
+    "UNWATCH",
+    "WATCH key key",
+];
+
+/// Frequent use of these would leave the store empty, or abort most transactions.
+const RARE_REQUESTS: &[&str] = &["FLUSHALL", "FLUSHDB ASYNC", "FLUSHDB value", "NONSENSE"];
+
+/// `raft-kv` rejects these in a transaction.
+const SCANS: &[&str] =
+    &["KEYS pattern", "SCAN 0 COUNT 1000 MATCH pattern", "SCAN x", "SCAN 0 COUNT 0"];
+
+/// Errors of Redis that begin with the first text have the second one in `raft-kv`.
+const OTHER_WORDING: &[(&str, &str)] = &[
+    ("-ERR unknown command", "-ERR unknown command 'nonsense'"),
+    ("-ERR invalid expire time", "-ERR invalid expire time"),
+    ("-ERR decrement would overflow", "-ERR increment or decrement would overflow"),
+    ("-ERR NX and XX, GT or LT", "-ERR syntax error"),
+    ("-ERR GT and LT", "-ERR syntax error"),
+    ("-ERR Unsupported option", "-ERR syntax error"),
+];
+
+#[test]
+fn replies_equal_those_of_redis() {
+    let seed = env::var("SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+    println!("SEED={seed}");
+    let random = &mut Rng::with_seed(seed);
+    let program = env::var_os("RAFT_KV").map_or_else(build, PathBuf::from);
+    let directory = tempfile::tempdir().unwrap();
+    let addresses = free_addresses(4).unwrap();
+    let _redis = start_redis(directory.path(), addresses[0]);
+    let _servers = start_cluster(&program, directory.path(), &addresses[1..]);
+    let mut clients = [1, 2, 3].map(|pid| [pid, 0].map(|at| Client::connect(addresses[at])));
+    for client in &mut clients[0] {
+        client.send(&[expand("HELLO 3", random)]);
+    }
+
+    let (mut in_transaction, mut outcomes) = ([false; 3], BTreeSet::new());
+    for step in 0..STEPS {
+        let at = random.usize(..clients.len());
+        let pipeline: Vec<_> =
+            (0..random.u8(1..4)).map(|_| request(&mut in_transaction[at], random)).collect();
+        let [ours, theirs] = clients[at].each_mut().map(|client| client.send(&pipeline));
+        for ((request, mut ours), mut theirs) in pipeline.iter().zip(ours).zip(theirs) {
+            if ["KEYS", "SCAN"].contains(&&*request[0]) {
+                ours.sort();
+                theirs.sort();
+            }
+            assert!(
+                ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(a, b)| agree(a, b)),
+                "step {step}, {request:?}: raft-kv replies {ours:?}, Redis {theirs:?}"
+            );
+            if request[0] == "EXEC" {
+                outcomes.extend(ours[0].split(' ').next().map(str::to_owned));
+            }
+        }
+    }
+    for outcome in ["*3", "*-1", "_", "-EXECABORT"] {
+        assert!(outcomes.contains(outcome), "no transaction has ended with {outcome}");
+    }
+}
+
+fn agree(ours: &str, theirs: &str) -> bool {
+    if let Some((_, text)) = OTHER_WORDING.iter().find(|(start, _)| theirs.starts_with(start)) {
+        return ours == *text;
+    }
+    // The two stores execute a request at different times. Only times to live are in this range.
+    let ttl = |line: &str| {
+        let number: i64 = line.strip_prefix(':')?.parse().ok()?;
+        (10_000..1 << 60).contains(&number).then_some(number)
+    };
+    ours == theirs || ttl(ours).zip(ttl(theirs)).is_some_and(|(a, b)| a.abs_diff(b) < 10_000)
+}
+
+fn request(in_transaction: &mut bool, random: &mut Rng) -> Vec<String> {
+    let templates = match random.u8(..100) {
+        0..5 => &["MULTI"][..],
+        5..17 => &["EXEC"],
+        17 => &["DISCARD"],
+        18 => RARE_REQUESTS,
+        19..22 if !*in_transaction => SCANS,
+        _ => REQUESTS,
+    };
+    let mut words = expand(random.choice(templates).unwrap(), random);
+    match (&*words[0], random.u8(..60)) {
+        ("MULTI", _) => *in_transaction = true,
+        ("EXEC" | "DISCARD", _) => *in_transaction = false,
+        (_, 0) => words.push("extra".into()),
+        (_, 1) if words.len() > 1 => words.truncate(words.len() - 1),
+        _ => {}
+    }
+    words
+}
+
+fn expand(template: &str, random: &mut Rng) -> Vec<String> {
+    let words = template.split(' ').flat_map(|word| {
+        let choices = match word {
+            "key" => "a|b|ab|c\r\n|",
+            "value" => "0|1|7|-3|12|text||+1|01|-0|9223372036854775807|-9223372036854775808",
+            "pattern" => "*|a*|?|*b|x",
+            "option" => "NX|nx|XX|GET|GET|KEEPTTL|EX span|PX span|EXAT time|PXAT time",
+            "if" => "NX|XX|GT|LT",
+            "span" => "long|long|long|long|long|0|-5|x|9223372036854775807",
+            "time" => "late|late|late|late|0|x|-5",
+            // No key expires during the test, and the times are too far apart to depend on the clock.
+            "long" => return vec![(random.u64(10..1_000_000) * 10_000_000).to_string()],
+            "late" => return vec![(random.u64(1..10) * 20_000_000_000_000).to_string()],
+            _ => return vec![word.to_owned()],
+        };
+        expand(random.choice(choices.split('|').collect::<Vec<_>>()).unwrap(), random)
+    });
+    words.collect()
+}
+
+/// A client that shares no code with `raft-kv`.
+struct Client(BufReader<TcpStream>);
+
+impl Client {
+    fn connect(address: SocketAddr) -> Self {
+        let stream =
+            poll("a server to listen", || TcpStream::connect(address), Result::is_ok).unwrap();
+        stream.set_read_timeout(Some(BOUND)).unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    /// Returns the frames of each reply.
+    fn send(&mut self, pipeline: &[Vec<String>]) -> Vec<Vec<String>> {
+        let mut text = String::new();
+        for words in pipeline {
+            text += &format!("*{}\r\n", words.len());
+            text.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
+        }
+        self.0.get_mut().write_all(text.as_bytes()).unwrap();
+        pipeline.iter().map(|_| self.receive()).collect()
+    }
+
+    fn receive(&mut self) -> Vec<String> {
+        let mut frame = self.0.by_ref().lines().next().expect("the server replies").unwrap();
+        let children = match (&frame[..1], frame[1..].parse::<u64>()) {
+            ("$", Ok(length)) => {
+                self.0.by_ref().take(length + 2).read_to_string(&mut frame).unwrap();
+                0
+            }
+            ("*", Ok(count)) => count,
+            ("%", Ok(count)) => 2 * count,
+            _ => 0,
+        };
+        [frame].into_iter().chain((0..children).flat_map(|_| self.receive())).collect()
+    }
+}
+
+/// Builds `raft-kv`, and returns its path.
+fn build() -> PathBuf {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--profile", "test", "--package", "raft-kv", "--target-dir"]).arg(target);
+    cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    assert!(cargo.status().unwrap().success(), "cannot build the program");
+    target.join("debug/raft-kv")
+}
+
+fn start_redis(directory: &Path, address: SocketAddr) -> Process {
+    let mut command = Command::new("redis-server");
+    command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
+    Process::start(command.args(["--save", "", "--protected-mode", "no"]), directory)
+}
+
+fn start_cluster(program: &Path, directory: &Path, addresses: &[SocketAddr]) -> [Process; 3] {
+    let servers = [1, 2, 3].map(|pid| {
+        let info = json!({"clients": addresses[pid - 1], "folder": format!("data-{pid}")});
+        json!({"mypid": pid, "url": format!("ipc://{}/{pid}", directory.display()), "info": info})
+    });
+    let config = json!({"object": {"total": 3, "Servers": servers}});
+    fs::write(directory.join("config.json"), config.to_string()).unwrap();
+    ["1", "2", "3"].map(|pid| {
+        Process::start(
+            Command::new(program).args(["--pid", pid, "--config", "config.json"]),
+            directory,
+        )
+    })
+}
+
+/// Kills the process when it is dropped.
+struct Process(Child);
+
+impl Process {
+    fn start(command: &mut Command, directory: &Path) -> Self {
+        let child = command.current_dir(directory).stdout(Stdio::null()).spawn();
+        Self(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}

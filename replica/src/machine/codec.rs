@@ -1,0 +1,162 @@
+//! The encoding of the user's types: MessagePack with field names, so that the types can grow.
+
+use std::io::{self, BufWriter, Read, Write};
+
+use bytes::Bytes;
+use postcard::ser_flavors::Flavor;
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+/// The encoding of `()` and `None`.
+pub(super) const NIL: u8 = 0xc0;
+
+/// How deeply commands and responses may nest. Without a limit, one command could overflow the stack of all servers.
+const MAX_DEPTH: usize = 128;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CodecError {
+    #[error(transparent)]
+    Encode(#[from] rmp_serde::encode::Error),
+    #[error(transparent)]
+    Decode(#[from] rmp_serde::decode::Error),
+    #[error("unknown field `{0}`")]
+    UnknownField(String),
+    #[error(
+        "it decodes as another value; `Some(None)` and `Some(())` become `None`, so use an enum of your own"
+    )]
+    Changed,
+}
+
+/// Encodes a command. It is decoded once here, since a command that cannot be decoded stops all servers.
+pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
+    command: &T,
+) -> Result<Bytes, CodecError> {
+    let bytes = rmp_serde::to_vec_named(command)?;
+    // The decoder counts the depth of nested enums only if it does not know their type.
+    decode_response::<IgnoredAny>(&bytes)?;
+    compare(command, &decode_command(&bytes)?)?;
+    Ok(bytes.into())
+}
+
+/// Decodes a command. An unknown field is an error: servers that know it would apply another command.
+pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    let (mut from, mut unknown) = (rmp_serde::Deserializer::from_read_ref(bytes), None);
+    from.set_max_depth(MAX_DEPTH);
+    let command = serde_ignored::deserialize(&mut from, |path| unknown = Some(path.to_string()))?;
+    unknown.map_or(Ok(command), |field| Err(CodecError::UnknownField(field)))
+}
+
+pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
+    response: &T,
+) -> Result<Bytes, CodecError> {
+    let bytes = rmp_serde::to_vec_named(response)?;
+    // Only a nil can silently decode as another value. The proposer notices all other errors.
+    if bytes.contains(&NIL) {
+        compare(response, &decode_response(&bytes)?)?;
+    }
+    Ok(bytes.into())
+}
+
+pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
+    from.set_max_depth(MAX_DEPTH);
+    Ok(T::deserialize(&mut from)?)
+}
+
+pub(super) fn write_state(state: &impl Serialize, file: &mut dyn Write) -> io::Result<()> {
+    // The many tiny writes are faster without dynamic dispatch.
+    let mut file = BufWriter::new(file);
+    rmp_serde::encode::write_named(&mut file, state).map_err(|error| match error {
+        rmp_serde::encode::Error::InvalidValueWrite(error) => error.into(),
+        error => io::Error::other(error),
+    })?;
+    file.flush()
+}
+
+pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
+    rmp_serde::from_read(file).map_err(io::Error::other)
+}
+
+/// Compares two values by their weights in an encoding that marks each `Some`.
+fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
+    let weight = |value| postcard::serialize_with_flavor::<T, _, _>(value, Weight(0));
+    if weight(original) == weight(decoded) { Ok(()) } else { Err(CodecError::Changed) }
+}
+
+/// The size of an encoding, plus the values of its single bytes, such as the mark of a `Some`. Unlike the bytes, this
+/// does not depend on the order of a `HashMap`.
+struct Weight(u64);
+
+impl Flavor for Weight {
+    type Output = u64;
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0 += 1 + u64::from(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0 += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<u64> {
+        Ok(self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Old {
+        Add { key: u8 },
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum New {
+        Nest(Box<New>),
+        Add {
+            key: u8,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            ttl: Option<u8>,
+        },
+    }
+
+    #[test]
+    fn types_can_grow_but_an_unknown_field_of_a_command_is_an_error() {
+        let old = encode_command(&Old::Add { key: 1 }).unwrap();
+        assert_eq!(decode_command::<New>(&old).unwrap(), New::Add { key: 1, ttl: None });
+        let new = |ttl| encode_command(&New::Add { key: 1, ttl }).unwrap();
+        assert_eq!(new(None), old);
+        let error = decode_command::<Old>(&new(Some(5))).unwrap_err();
+        assert!(error.to_string().contains("ttl"), "{error}");
+    }
+
+    #[test]
+    fn values_that_would_change_are_refused() {
+        assert!(matches!(encode_command(&Some(None::<u8>)), Err(CodecError::Changed)));
+        assert!(matches!(encode_response(&Some(())), Err(CodecError::Changed)));
+        let map: HashMap<u8, Option<u128>> = (0..50).map(|key| (key, None)).collect();
+        assert!(encode_command(&map).is_ok() && encode_response(&map).is_ok());
+    }
+
+    #[test]
+    fn types_with_a_compact_form_survive() {
+        encode_command(&std::net::IpAddr::from([127, 0, 0, 1])).unwrap();
+    }
+
+    #[test]
+    fn a_command_that_could_overflow_the_stack_is_refused() {
+        let nest = |depth| {
+            (0..depth).fold(New::Add { key: 1, ttl: None }, |inner, _| New::Nest(inner.into()))
+        };
+        assert!(encode_command(&nest(30)).is_ok());
+        assert!(encode_command(&nest(MAX_DEPTH)).is_err());
+    }
+}

@@ -1,0 +1,51 @@
+//! Passes each event to all subscribers.
+
+use std::mem::discriminant;
+
+use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
+use parking_lot::Mutex;
+
+use crate::event::Event;
+
+/// How many events wait for one subscriber. It misses further ones.
+const CAPACITY: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Events(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    subscribers: Vec<Sender<Event>>,
+    /// The events that still describe the server. A new subscriber gets them first.
+    current: Vec<Event>,
+    is_closed: bool,
+}
+
+impl Events {
+    pub(crate) fn subscribe(&self) -> Receiver<Event> {
+        let ((sender, receiver), mut state) = (bounded(CAPACITY), self.0.lock());
+        if !state.is_closed && state.current.iter().all(|event| offer(&sender, event)) {
+            state.subscribers.push(sender);
+        }
+        receiver
+    }
+
+    pub(super) fn publish(&self, event: Event) {
+        let mut state = self.0.lock();
+        state.subscribers.retain(|subscriber| offer(subscriber, &event));
+        if let Event::Leader(_) | Event::Members(_) | Event::Damaged(_) = event {
+            state.current.retain(|earlier| discriminant(earlier) != discriminant(&event));
+            state.current.push(event);
+        }
+    }
+
+    /// Ends all channels.
+    pub(super) fn close(&self) {
+        *self.0.lock() = State { is_closed: true, ..State::default() };
+    }
+}
+
+/// Sends an event if there is room. Returns whether the subscriber still exists.
+fn offer(subscriber: &Sender<Event>, event: &Event) -> bool {
+    !matches!(subscriber.try_send(event.clone()), Err(TrySendError::Disconnected(_)))
+}

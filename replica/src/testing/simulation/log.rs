@@ -1,0 +1,157 @@
+//! Generates and reduces the logs of a simulation.
+
+use std::fmt::{self, Debug};
+use std::iter::successors;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+use fastrand::Rng;
+
+use super::failure::{Check, Finding};
+use crate::entry::EncodedCommand;
+use crate::machine::{Entry, StateMachine, encode_command};
+use crate::testing::server::EPOCH;
+
+/// Each log has one of these limits for the time between two entries, in milliseconds.
+const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
+
+/// The log does not jump to a deadline that is further away.
+const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
+
+/// A client repeats a command within this time, and within this many entries.
+const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
+
+/// An entry of the log. It stays the same when others are removed.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    index: u64,
+    /// The time since the start of the log.
+    pub elapsed: Duration,
+    seed: u64,
+    pub version: u32,
+    pub request: Option<Rc<Request>>,
+}
+
+/// A command. Its repetitions share it.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub id: usize,
+    pub command: EncodedCommand,
+    text: String,
+    may_repeat: bool,
+}
+
+impl Step {
+    /// Returns the entry for a log that begins at `start`.
+    pub(super) fn entry(&self, start: SystemTime) -> Entry {
+        Entry {
+            index: self.index,
+            time: start + self.elapsed,
+            seed: self.seed,
+            version: self.version,
+        }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.request.as_ref().map_or("(time passes)", |request| &request.text);
+        write!(f, "{:11.3}s  {text}", self.elapsed.as_secs_f64())
+    }
+}
+
+/// Returns the time at which each log begins.
+pub(super) fn start() -> SystemTime {
+    SystemTime::UNIX_EPOCH + EPOCH
+}
+
+/// Returns the log without each of its halves, then without each quarter, down to single entries.
+pub(super) fn reductions(log: &[Step]) -> impl Iterator<Item = Vec<Step>> {
+    let sizes = successors(Some(log.len() / 2), |size| Some(size / 2)).take_while(|size| *size > 0);
+    sizes.flat_map(move |size| {
+        let starts = (0..log.len() - size).step_by(size);
+        starts.map(move |start| [&log[..start], &log[start + size..]].concat())
+    })
+}
+
+pub(super) struct Generator {
+    random: Rng,
+    pace: u64,
+    /// An old server refuses new commands until the log has this length.
+    upgraded_at: usize,
+    last: Step,
+}
+
+impl Generator {
+    pub(super) fn new(seed: u64, version: u32, entries: usize) -> Self {
+        let mut random = Rng::with_seed(seed);
+        Self {
+            pace: PACES[random.usize(..PACES.len())],
+            upgraded_at: random.usize(..=entries),
+            last: Step { index: 0, elapsed: Duration::ZERO, seed, version, request: None },
+            random,
+        }
+    }
+
+    /// Returns the entry after a log, which has led to this state.
+    pub(super) fn next<M: StateMachine<Command: Debug>>(
+        &mut self,
+        log: &[Step],
+        state: &M,
+        command: &dyn Fn(&M, &mut Rng) -> M::Command,
+        may_repeat: fn(&M::Command) -> bool,
+    ) -> Result<Step, Finding> {
+        let elapsed = self.last.elapsed + self.pause(state.deadline());
+        let request = match (self.random.u8(..10), self.repetition(log, elapsed)) {
+            (0, _) => None,
+            (1 | 2, Some(request)) => Some(request),
+            _ => Some(request::<M>(log.len(), &command(state, &mut self.random), may_repeat)?),
+        };
+        let Step { index, version, .. } = self.last;
+        let request =
+            request.filter(|it| it.command.version <= version || log.len() >= self.upgraded_at);
+        self.last = Step {
+            index: index + self.random.u64(1..=3),
+            elapsed,
+            seed: self.random.u64(..),
+            version: request.as_ref().map_or(version, |it| it.command.version.max(version)),
+            request,
+        };
+        Ok(self.last.clone())
+    }
+
+    fn pause(&mut self, deadline: Option<SystemTime>) -> Duration {
+        let until_deadline = deadline.map(|time| time.duration_since(start() + self.last.elapsed));
+        match (self.random.u8(..16), until_deadline) {
+            (0, Some(Ok(left))) if left < MAX_JUMP => left,
+            (1..=4, _) => Duration::ZERO,
+            _ => Duration::from_millis(self.random.u64(..self.pace)),
+        }
+    }
+
+    fn repetition(&mut self, log: &[Step], now: Duration) -> Option<Rc<Request>> {
+        let (time, entries) = REPEAT_WITHIN;
+        let id = log.len().checked_sub(self.random.usize(1..=entries))?;
+        let is_recent = now - log[id].elapsed <= time;
+        log[id]
+            .request
+            .clone()
+            .filter(|request| is_recent && request.id == id && request.may_repeat)
+    }
+}
+
+fn request<M: StateMachine<Command: Debug>>(
+    id: usize,
+    command: &M::Command,
+    may_repeat: fn(&M::Command) -> bool,
+) -> Result<Rc<Request>, Finding> {
+    let (text, may_repeat) = (format!("{command:?}"), may_repeat(command));
+    let command = encode_command::<M>(command)
+        .map_err(|error| Check::Encoding.failed(format!("{text}: {error}")))?;
+    if command.version > M::VERSION {
+        return Err(
+            Check::RequiredVersion.failed(format!("{text} requires version {}", command.version))
+        );
+    }
+    Ok(Rc::new(Request { id, command, text, may_repeat }))
+}

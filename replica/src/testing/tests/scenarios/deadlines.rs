@@ -1,0 +1,166 @@
+//! The deadlines of a state machine are handled on time, once, and at the same entry everywhere.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::machine::{Entry, StateMachine};
+use crate::testing::Cluster;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Alarms {
+    times: BTreeSet<SystemTime>,
+    /// The index of each call of `on_deadline`, and how late it was.
+    calls: Vec<(u64, Duration)>,
+    /// `on_deadline` forgets to remove the alarms.
+    is_stuck: bool,
+}
+
+impl StateMachine for Alarms {
+    /// The delays of new alarms, in milliseconds.
+    type Command = Vec<u64>;
+    /// How often `on_deadline` was called before.
+    type Response = usize;
+
+    fn apply(&mut self, delays: Vec<u64>, entry: &Entry) -> usize {
+        self.times.extend(delays.into_iter().map(|delay| entry.time + millis(delay)));
+        self.calls.len()
+    }
+
+    fn deadline(&self) -> Option<SystemTime> {
+        self.times.first().copied()
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) {
+        self.calls
+            .push((entry.index, entry.time.duration_since(self.deadline().unwrap()).unwrap()));
+        self.times.retain(|time| self.is_stuck || *time > entry.time);
+    }
+}
+
+/// Returns an idle cluster that server 1 leads.
+fn cluster(servers: u32) -> Cluster<Alarms> {
+    let mut cluster = Cluster::with_settings(servers, 1, small_log(), Alarms::default);
+    cluster.run(seconds(1));
+    assert_eq!(cluster.leader(), Some(ONE));
+    cluster
+}
+
+fn set(cluster: &mut Cluster<Alarms>, server: Pid, delays: impl IntoIterator<Item = u64>) {
+    let ticket = cluster.propose(server, delays.into_iter().collect());
+    cluster.wait(ticket).unwrap();
+}
+
+/// Returns how often `on_deadline` was called. Checks that the servers agree, and that no call was too late.
+#[track_caller]
+fn calls(cluster: &Cluster<Alarms>, servers: &[Pid], max_delay: Duration) -> usize {
+    let of = |pid| cluster.read_local(pid, |alarms| alarms.calls.clone()).unwrap();
+    let calls = of(servers[0]);
+    servers.iter().for_each(|pid| assert_eq!(of(*pid), calls));
+    assert!(calls.iter().all(|(_, delay)| *delay <= max_delay), "{calls:?}");
+    calls.len()
+}
+
+#[test]
+fn an_idle_leader_appends_an_entry_on_time() {
+    for servers in [1, 3] {
+        let mut cluster = cluster(servers);
+        set(&mut cluster, ONE, [10, 45, 333, 30_017]);
+        cluster.run(seconds(31));
+        assert_eq!(calls(&cluster, &cluster.pids(), millis(1)), 4);
+    }
+}
+
+#[test]
+fn a_cluster_writes_one_entry_for_a_deadline_and_nothing_else() {
+    let mut cluster = cluster(3);
+    set(&mut cluster, ONE, [60_000]);
+    cluster.run(seconds(5));
+    let changes = |it: &Cluster<Alarms>| [ONE, TWO, THREE].map(|pid| it.disk(pid).changes());
+    let (before, committed) = (changes(&cluster), cluster.committed(ONE));
+    cluster.run(seconds(54));
+    assert_eq!(changes(&cluster), before);
+    // The entry is under way for several pauses and reminders.
+    cluster.pids().into_iter().for_each(|pid| cluster.server(pid).apply_delay = millis(400));
+    cluster.run(seconds(60));
+    assert_eq!(cluster.committed(ONE), committed + 1);
+}
+
+#[test]
+fn a_deadline_is_checked_before_each_entry_of_a_batch() {
+    let mut cluster = cluster(3);
+    let tickets = [(); 3].map(|()| cluster.propose(TWO, vec![0]));
+    assert_eq!(tickets.map(|ticket| cluster.wait(ticket).unwrap()), [0, 1, 2]);
+}
+
+#[test]
+fn a_new_leader_takes_over_the_deadlines() {
+    let mut cluster = cluster(3);
+    set(&mut cluster, ONE, [50, 5_000]);
+    cluster.kill(ONE);
+    cluster.run(seconds(6));
+    assert_eq!(calls(&cluster, &[TWO, THREE], seconds(1)), 2);
+}
+
+#[test]
+fn a_deadline_survives_in_a_snapshot() {
+    let mut cluster = cluster(3);
+    cluster.kill(THREE);
+    set(&mut cluster, ONE, [20_000]);
+    (0..200).for_each(|_| set(&mut cluster, ONE, []));
+    cluster.start(THREE);
+    cluster.run(seconds(5));
+    assert!(cluster.events(THREE).iter().any(|event| matches!(event, Event::SnapshotReceived(_))));
+    cluster.transfer_leadership(THREE, THREE);
+    cluster.run(seconds(20));
+    assert_eq!((cluster.leader(), calls(&cluster, &cluster.pids(), millis(1))), (Some(THREE), 1));
+}
+
+#[test]
+fn the_deadlines_of_an_outage_are_handled_in_one_call() {
+    let mut cluster = cluster(3);
+    set(&mut cluster, ONE, [10_000, 20_000]);
+    cluster.pids().into_iter().for_each(|pid| cluster.cut_power(pid));
+    cluster.run(seconds(60));
+    cluster.pids().into_iter().for_each(|pid| cluster.start(pid));
+    cluster.run(seconds(3));
+    assert_eq!(calls(&cluster, &cluster.pids(), seconds(53)), 1);
+}
+
+#[test]
+fn followers_remind_a_leader_whose_state_machine_hangs() {
+    let mut cluster = cluster(3);
+    cluster.server(ONE).apply_delay = FOREVER;
+    set(&mut cluster, TWO, [100, 5_000]);
+    cluster.run(seconds(6));
+    assert_eq!((cluster.leader(), calls(&cluster, &[TWO, THREE], millis(250))), (Some(ONE), 2));
+}
+
+#[test]
+fn dense_deadlines_share_their_entries() {
+    let mut cluster = cluster(3);
+    set(&mut cluster, ONE, 0..1_000);
+    cluster.run(seconds(2));
+    assert!((45..=52).contains(&calls(&cluster, &cluster.pids(), millis(21))));
+}
+
+#[test]
+fn a_deadline_that_stays_due_causes_entries_at_a_bounded_rate() {
+    let mut cluster = Cluster::new(3, 1, || Alarms { is_stuck: true, ..Alarms::default() });
+    set(&mut cluster, TWO, [0]);
+    cluster.run(seconds(10));
+    assert!((400..=505).contains(&calls(&cluster, &[ONE], FOREVER)));
+}
+
+#[test]
+fn followers_learn_of_a_commit_without_waiting_for_a_heartbeat() {
+    let mut cluster = Scenario::new(3);
+    for (count, server) in (1..20).zip([ONE, TWO].into_iter().cycle()) {
+        cluster.write(server, [0]);
+        cluster.run(millis(5));
+        assert_eq!(cluster.count(THREE), count);
+        cluster.run(millis(30));
+    }
+}

@@ -1,0 +1,245 @@
+//! Rolling upgrades and rollbacks.
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::machine::{Entry, StateMachine, TooOld};
+use crate::replica::ProposeError;
+use crate::testing::{Cluster, Ticket};
+
+const ALL: [Pid; 3] = [ONE, TWO, THREE];
+const TOO_OLD: Exit = Exit::Stopped(Stop::TooOld(TooOld { cluster: 2, program: 1 }));
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Old {
+    jobs: Vec<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum OldCommand {
+    Add { job: u64 },
+}
+
+impl StateMachine for Old {
+    type Command = OldCommand;
+    /// The version of the cluster.
+    type Response = u32;
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, OldCommand::Add { job }: OldCommand, entry: &Entry) -> u32 {
+        self.jobs.push(job);
+        entry.version
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct New {
+    #[serde(default)]
+    cancelled: u64,
+    /// The old version cannot restore a cancelled job.
+    jobs: Vec<Option<u64>>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum NewCommand {
+    Cancel,
+    /// This variant and the field `note` lack their `required_version`.
+    Undeclared,
+    Add {
+        job: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    },
+}
+
+impl StateMachine for New {
+    type Command = NewCommand;
+    type Response = u32;
+    const VERSION: u32 = 2;
+
+    fn apply(&mut self, command: NewCommand, entry: &Entry) -> u32 {
+        match command {
+            NewCommand::Add { job, .. } => self.jobs.push(Some(job)),
+            NewCommand::Cancel => (self.jobs[0], self.cancelled) = (None, self.cancelled + 1),
+            NewCommand::Undeclared => {}
+        }
+        entry.version
+    }
+
+    fn required_version(command: &NewCommand) -> u32 {
+        if matches!(command, NewCommand::Cancel) { 2 } else { 0 }
+    }
+}
+
+/// Returns a cluster with job 0, which these servers have bootstrapped with the old program.
+fn cluster(old: &[Pid]) -> Cluster<New> {
+    let mut cluster = Cluster::with_settings(3, 1, small_log(), New::default);
+    old.iter().for_each(|pid| cluster.deploy(*pid, Old::default));
+    assert!(run(&mut cluster, add(0)).is_ok());
+    cluster.run(seconds(1));
+    cluster
+}
+
+fn add(job: u64) -> NewCommand {
+    NewCommand::Add { job, note: None }
+}
+
+/// Returns the version of the cluster, or the servers that are not upgraded.
+fn outcome(cluster: &mut Cluster<New>, ticket: Ticket) -> Result<u32, Vec<Pid>> {
+    cluster.wait(ticket).ok_or_else(|| match cluster.error(ticket) {
+        Some(ProposeError::NotUpgraded(pids)) => pids,
+        other => panic!("{other:?}: {cluster:#?}"),
+    })
+}
+
+fn run(cluster: &mut Cluster<New>, command: NewCommand) -> Result<u32, Vec<Pid>> {
+    let ticket = cluster.propose(ONE, command);
+    outcome(cluster, ticket)
+}
+
+fn deploy<V: StateMachine + Default>(cluster: &mut Cluster<New>, server: Pid) {
+    cluster.deploy(server, V::default);
+    cluster.run(seconds(3));
+}
+
+/// Adds so many jobs that snapshots replace all earlier entries.
+fn compact(cluster: &mut Cluster<New>) {
+    (1..200).for_each(|job| assert!(run(cluster, add(job)).is_ok()));
+}
+
+#[test]
+fn a_new_cluster_has_the_lowest_version_of_its_servers() {
+    for (old, version) in [(&[][..], 2), (&[ONE], 1), (&[THREE], 1)] {
+        assert_eq!(run(&mut cluster(old), add(1)), Ok(version), "{old:?}");
+    }
+}
+
+#[test]
+fn the_version_rises_with_the_first_new_command_after_the_last_upgrade() {
+    let mut cluster = cluster(&[TWO, THREE]);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![TWO, THREE]));
+    deploy::<New>(&mut cluster, TWO);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![THREE]));
+    deploy::<New>(&mut cluster, THREE);
+    let versions = [add(1), NewCommand::Cancel, add(2)].map(|command| run(&mut cluster, command));
+    assert_eq!(versions, [Ok(1), Ok(2), Ok(2)]);
+    assert_eq!(ALL.map(|pid| cluster.read(pid, |new| new.cancelled)), [Some(1); 3]);
+}
+
+#[test]
+fn an_old_server_that_is_down_blocks_the_rise_until_its_removal() {
+    let mut cluster = cluster(&[THREE]);
+    cluster.kill(THREE);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![THREE]));
+    let call = cluster.reconfigure(ONE, [ONE, TWO]);
+    assert_eq!(cluster.wait_for_result(call), Some(Ok(())));
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+}
+
+#[test]
+fn a_member_without_a_session_blocks_the_rise() {
+    let mut cluster = cluster(&[THREE]);
+    deploy::<New>(&mut cluster, THREE);
+    cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
+    cluster.install(FOUR, file([ONE, TWO, THREE, FOUR]));
+    cluster.start(FOUR);
+    assert!(
+        cluster.run_until(seconds(10), |it| it.raft(ONE).unwrap().log().membership().members.len()
+            == 4)
+    );
+    cluster.kill(FOUR);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![FOUR]));
+    deploy::<New>(&mut cluster, FOUR);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+}
+
+#[test]
+fn a_snapshot_of_an_old_leader_delivers_a_refusal() {
+    let mut cluster = cluster(&[ONE]);
+    let ticket = cluster.propose(THREE, NewCommand::Cancel);
+    // The command is on its way to the leader.
+    cluster.run(Duration::from_micros(50));
+    [ONE, TWO].into_iter().for_each(|pid| cluster.cut(pid, THREE));
+    cluster.run(seconds(40));
+    compact(&mut cluster);
+    // From now on, the command would pass.
+    deploy::<New>(&mut cluster, ONE);
+    cluster.repair();
+    assert_eq!(outcome(&mut cluster, ticket), Err(vec![ONE]));
+    assert!(cluster.events(THREE).iter().any(|event| matches!(event, Event::SnapshotReceived(_))));
+}
+
+#[test]
+fn a_rolling_upgrade_and_a_rollback_under_load_lose_nothing() {
+    let (mut cluster, mut tickets) = (cluster(&ALL), Vec::new());
+    for (step, server) in ALL.repeat(3).into_iter().enumerate() {
+        match step / 3 {
+            1 => cluster.deploy(server, Old::default),
+            _ => cluster.deploy(server, New::default),
+        }
+        for pid in ALL.repeat(50) {
+            cluster.run(millis(10));
+            tickets.push(cluster.propose(pid, add(tickets.len() as u64 + 1)));
+        }
+    }
+    cluster.run(seconds(10));
+    let jobs = ALL.map(|pid| cluster.read(pid, |new| new.jobs.clone()).unwrap());
+    assert!(jobs.iter().all(|other| *other == jobs[0]));
+    let answered = (1..).zip(&tickets).filter(|(_, ticket)| cluster.response(**ticket) == Some(1));
+    let counts: Vec<_> =
+        answered.map(|(job, _)| jobs[0].iter().filter(|it| **it == Some(job)).count()).collect();
+    assert!(counts.len() > tickets.len() - 10 && counts.iter().all(|count| *count == 1));
+    assert_eq!(ALL.map(|pid| cluster.status(pid).unwrap().diverged.len()), [0; 3]);
+}
+
+#[test]
+fn a_rollback_blocks_the_rise_again() {
+    let mut cluster = cluster(&[THREE]);
+    deploy::<New>(&mut cluster, THREE);
+    deploy::<Old>(&mut cluster, TWO);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![TWO]));
+    cluster.run(seconds(1));
+    assert_eq!(cluster.read_local_as(TWO, |old: &Old| old.jobs.clone()), Some(vec![0]));
+}
+
+/// Two servers have the rise on their disks. The third one gets it from the leader. It is in an entry or in a snapshot.
+#[test]
+fn a_late_rollback_is_refused_and_undoes_nothing() {
+    for is_compacted in [false, true] {
+        let mut cluster = cluster(&[THREE]);
+        deploy::<New>(&mut cluster, THREE);
+        cluster.kill(THREE);
+        assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+        if is_compacted {
+            compact(&mut cluster);
+        }
+        ALL.into_iter().for_each(|pid| cluster.deploy(pid, Old::default));
+        cluster.run(millis(1));
+        assert_eq!(ALL.map(|pid| cluster.exit(pid)), [Some(&TOO_OLD), Some(&TOO_OLD), None]);
+        [ONE, TWO].into_iter().for_each(|pid| deploy::<New>(&mut cluster, pid));
+        assert_eq!(cluster.exit(THREE), Some(&TOO_OLD));
+        deploy::<New>(&mut cluster, THREE);
+        assert_eq!(ALL.map(|pid| cluster.read(pid, |new| new.cancelled)), [Some(1); 3]);
+    }
+}
+
+#[test]
+fn an_unknown_command_or_field_stops_a_server_and_is_never_skipped() {
+    for command in [NewCommand::Undeclared, NewCommand::Add { job: 1, note: Some(7) }] {
+        let mut cluster = cluster(&[THREE]);
+        cluster.expects_machine_failures = true;
+        assert_eq!(run(&mut cluster, command), Ok(1));
+        for _ in 0..2 {
+            deploy::<Old>(&mut cluster, THREE);
+            let exit = cluster.exit(THREE);
+            assert!(
+                matches!(exit, Some(Exit::MachineFailed(it)) if it.contains("cannot be decoded"))
+            );
+        }
+        deploy::<New>(&mut cluster, THREE);
+        assert_eq!(
+            cluster.read(THREE, |new| new.jobs.len()),
+            cluster.read(ONE, |new| new.jobs.len())
+        );
+    }
+}

@@ -1,0 +1,31 @@
+//! Gives the state machine deadlines. The journal checks that all copies handle them at the right entry.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use raft_cluster::Pid;
+
+use super::{Journals, Site};
+use crate::testing::tests::journal::{self, Command};
+
+pub(super) fn set(cluster: &mut Journals, random: &mut Rng) {
+    if let Some(server) = random.choice(cluster.running().collect::<Vec<_>>()) {
+        let delay = Duration::from_millis(random.u64(..1_000) >> random.u8(..10));
+        cluster.propose(server, Command::SetAlarm(delay));
+    }
+}
+
+/// Checks that an alarm rings in the recovered cluster, although no command follows it.
+pub(super) fn await_ring(site: &mut Site, victim: Option<Pid>) {
+    let (membership, cluster) = (site.membership().unwrap(), &mut site.cluster);
+    let is_healthy = |pid: &Pid| membership.target.contains_key(pid) && Some(*pid) != victim;
+    let server = cluster.running().find(is_healthy).unwrap();
+    let ticket = cluster.propose(server, Command::SetAlarm(cluster.settings.election_timeouts(4)));
+    let has_ended = cluster.run_until(cluster.settings.election_timeouts(200), |cluster| {
+        // A late change may remove the server.
+        !cluster.can_answer(ticket)
+            || cluster.outcome(ticket).is_some()
+                && journal::read(cluster, server, |it| it.alarm.is_none())
+    });
+    assert!(has_ended, "the alarm of server {server} does not ring");
+}

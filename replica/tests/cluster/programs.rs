@@ -1,0 +1,93 @@
+//! The types, deadlines and versions of a program reach the server.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use raft_replica::{Entry, Pid, ProposeError, StartError, StateMachine};
+use serde::{Deserialize, Serialize};
+
+use crate::directories::contents;
+use crate::harness::{Cluster, TIMEOUT};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Alarm<const VERSION: u32>(Option<SystemTime>);
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    /// `Some(None)` does not survive encoding.
+    Set(Option<Option<Duration>>),
+    /// Came with version 1.
+    Cancel,
+}
+
+impl<const VERSION: u32> StateMachine for Alarm<VERSION> {
+    type Command = Command;
+    /// Whether an alarm was replaced. `Some(())` does not survive encoding.
+    type Response = Option<()>;
+    const VERSION: u32 = VERSION;
+
+    fn apply(&mut self, command: Command, entry: &Entry) -> Option<()> {
+        match command {
+            Command::Set(delay) => self.0.replace(entry.time + delay??).map(drop),
+            Command::Cancel => self.0.take().map(drop),
+        }
+    }
+
+    fn required_version(command: &Command) -> u32 {
+        matches!(command, Command::Cancel).into()
+    }
+
+    fn deadline(&self) -> Option<SystemTime> {
+        self.0
+    }
+
+    fn on_deadline(&mut self, _: &Entry) {
+        self.0 = None;
+    }
+}
+
+#[test]
+fn values_that_do_not_survive_encoding_are_errors() {
+    let cluster = Cluster::new(1);
+    let server = cluster.builder(1).start(Alarm::<1>(None)).unwrap();
+    assert!(matches!(
+        server.propose(Command::Set(Some(None))),
+        Err(ProposeError::InvalidCommand(_))
+    ));
+    server.propose(Command::Set(Some(Some(TIMEOUT)))).unwrap();
+    assert!(matches!(server.propose(Command::Cancel), Err(ProposeError::InvalidResponse(_))));
+    assert_eq!(server.read(|alarm| alarm.0), Ok(None));
+}
+
+#[test]
+fn a_deadline_wakes_a_waiter() {
+    let cluster = Cluster::new(2);
+    let [one, two] = [1, 2].map(|pid| cluster.builder(pid).start(Alarm::<0>(None)).unwrap());
+    one.propose(Command::Set(Some(Some(Duration::from_millis(200))))).unwrap();
+    two.wait_for(TIMEOUT, |alarm| alarm.0.is_none().then_some(())).unwrap();
+}
+
+#[test]
+fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
+    let cluster = Cluster::new(2);
+    let start_old = || cluster.builder(2).start(Alarm::<0>(None));
+    let start_new = |pid| cluster.builder(pid).start(Alarm::<1>(None)).unwrap();
+    let (one, two) = (start_new(1), start_old().unwrap());
+    let refused = one.propose(Command::Cancel);
+    assert!(matches!(refused, Err(ProposeError::NotUpgraded(pids)) if pids == [Pid::new(2)]));
+    drop(two);
+    start_new(2).propose(Command::Cancel).unwrap();
+    let before = data(&cluster.data(2));
+    let Err(StartError::Incompatible { reason }) = start_old() else { panic!("it has started") };
+    assert!(reason.contains("start a program of version 1 or later"), "{reason}");
+    assert!(data(&cluster.data(2)) == before);
+    start_new(2).propose(Command::Cancel).unwrap();
+}
+
+/// Returns the files without the notes and the empty spare segment. Opening a directory renews these.
+fn data(directory: &Path) -> Vec<Vec<u8>> {
+    let files = contents(directory)
+        .into_iter()
+        .filter(|(path, _)| !path.to_string_lossy().ends_with("notes"));
+    files.map(|(_, bytes)| bytes).filter(|bytes| bytes.iter().any(|byte| *byte != 0)).collect()
+}

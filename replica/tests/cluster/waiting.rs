@@ -1,0 +1,157 @@
+//! Threads and tasks wait for states, responses and events.
+
+use std::error::Error;
+use std::fmt::Debug;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+use std::{fs, thread};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use raft_replica::{Event, Pending, Pid, ProposeError, ReadError, Replica};
+
+use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_status};
+
+/// Lets a thread wait for a sum, without a timeout. Returns once it has looked in vain.
+fn wait_for_sum(server: &Arc<Replica<Sum>>, least: u64) -> Receiver<Result<u64, ReadError>> {
+    let (server, (looked, looks), (done, result)) = (Arc::clone(server), unbounded(), unbounded());
+    let mut looked = Some(looked);
+    let find = move |sum: &Sum| {
+        looked.take().inspect(|looked| looked.send(sum.0).unwrap());
+        (sum.0 >= least).then_some(sum.0)
+    };
+    thread::spawn(move || done.send(server.wait_for(Duration::MAX, find)));
+    assert!(looks.recv_timeout(TIMEOUT).unwrap() < least);
+    result
+}
+
+#[test]
+fn waiters_on_all_servers_see_a_change() {
+    let cluster = Cluster::new(3);
+    let servers: Vec<_> = cluster.start_all().into_iter().map(Arc::new).collect();
+    let waiters: Vec<_> =
+        servers.iter().cycle().take(6).map(|server| wait_for_sum(server, 2)).collect();
+    servers[0].propose(vec![1]).unwrap();
+    servers[0].propose(vec![1]).unwrap();
+    for waiter in waiters {
+        assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Ok(2)));
+    }
+}
+
+#[test]
+fn a_wait_ends_at_its_timeout_or_when_the_server_stops() {
+    let cluster = Cluster::new(1);
+    let server = Arc::new(cluster.start(1).unwrap());
+    let waiter = wait_for_sum(&server, 1);
+    assert_eq!(
+        server.wait_for(Duration::from_millis(50), |_| None::<()>),
+        Err(ReadError::TimedOut)
+    );
+    server.shutdown();
+    assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Err(ReadError::Stopped)));
+}
+
+#[test]
+fn a_wait_never_sees_a_stale_state() {
+    let cluster = Cluster::new(2);
+    cluster.start_all()[0].propose(vec![5]).unwrap();
+    assert_eq!(cluster.start_all()[1].wait_for(TIMEOUT, |sum| Some(sum.0)), Ok(5));
+}
+
+#[test]
+fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
+    let cluster = Cluster::new(3);
+    let start = |pid| cluster.builder(pid).snapshot_after(1_000).start(Sum::default()).unwrap();
+    let [one, two, three] = [1, 2, 3].map(start).map(Arc::new);
+    let (waiter, events) = (wait_for_sum(&three, 200), three.events());
+    two.read(|_| ()).unwrap();
+    drop((one, two));
+    // Two servers continue at sockets that the third one does not know, and cannot reach it either.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let (socket, hidden) =
+        (cluster.directory.path().join("3.socket"), elsewhere.path().join("hidden"));
+    fs::rename(&socket, &hidden).unwrap();
+    let moved = config(elsewhere.path(), 1..=3);
+    let majority = [1, 2].map(|pid| {
+        let builder = Replica::builder(&moved, Pid::new(pid), cluster.data(pid));
+        builder.timeout(TIMEOUT).snapshot_after(1_000).start(Sum::default()).unwrap()
+    });
+    majority[0].propose(vec![200; 1_000]).unwrap();
+    for server in &majority {
+        wait_for_status(server, |status| status.snapshot > 0);
+    }
+    drop(majority);
+    fs::rename(hidden, socket).unwrap();
+    let _majority = [1, 2].map(start);
+    assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Ok(200)));
+    wait_for_event(&events, |event| matches!(event, Event::SnapshotReceived(_)));
+}
+
+struct Notify(Sender<()>);
+
+impl Wake for Notify {
+    fn wake(self: Arc<Self>) {
+        self.0.send(()).unwrap();
+    }
+}
+
+/// Polls a future before `unblock`, and once more after its waker was called.
+fn complete<F: Future, G>(future: F, unblock: impl FnOnce() -> G) -> F::Output {
+    let ((notify, woken), mut future) = (unbounded(), pin!(future));
+    let waker = Waker::from(Arc::new(Notify(notify)));
+    // A task can move to another waker.
+    for waker in [Waker::noop(), &waker] {
+        assert!(future.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
+    }
+    let _guard = unblock();
+    woken.recv_timeout(TIMEOUT).unwrap();
+    let Poll::Ready(output) = future.poll(&mut Context::from_waker(&waker)) else {
+        panic!("the task was woken in vain")
+    };
+    output
+}
+
+#[test]
+fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
+    let cluster = Cluster::new(2);
+    let start = |pid| cluster.start(pid).unwrap();
+    let one = start(1);
+    assert_eq!(complete(one.submit(vec![5]).unwrap(), || start(2)).unwrap(), 5);
+    drop(one);
+    let two = start(2);
+    complete(two.barrier(), || start(1)).unwrap();
+    assert_eq!(two.read_local(|sum| sum.0), 5);
+    let result = complete(two.submit(vec![1]).unwrap(), || two.shutdown());
+    assert!(matches!(result, Err(ProposeError::Stopped)));
+    assert!(matches!(two.barrier().wait(TIMEOUT), Err(ProposeError::Stopped)));
+}
+
+#[test]
+fn each_subscriber_gets_all_events_until_the_server_stops() {
+    let cluster = Cluster::new(1);
+    let server = cluster.builder(1).snapshot_after(1_000).start(Sum::default()).unwrap();
+    server.read(|_| ()).unwrap();
+    let subscribers = [server.events(), server.events()];
+    server.propose(vec![1; 1_000]).unwrap();
+    for events in &subscribers {
+        wait_for_event(events, |event| *event == Event::Leader(Some(Pid::new(1))));
+        wait_for_event(events, |event| matches!(event, Event::Snapshot(_)));
+    }
+    server.shutdown();
+    for events in subscribers.into_iter().chain([server.events()]) {
+        events.try_iter().for_each(drop);
+        assert_eq!(events.recv_timeout(TIMEOUT), Err(RecvTimeoutError::Disconnected));
+    }
+}
+
+/// Pending responses and errors can cross threads, even if the response itself cannot.
+const _: fn() = || {
+    struct Opaque;
+    fn is_shareable<T: Send + Sync + Debug + Unpin>() {}
+    fn works_with_question_mark<E: Into<Box<dyn Error + Send + Sync>>>() {}
+    is_shareable::<Pending<Rc<Opaque>>>();
+    is_shareable::<Replica<Sum>>();
+    works_with_question_mark::<ProposeError<Rc<Opaque>>>();
+};
