@@ -4,6 +4,7 @@ use super::candidate::Candidate;
 use super::follower::Follower;
 use super::leader::Leader;
 use super::message::{Body, VoteKind};
+use super::node::Node;
 use super::{Raft, Role};
 use crate::entry::{HardState, Payload, Timestamp};
 use crate::id::{LogId, MemberId};
@@ -39,6 +40,9 @@ impl Raft {
     }
 
     /// Asks the voters for their votes. The requests leave while the disk writes the candidate's own vote.
+    ///
+    /// They wait for that write if they name an entry that is not durable. After a crash, the candidate could otherwise
+    /// begin the same term without that entry, and count the votes that it got for the longer log.
     pub(super) fn campaign(&mut self, kind: VoteKind) {
         let (id, membership) = (self.id(), self.log().membership().clone());
         if !membership.members.contains_key(&id) && !self.may_be_voter() {
@@ -58,8 +62,11 @@ impl Raft {
         };
         candidate.begin(kind, id);
         self.role = Role::Candidate(candidate);
+        let last = self.log().last();
+        let must_wait = kind != VoteKind::PreVote && self.durable() < last.index;
+        let send = if must_wait { Node::send_after_write } else { Node::send };
         for voter in membership.voters().filter(|&voter| voter != id) {
-            self.node.send(voter, Body::RequestVote { kind, last: self.log().last() });
+            send(&mut self.node, voter, Body::RequestVote { kind, last });
         }
         self.tally_votes();
     }

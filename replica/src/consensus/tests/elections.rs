@@ -66,6 +66,28 @@ fn a_leader_that_forgets_its_term_does_not_lead_it_again() {
 }
 
 #[test]
+fn a_candidate_that_forgets_entries_does_not_keep_the_votes_for_them() {
+    let mut cluster = Cluster::new(5);
+    cluster.isolate(&[4, 5]);
+    cluster.server(3).hangs = true;
+    let index = cluster.propose(1).unwrap();
+    cluster.settle();
+    // Server 3 has the entry only in memory when it asks server 2 for its vote.
+    cluster.heal();
+    cluster.isolate(&[2, 3]);
+    cluster.elect(3);
+    cluster.crash(3);
+    cluster.server(3).hangs = false;
+    cluster.isolate(&[5]);
+    cluster.pass(SECOND / 4);
+    assert_eq!(cluster.at(1).commit(), index);
+    cluster.heal();
+    cluster.start(3);
+    cluster.elect(3);
+    assert!(!cluster.at(3).is_leader());
+}
+
+#[test]
 fn a_server_that_misses_the_leader_does_not_unseat_it() {
     let mut cluster = Cluster::new(3);
     cluster.cut.insert((id(1), id(3)));
