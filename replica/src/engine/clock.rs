@@ -15,6 +15,8 @@ use crate::membership::Membership;
 #[derive(Debug)]
 pub(super) struct Clock {
     since_epoch: Duration,
+    /// The time of the last entry at the previous tick.
+    last: Timestamp,
     /// The latest wall clock of each member, until it expires.
     samples: BTreeMap<MemberId, (Timestamp, Timer)>,
     sample_lifetime: Duration,
@@ -22,12 +24,21 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new(sample_lifetime: Duration) -> Self {
-        Self { since_epoch: Duration::ZERO, samples: BTreeMap::new(), sample_lifetime }
+        Self {
+            since_epoch: Duration::ZERO,
+            last: Timestamp::default(),
+            samples: BTreeMap::new(),
+            sample_lifetime,
+        }
     }
 
     /// Lets time pass. `last` is the time of the last entry before that.
     pub(super) fn tick(&mut self, elapsed: Duration, last: Timestamp) {
-        self.since_epoch = self.since_epoch.max(last.since_epoch()).saturating_add(elapsed);
+        // A follower may be ahead of its leader. If it kept that lead, the time would jump at its election.
+        if std::mem::replace(&mut self.last, last) != last && last != self.now() {
+            self.since_epoch = last.since_epoch();
+        }
+        self.since_epoch = self.since_epoch.saturating_add(elapsed);
         self.samples.retain(|_, (_, lifetime)| {
             lifetime.tick(elapsed);
             !lifetime.has_expired()
@@ -68,6 +79,22 @@ mod tests {
         assert_eq!(observe(&mut clock, 2, 100), 100);
         clock.tick(Duration::from_micros(10), Timestamp(0));
         assert_eq!(observe(&mut clock, 3, 9_000), 110);
+    }
+
+    /// A process that is suspended within a turn sees the pause twice: in new entries, and then in its own clock.
+    #[test]
+    fn a_new_entry_corrects_a_follower_that_is_ahead() {
+        let mut clock = Clock::new(Duration::MAX);
+        clock.tick(Duration::from_micros(5_000), Timestamp(5_000));
+        clock.tick(Duration::from_micros(10), Timestamp(5_001));
+        assert_eq!(clock.now(), Timestamp(5_011));
+    }
+
+    #[test]
+    fn own_entries_do_not_round_the_time_down() {
+        let mut clock = Clock::new(Duration::MAX);
+        (0..10).for_each(|_| clock.tick(Duration::from_nanos(1_500), clock.now()));
+        assert_eq!(clock.now(), Timestamp(15));
     }
 
     #[test]
