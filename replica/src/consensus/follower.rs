@@ -42,6 +42,9 @@ impl Follower {
     pub(super) fn handle_message(&mut self, node: &mut Node, leader: MemberId, body: Body) {
         self.since_last_contact = Duration::ZERO;
         match body {
+            // Each snapshot reopens the leader's window, so the writes would pile up. Probes are dropped too, since a
+            // rejection causes a retransmission.
+            Body::AppendEntries { .. } if node.is_disk_overtaken() => {}
             Body::AppendEntries { attempt, previous, entries, commit } => {
                 self.leader_commit = self.leader_commit.max(commit);
                 if node.log.matches(previous) {

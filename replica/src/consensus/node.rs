@@ -67,6 +67,12 @@ impl Node {
         !self.is_state_durable() || self.writes.stalled_for() >= self.config.election_timeout
     }
 
+    /// Returns whether a snapshot has overtaken a stalled write.
+    pub(super) fn is_disk_overtaken(&self) -> bool {
+        self.writes.is_behind(self.log.start().index)
+            && self.writes.stalled_for() >= self.config.leader_timeout()
+    }
+
     pub(super) fn send(&mut self, to: MemberId, body: Body) {
         self.messages.push((to, Message { term: self.state.term, body }));
     }

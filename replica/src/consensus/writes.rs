@@ -72,6 +72,11 @@ impl Writes {
         self.clock - self.last_completed_at
     }
 
+    /// Returns whether the disk still works on a write that ends at or before an index.
+    pub(super) fn is_behind(&self, index: u64) -> bool {
+        self.in_flight.front().is_some_and(|write| write.last <= index)
+    }
+
     /// Returns how long the last write took, or the current one if that is longer.
     pub(super) fn latency(&self) -> Duration {
         self.latency.max(self.stalled_for())

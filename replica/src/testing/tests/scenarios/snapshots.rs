@@ -98,6 +98,23 @@ fn the_log_is_bounded_without_a_majority() {
 }
 
 #[test]
+fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.server(THREE).disk_delay = seconds(20);
+    cluster.write(ONE, [0]);
+    cluster.server(THREE).disk_delay = DISK_DELAY;
+    cluster.run(seconds(2));
+    cluster.isolate(THREE);
+    cluster.write(ONE, 1..200);
+    cluster.repair();
+    cluster.until(|it| it.committed(THREE) > 100);
+    cluster.write(ONE, [200]);
+    cluster.run(seconds(1));
+    assert_eq!((cluster.problem(THREE), cluster.log_size(THREE)), (Some(Problem::DiskStalled), 0));
+    cluster.assert_reads(THREE, 0..201);
+}
+
+#[test]
 fn slow_snapshots_on_all_servers_cause_no_election() {
     let mut cluster = Scenario::with_small_log(3);
     for server in cluster.pids() {
