@@ -164,3 +164,47 @@ fn followers_learn_of_a_commit_without_waiting_for_a_heartbeat() {
         cluster.run(millis(30));
     }
 }
+
+/// Records the seed of each call. A command sets the deadline, in nanoseconds from now.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Dice {
+    deadline: Option<SystemTime>,
+    seeds: BTreeSet<u64>,
+}
+
+impl StateMachine for Dice {
+    type Command = u64;
+    type Response = usize;
+
+    fn apply(&mut self, nanos: u64, entry: &Entry) -> usize {
+        self.deadline = Some(entry.time + Duration::from_nanos(nanos));
+        self.seeds.insert(entry.seed);
+        self.seeds.len()
+    }
+
+    fn deadline(&self) -> Option<SystemTime> {
+        self.deadline
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) {
+        self.deadline = None;
+        self.seeds.insert(entry.seed);
+    }
+}
+
+/// Returns how many different seeds two commands with the same time cause.
+fn count_seeds(nanos: u64) -> Option<usize> {
+    let mut cluster = Cluster::new(1, 1, Dice::default);
+    let [_, second] = [nanos; 2].map(|nanos| cluster.propose(ONE, nanos));
+    cluster.wait(second)
+}
+
+#[test]
+fn a_deadline_and_a_command_of_the_same_entry_get_different_seeds() {
+    assert_eq!(count_seeds(0), Some(3));
+}
+
+#[test]
+fn a_deadline_between_two_microseconds_is_not_handled_early() {
+    assert_eq!(count_seeds(1), Some(2));
+}
