@@ -1,5 +1,7 @@
 //! Fixtures for the tests of the engine's parts. The id of each member is its pid.
 
+mod turns;
+
 use std::time::Duration;
 
 use raft_cluster::Pid;

@@ -218,3 +218,49 @@ impl<M: StateMachine> Applier<M> {
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+    use crate::id::{LogId, MemberId};
+    use crate::machine::{Snapshot, State};
+
+    /// Takes any error for the end of its snapshot.
+    struct Careless;
+
+    impl StateMachine for Careless {
+        type Command = ();
+        type Response = ();
+
+        fn apply(&mut self, (): (), _: &Entry) {}
+    }
+
+    impl State for Careless {
+        fn snapshot(&self) -> Snapshot {
+            Snapshot::new(|_| Ok(()))
+        }
+
+        fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+            while file.read_exact(&mut [0]).is_ok() {}
+            Ok(())
+        }
+    }
+
+    struct BrokenFile;
+
+    impl Read for BrokenFile {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::InvalidData.into())
+        }
+    }
+
+    #[test]
+    fn a_restore_fails_although_the_application_ignores_a_read_error() {
+        let own = SessionId { member: MemberId(1), nonce: 0 };
+        let mut applier = Applier::new(Arc::new(SharedMachine::new(Careless)), own, 0);
+        let result = applier.restore(StoredSnapshot::of(LogId::default(), BrokenFile));
+        assert!(matches!(result, Err(MachineError::Restore(_))), "{result:?}");
+    }
+}

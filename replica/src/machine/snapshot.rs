@@ -98,3 +98,12 @@ impl fmt::Debug for StoredSnapshot {
         self.id.fmt(f)
     }
 }
+
+#[cfg(test)]
+impl StoredSnapshot {
+    /// Returns a snapshot without members and without a file.
+    pub(crate) fn of(last: LogId, state: impl Read + Send + 'static) -> Self {
+        let header = Header { last, ..Header::default() };
+        Self { id: SnapshotId { last, size: 0 }, header, state: Box::new(state) }
+    }
+}

@@ -175,3 +175,16 @@ fn a_replaced_promotion_does_not_prevent_an_election() {
     cluster.restart(&[ONE, voter]);
     cluster.write(ONE, [1]);
 }
+
+#[test]
+fn a_late_request_does_not_undo_a_later_change() {
+    let mut cluster = Scenario::new(3);
+    let call = cluster.reconfigure(TWO, [ONE, TWO]);
+    let packets = cluster.capture(TWO, ONE, seconds(3));
+    assert_eq!(cluster.result(call), Some(Ok(())));
+    cluster.start(THREE);
+    cluster.change(ONE, &[ONE, TWO, THREE]);
+    packets.into_iter().for_each(|packet| cluster.inject(TWO, ONE, packet));
+    cluster.run(seconds(3));
+    assert_eq!(cluster.members(), [ONE, TWO, THREE]);
+}

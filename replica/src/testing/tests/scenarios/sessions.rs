@@ -140,3 +140,19 @@ fn one_different_response_exposes_the_diverged_server() {
         );
     }
 }
+
+#[test]
+fn a_leader_of_a_later_term_accepts_the_commands_that_its_log_has_lost() {
+    let mut cluster = Scenario::new(3);
+    cluster.isolate(ONE);
+    let tickets = cluster.submit_all(ONE, 1..20);
+    cluster.until(|it| it.leader().is_some_and(|leader| leader != ONE));
+    // The commands reach no other leader.
+    cluster.observer = Some(Box::new(|_, _, packets| {
+        packets.retain(|(_, packet)| !matches!(packet.content, Content::Proposal(_)));
+    }));
+    cluster.repair();
+    cluster.elect(ONE);
+    cluster.expect_response(tickets[18], 19);
+    cluster.assert_reads(TWO, 1..20);
+}
