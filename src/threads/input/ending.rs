@@ -46,13 +46,23 @@ impl Input {
         if self.stage == Stage::Open || self.setup.inbox.is_none() {
             return;
         }
-        let leaving = matches!(self.stage, Stage::Leaving | Stage::Settled);
-        let alone = leaving && self.setup.peers.iter().all(PeerReceiver::is_gone);
+        let alone = self.is_alone();
         self.alone_since = alone.then(|| self.alone_since.unwrap_or(now));
         let idle = self.idle_deadline().is_some_and(|deadline| now >= deadline);
         let ends = if self.is_waiting(now) { self.is_unread(now) } else { alone || idle };
         if ends {
             self.close_inbox(if alone { Ending::PeersLeft } else { Ending::Idle });
+        }
+    }
+
+    /// Returns whether the server is leaving and expects no more envelopes from any peer.
+    fn is_alone(&self) -> bool {
+        let mut peers = self.setup.peers.iter();
+        match self.stage {
+            // The server still waits for acknowledgements, so an absent peer may come in time.
+            Stage::Leaving => peers.all(PeerReceiver::is_gone),
+            Stage::Settled => peers.all(|peer| peer.is_gone() || peer.link.is_absent()),
+            Stage::Open | Stage::Stopping | Stage::Ending => false,
         }
     }
 

@@ -112,7 +112,31 @@ fn each_envelope_restarts_the_idle_timeout() {
 }
 
 #[test]
-fn a_leaving_server_waits_for_an_absent_peer_only_for_the_peer_timeout() {
+fn the_inbox_stays_open_for_an_absent_peer_while_the_server_lingers() {
+    let lingering = || {
+        let mut bench = Bench::new(&Bounds { idle_timeout: Some(at(7_000)), ..Bounds::default() });
+        bench.reach(&[Stage::Leaving]);
+        for second in 0..=6 {
+            bench.waits(second * 1_000);
+        }
+        bench
+    };
+    let mut bench = lingering();
+    bench.put(1, batch(&["late"]));
+    bench.waits(6_001);
+    assert_eq!(bench.inbox.try_recv().unwrap().msg, "late");
+
+    let mut bench = lingering();
+    bench.reach(&[Stage::Settled]);
+    assert_eq!((bench.turn(6_001), bench.input.ended()), (Next::End, Ending::PeersLeft));
+
+    let mut bench = lingering();
+    bench.waits(7_000);
+    assert_eq!((bench.input.is_inbox_open(), bench.input.ended()), (false, Ending::Idle));
+}
+
+#[test]
+fn a_settled_server_waits_for_an_absent_peer_only_for_the_peer_timeout() {
     let mut bench = Bench::new(&Bounds::default());
     bench.reach(&[Stage::Leaving, Stage::Settled]);
     for millis in [0, 900, 1_800, 2_700, 3_600, 4_500, 4_999] {
