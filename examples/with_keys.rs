@@ -1,26 +1,17 @@
-//! Encryption and authentication: `cargo --config .cargo/curve.toml run --example with_keys`.
+//! Encryption and authentication: `cargo run --example with_keys`.
 //!
 //! Each server has a secret key, and the configuration lists the public keys. All traffic is
-//! encrypted, and servers without a listed key are rejected. This needs a libzmq with CURVE. The
-//! bundled libzmq lacks it, but the libzmq of most systems has it.
+//! encrypted, and servers without a listed key are rejected. This needs the feature `tls`.
 
 use std::error::Error;
 use std::time::Duration;
 
-use raft_cluster::{
-    Config, ConfigError, Envelope, Event, Pid, PublicKey, SecretKey, Server, libzmq,
-};
+use raft_cluster::{Config, ConfigError, Envelope, Event, Pid, PublicKey, SecretKey, Server};
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
-    if !libzmq().curve {
-        println!("{} does not support keys. Link the libzmq of the system:", libzmq());
-        println!("    apt-get install libzmq3-dev        # on macOS: brew install zeromq");
-        println!("    cargo --config .cargo/curve.toml run --example with_keys");
-        return Ok(());
-    }
     // In production, `node keygen` writes each secret key to a file on the host of its server, and
     // `SecretKey::load` reads it. Only the public keys leave the host.
     let (key_one, key_two) = (SecretKey::generate()?, SecretKey::generate()?);
@@ -57,14 +48,13 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let envelope = one.inbox.recv()?;
     println!("server {} says: {}", envelope.from, String::from_utf8_lossy(&envelope.msg));
     drop((one, two));
-    server_one.join();
-    server_two.join();
+    server_one.shutdown();
+    server_two.shutdown();
     Ok(())
 }
 
 /// Returns a configuration with the public keys of both servers.
 fn config(path: &str, one: PublicKey, two: PublicKey) -> Result<Config, ConfigError> {
-    // No character of a key needs a backslash in JSON.
     format!(
         r#"{{"object": {{"total": 2, "Servers": [
             {{"mypid": 1, "url": "ipc://{path}/one", "public_key": "{one}"}},

@@ -142,7 +142,7 @@ impl Config {
     ///
     /// let config: Config = r#"{"object": {"total": 1, "Servers": [
     ///     {"mypid": 1, "url": "db-1:34465",
-    ///      "public_key": "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID"}]}}"#
+    ///      "public_key": "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"}]}}"#
     ///     .parse()?;
     /// assert!(config.public_key(Pid::new(1)).is_some());
     /// # Ok::<(), raft_cluster::ConfigError>(())
@@ -161,12 +161,12 @@ impl Config {
     ///
     /// let config: Config = r#"{"object": {"total": 1, "Servers": [
     ///     {"mypid": 1, "url": "db-1:34465",
-    ///      "public_key": ["rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7",
-    ///                     "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID"]}]}}"#
+    ///      "public_key": ["3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c",
+    ///                     "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"]}]}}"#
     ///     .parse()?;
     /// let [old, new] = *config.public_keys(Pid::new(1)) else { return Err("not two".into()) };
     /// assert_eq!(config.public_key(Pid::new(1)), Some(old));
-    /// assert!(new.to_string().starts_with("Yne@"));
+    /// assert!(new.to_string().starts_with("d75a"));
     /// assert!(config.public_keys(Pid::new(2)).is_empty());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -1,4 +1,4 @@
-//! Opens the frame decoder to the fuzz targets. It is not part of the API and may change in any
+//! Opens the decoders to the fuzz targets. It is not part of the API and may change in any
 //! version.
 
 use bytes::Bytes;
@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::link::frame;
 use crate::link::wire::{self, Envelopes};
 use crate::message::Envelope;
+use crate::transport::tls::framing::Deframer;
 
 /// The length of a frame's header in bytes.
 pub const HEADER_LEN: usize = wire::HEADER_LEN;
@@ -36,4 +37,19 @@ impl Frame {
         let header = self.0.header;
         Envelopes::received(self.0.payload, header.from, header.incarnation, header.to)
     }
+}
+
+/// Splits the plaintext of a TLS connection, which arrives in these pieces. Calls `handle` with the header
+/// and the body of each frame.
+///
+/// # Errors
+///
+/// Fails at the first body that has more than `max_body` bytes.
+pub fn deframe(
+    pieces: &[&[u8]],
+    max_body: usize,
+    mut handle: impl FnMut(&[u8], Bytes),
+) -> std::io::Result<()> {
+    let mut deframer = Deframer::new(max_body);
+    pieces.iter().try_for_each(|piece| deframer.push(piece, &mut handle))
 }

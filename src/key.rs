@@ -1,4 +1,8 @@
-//! Keys for CURVE, the encryption of libzmq. A server proves its identity by its secret key.
+//! Ed25519 keys. In the TLS handshake, a server proves its identity by its secret key.
+
+#[cfg_attr(not(feature = "tls"), path = "key/without_tls.rs")]
+mod pair;
+mod public;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,77 +10,27 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
-use ed25519_compact::x25519;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use self::pair::KeyPair;
+use self::public::CHARACTERS;
+pub use self::public::PublicKey;
 use crate::id::Pid;
 
-/// The length of a key in bytes.
-const BYTES: usize = 32;
-
-/// The length of a key as text.
-const CHARACTERS: usize = 40;
-
-/// The position of the last five characters of a key.
-const PADDING: usize = CHARACTERS - 5;
-
-/// How many bytes of a key file are read at most. This is more than a key, so that the error can
-/// show the wrong length.
+/// How many bytes of a key file are read at most.
 const LONGEST_FILE: usize = 4_096;
-
-/// The public key of a server: its `public_key` in the configuration.
-///
-/// As text, a key has 40 characters in [Z85](https://rfc.zeromq.org/spec/32/), like the keys of all
-/// libzmq tools.
-///
-/// ```
-/// use raft_cluster::{PublicKey, SecretKey};
-///
-/// let key: PublicKey = SecretKey::generate()?.public_key();
-/// assert_eq!(key.to_string().parse(), Ok(key));
-/// # Ok::<(), std::io::Error>(())
-/// ```
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct PublicKey([u8; BYTES]);
-
-impl PublicKey {
-    pub(crate) const fn new(bytes: [u8; BYTES]) -> Self {
-        Self(bytes)
-    }
-
-    pub(crate) const fn as_bytes(&self) -> &[u8; BYTES] {
-        &self.0
-    }
-}
-
-impl FromStr for PublicKey {
-    type Err = KeyError;
-
-    fn from_str(text: &str) -> Result<Self, KeyError> {
-        decode(text).map(|bytes| Self(*bytes))
-    }
-}
-
-impl fmt::Display for PublicKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&z85::encode(self.0))
-    }
-}
-
-impl fmt::Debug for PublicKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PublicKey({self})")
-    }
-}
 
 /// The secret key of a server, which proves its identity to the peers. Keep it on the machine of
 /// the server.
 ///
 /// The library never displays it: there is no `Display`, `Debug` prints `SecretKey(..)`, and errors
-/// do not contain any part of it. Its memory is wiped when it is dropped. While the server runs,
-/// libzmq keeps its own copies, and does not wipe them.
+/// do not contain any part of it.
+///
+/// As text, it is an Ed25519 key in PKCS#8 PEM, as `openssl genpkey -algorithm ed25519` writes it.
+/// Generating, loading and parsing a key need the feature `tls`, and fail without it.
 ///
 /// ```
 /// use raft_cluster::SecretKey;
@@ -89,22 +43,19 @@ impl fmt::Debug for PublicKey {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
-pub struct SecretKey(Box<Zeroizing<[u8; BYTES]>>);
+pub struct SecretKey(Arc<KeyPair>);
 
 impl SecretKey {
     /// Generates a random key.
     ///
     /// # Errors
     ///
-    /// Fails if the system provides no random numbers.
+    /// Fails if the system provides no random numbers, or without the feature `tls`.
     pub fn generate() -> io::Result<Self> {
-        let mut bytes = Box::new(Zeroizing::new([0; BYTES]));
-        getrandom::fill(&mut bytes[..])?;
-        Ok(Self(bytes))
+        KeyPair::generate().map(Arc::new).map(Self)
     }
 
-    /// Loads the key from a file. The file contains the 40 characters of the key, and may end with
-    /// a newline.
+    /// Loads the key from a PKCS#8 PEM file.
     ///
     /// # Errors
     ///
@@ -118,9 +69,7 @@ impl SecretKey {
         // With enough capacity from the start, the string never grows and leaves no copy behind.
         let mut text = Zeroizing::new(String::with_capacity(2 * LONGEST_FILE));
         file.take(LONGEST_FILE as u64).read_to_string(&mut text).map_err(unreadable)?;
-        let key = text.strip_suffix('\n').unwrap_or(&text);
-        let key = key.strip_suffix('\r').unwrap_or(key);
-        key.parse().map_err(|reason| KeyFileError::NotAKey { path: path.to_owned(), reason })
+        text.parse().map_err(|reason| KeyFileError::NotAKey { path: path.to_owned(), reason })
     }
 
     /// Writes the key to a new file. On Unix, only its owner can read it.
@@ -130,13 +79,11 @@ impl SecretKey {
     /// Fails if the file already exists or cannot be written. No incomplete file is left behind.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), KeyFileError> {
         let path = path.as_ref();
-        let mut text = Zeroizing::new(z85::encode(self.as_bytes()));
-        text.push('\n');
         let mut file = private().open(path).map_err(|source| match source.kind() {
             io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.to_owned() },
             _ => KeyFileError::Write { path: path.to_owned(), source },
         })?;
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|source| {
+        file.write_all(self.0.pem().as_bytes()).and_then(|()| file.sync_all()).map_err(|source| {
             // An incomplete file would prevent the next attempt.
             let _ = fs::remove_file(path);
             KeyFileError::Write { path: path.to_owned(), source }
@@ -145,14 +92,13 @@ impl SecretKey {
 
     /// Returns the public key that belongs to this secret key.
     pub fn public_key(&self) -> PublicKey {
-        match x25519::SecretKey::new(*self.as_bytes()).recover_public_key() {
-            Ok(key) => PublicKey(*key),
-            Err(_) => unreachable!("every clamped key has a public key"),
-        }
+        self.0.public_key()
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8; BYTES] {
-        &self.0
+    /// Returns the key as rustls uses it.
+    #[cfg(feature = "tls")]
+    pub(crate) fn certified(&self) -> Arc<rustls::sign::CertifiedKey> {
+        self.0.certified()
     }
 }
 
@@ -160,7 +106,7 @@ impl FromStr for SecretKey {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        decode(text).map(|bytes| Self(Box::new(bytes)))
+        KeyPair::from_pem(text).map(Arc::new).map(Self)
     }
 }
 
@@ -174,18 +120,27 @@ impl fmt::Debug for SecretKey {
 #[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The text does not have 40 characters.
+    /// The text does not have the 64 characters of a public key.
     #[error("a key has {CHARACTERS} characters, not {found}")]
     WrongLength {
         /// The number of characters.
         found: usize,
     },
-    /// A character, or the group of five that it begins, is not valid in Z85.
+    /// A character of a public key is not a hexadecimal digit.
     #[error("character {position} is not valid in a key; copy the key as `node keygen` printed it")]
-    NotZ85 {
+    NotHex {
         /// The position of the character, counted from 1.
         position: usize,
     },
+    /// The text is not a secret key.
+    #[error(
+        "a secret key must be an unencrypted Ed25519 key in PKCS#8 PEM: create one with `openssl \
+         genpkey -algorithm ed25519`"
+    )]
+    NotPkcs8,
+    /// The library was built without the feature `tls`.
+    #[error("secret keys need the feature `tls`: build this program with it")]
+    NoTls,
 }
 
 /// Why the file of a secret key could not be read or written.
@@ -212,7 +167,7 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// The file does not contain a key.
-    #[error("{path} does not hold a secret key: {reason}")]
+    #[error("cannot use {path} as a secret key: {reason}")]
     NotAKey {
         /// The file.
         path: PathBuf,
@@ -237,39 +192,19 @@ pub enum KeyFileError {
 
 /// The secret key of a server, and the public keys of its peers.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only TLS reads the keys"))]
 pub(crate) struct Keyring {
     pub(crate) secret: SecretKey,
     /// The keys of each peer: one, or the old one and the new one while it is replaced.
     pub(crate) peers: BTreeMap<Pid, Vec<PublicKey>>,
 }
 
+#[cfg(feature = "tls")]
 impl Keyring {
-    /// Returns the keys that a peer may have.
-    pub(crate) fn of(&self, peer: Pid) -> &[PublicKey] {
-        self.peers.get(&peer).map_or(&[], Vec::as_slice)
+    /// Returns the peer that has this key.
+    pub(crate) fn owner(&self, key: PublicKey) -> Option<Pid> {
+        self.peers.iter().find(|(_, keys)| keys.contains(&key)).map(|(pid, _)| *pid)
     }
-}
-
-fn decode(text: &str) -> Result<Zeroizing<[u8; BYTES]>, KeyError> {
-    if let Some(at) = text.chars().position(|character| !character.is_ascii()) {
-        return Err(KeyError::NotZ85 { position: at + 1 });
-    }
-    if text.len() != CHARACTERS {
-        return Err(KeyError::WrongLength { found: text.len() });
-    }
-    // The crate would treat a `#` here as a mark for padding, which keys do not have.
-    if text.as_bytes()[PADDING] == b'#' {
-        return Err(KeyError::NotZ85 { position: PADDING + 1 });
-    }
-    let decoded = z85::decode(text).map(Zeroizing::new).map_err(|error| match error {
-        z85::DecodeError::InvalidByte(at, _) | z85::DecodeError::InvalidChunk(at) => {
-            KeyError::NotZ85 { position: at + 1 }
-        }
-        _ => KeyError::WrongLength { found: text.len() },
-    })?;
-    let mut bytes = Zeroizing::new([0; BYTES]);
-    bytes.copy_from_slice(&decoded);
-    Ok(bytes)
 }
 
 #[cfg(unix)]

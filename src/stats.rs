@@ -183,7 +183,7 @@ pub struct Rejections {
     pub other_security: u64,
     /// Connections that expect a different public key of this server.
     pub wrong_server_key: u64,
-    /// Connections that failed the handshake of libzmq.
+    /// Connections that failed the handshake of TLS or libzmq.
     pub handshake: u64,
 }
 

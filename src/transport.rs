@@ -13,6 +13,8 @@
 mod connector;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod memory;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 pub(crate) mod zmq;
 
 pub(crate) use connector::Connector;
@@ -50,8 +52,8 @@ pub(crate) trait Outlet: Send {
     /// If the connection is lost.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
-    /// Notes that the last connection did not lead to the peer. If the peer has several addresses or
-    /// keys, the next attempt begins with another one.
+    /// Notes that the last connection did not lead to the peer. If the peer has several addresses,
+    /// the next attempt begins with another one.
     fn handle_dead_end(&mut self) {}
 
     /// Sets the keys of the cluster. Returns whether a new connection is necessary.
@@ -91,34 +93,24 @@ pub(crate) trait Inlet: Send {
     /// Returns the address from which the last frame came, if it is known.
     fn last_address(&mut self) -> Option<IpAddr>;
 
-    /// Accepts or rejects the next new connection. Returns `None` if there is none.
-    ///
-    /// # Errors
-    ///
-    /// If the inlet can receive nothing more.
-    fn authenticate(&mut self) -> io::Result<Option<Outcome>>;
+    /// Returns the next connection that the inlet has rejected.
+    fn poll_rejection(&mut self) -> Option<Rejected>;
 
     /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or
     /// `timeout` is over. Call it only after [`receive`](Self::receive) and
-    /// [`authenticate`](Self::authenticate) have returned `None`.
+    /// [`poll_rejection`](Self::poll_rejection) have returned `None`.
     ///
     /// # Errors
     ///
     /// If the inlet can receive nothing more.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
-    /// Sets the keys of the cluster. New connections with other keys are rejected. On existing
-    /// connections with other keys, the sender is now [unknown](Speaker::Unknown).
-    ///
-    /// # Errors
-    ///
-    /// If this server cannot listen with its new key. Nothing has changed then.
-    fn handle_keys(&mut self, _keys: &Keyring) -> io::Result<()> {
-        Ok(())
-    }
+    /// Sets the keys of the cluster. From now on, the inlet returns no frame that was sent with
+    /// another key.
+    fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
     /// Call this instead of [`wait`](Self::wait) if the thread does not wait. Otherwise it misses
-    /// new connections.
+    /// rejected connections.
     fn rearm(&mut self);
 }
 
@@ -141,14 +133,13 @@ pub(crate) enum Speaker {
     /// The cluster has no keys, so the sender is the one that the frame names.
     Unproven,
     /// This peer, which has proved to have its key.
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only TLS proves a sender"))]
     Proven(Pid),
-    /// A sender whose key is not listed.
-    Unknown,
 }
 
-/// The result of authenticating a new connection.
+/// A connection that the inlet has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Admitted,
-    Refused { reason: Rejection, address: Option<IpAddr> },
+pub(crate) struct Rejected {
+    pub(crate) reason: Rejection,
+    pub(crate) address: Option<IpAddr>,
 }

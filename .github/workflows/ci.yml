@@ -40,7 +40,7 @@ jobs:
       # The `rust-version` of Cargo.toml.
       - run: rustup toolchain install 1.85 --profile minimal
       - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.85 check --locked --workspace --lib --bins
+      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
 
   macos:
     name: Test (macOS)

@@ -104,10 +104,6 @@ fn outcomes(args: &Args, rows: Vec<Row>) -> Result<Vec<Outcome>> {
     if !footprint::tells_resident() {
         writeln!(io::stderr(), "skipping the memory row: only Linux reports the resident memory")?;
     }
-    let libzmq = raft_cluster::libzmq();
-    if !libzmq.curve {
-        writeln!(io::stderr(), "skipping the rows with keys: this is {libzmq} (see SECURITY.md)")?;
-    }
     let rows: Vec<_> = rows.into_iter().enumerate().collect();
     let mut outcomes = Vec::new();
     for chapter in rows.chunk_by(|(_, a), (_, b)| a.chapter == b.chapter) {

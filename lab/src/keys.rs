@@ -1,82 +1,40 @@
-//! Clusters whose servers have keys.
+//! Keys for trials. They follow from a number, so all processes know them. They protect nothing.
 
-use std::collections::BTreeMap;
+use std::env;
 
-use raft_cluster::{Builder, Config, Pid, PublicKey, SecretKey, Server};
-use serde_json::Value;
+use raft_cluster::{Builder, Config, Mailbox, Pid, SecretKey, Server, ServerEntry, StartError};
 
-use crate::{Cluster, Transport};
-
-/// A cluster, and the secret keys of its servers.
-pub struct KeyedCluster {
-    pub cluster: Cluster,
-    secrets: BTreeMap<u32, SecretKey>,
+/// Returns the secret key of a server as text.
+pub fn pem(pid: Pid) -> String {
+    let base64 = format!("MC4CAQAwBQYDK2VwBCIEIA{:042}", pid.as_u32());
+    format!("-----BEGIN PRIVATE KEY-----\n{base64}\n-----END PRIVATE KEY-----\n")
 }
 
-impl KeyedCluster {
-    pub fn new(total: u32, transport: Transport) -> Self {
-        let secrets = (1..=total).map(|pid| (pid, SecretKey::generate().unwrap())).collect();
-        let mut keyed = Self { cluster: Cluster::new(total, transport), secrets };
-        keyed.cluster.config = keyed.config_with(&[]);
-        keyed
-    }
+/// Returns the secret key of a server.
+pub fn secret(pid: Pid) -> SecretKey {
+    pem(pid).parse().unwrap()
+}
 
-    pub fn secret(&self, pid: u32) -> SecretKey {
-        self.secrets[&pid].clone()
+/// Returns a configuration with the same urls, in which each server has its public key.
+pub fn with_keys(config: &Config) -> Config {
+    let mut builder = Config::builder();
+    for &pid in config.pids() {
+        let entry = ServerEntry::new(pid, config.url(pid).unwrap());
+        builder = builder.entry(entry.public_key(secret(pid).public_key()));
     }
+    builder.build().unwrap()
+}
 
-    pub fn public(&self, pid: u32) -> PublicKey {
-        self.secret(pid).public_key()
-    }
-
-    /// Returns the configuration with other public keys for some servers.
-    pub fn config_with(&self, other: &[(u32, PublicKey)]) -> Config {
-        let key = |pid| other.iter().find(|(other, _)| *other == pid).map(|(_, key)| *key);
-        self.config(|pid, server| {
-            let key = key(pid).unwrap_or_else(|| self.public(pid));
-            server["public_key"] = key.to_string().into();
-        })
-    }
-
-    /// Returns the configuration with this list of public keys for one server.
-    pub fn config_with_list(&self, pid: u32, keys: &[PublicKey]) -> Config {
-        self.config(|listed, server| {
-            server["public_key"] = if listed == pid {
-                keys.iter().map(PublicKey::to_string).collect()
-            } else {
-                self.public(listed).to_string().into()
-            };
-        })
-    }
-
-    /// Returns the configuration with another url for one server.
-    pub fn config_with_url(&self, pid: u32, url: &str) -> Config {
-        self.config(|listed, server| {
-            server["public_key"] = self.public(listed).to_string().into();
-            if listed == pid {
-                server["url"] = url.into();
-            }
-        })
-    }
-
-    /// Returns the configuration without keys.
-    pub fn plain_config(&self) -> Config {
-        self.config(|_, _| {})
-    }
-
-    fn config(&self, change: impl Fn(u32, &mut Value)) -> Config {
-        let mut text: Value = serde_json::from_str(&self.cluster.text).unwrap();
-        let servers = text["object"]["Servers"].as_array_mut().unwrap();
-        for (pid, server) in (1..).zip(servers) {
-            change(pid, server);
-        }
-        text.to_string().parse().unwrap()
-    }
-
-    /// Returns the builder of a server that has its own secret key.
-    pub fn builder(&self, pid: u32) -> Builder<'_> {
-        Server::builder(&self.cluster.config, Pid::new(pid))
-            .secret_key(self.secret(pid))
-            .idle_timeout(None)
-    }
+/// Starts a server without an idle timeout. It has keys if the environment variable `LAB_KEYS` is set.
+pub fn start(
+    config: &Config,
+    pid: Pid,
+    options: impl FnOnce(Builder<'_>) -> Builder<'_>,
+) -> Result<(Mailbox, Server), StartError> {
+    let keyed = env::var_os("LAB_KEYS").map(|_| with_keys(config));
+    let builder = match &keyed {
+        Some(keyed) => Server::builder(keyed, pid).secret_key(secret(pid)),
+        None => Server::builder(config, pid),
+    };
+    options(builder.idle_timeout(None)).start()
 }

@@ -15,7 +15,7 @@ const LARGE: usize = 20_000;
 fn start(machines: &Machines, config: &Config) -> [(Mailbox, Server); 2] {
     [0, 1].map(|side| {
         let pid = Pid::new(side as u32 + 1);
-        machines.on(side, || Server::builder(config, pid).idle_timeout(None).start().unwrap())
+        machines.on(side, || lab::keys::start(config, pid, |builder| builder).unwrap())
     })
 }
 

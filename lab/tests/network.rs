@@ -21,10 +21,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Starts a server on each machine.
 fn start(machines: &Machines) -> Vec<(Mailbox, Server)> {
     let config = machines.config();
-    let start = |pid| {
-        let builder = Server::builder(&config, pid).idle_timeout(None);
-        builder.window(1 << 20).outbox_capacity(64).start().unwrap()
-    };
+    let start =
+        |pid| lab::keys::start(&config, pid, |it| it.window(1 << 20).outbox_capacity(64)).unwrap();
     vec![machines.on(0, || start(ONE)), machines.on(1, || start(TWO))]
 }
 

@@ -17,8 +17,8 @@ const TWO: Pid = Pid::new(2);
 const MESSAGES: i64 = 1_000;
 
 fn start(config: &Config, pid: Pid) -> (Mailbox, Server) {
-    let builder = Server::builder(config, pid).idle_timeout(None);
-    builder.heartbeat(std::time::Duration::from_millis(50)).start().unwrap()
+    lab::keys::start(config, pid, |builder| builder.heartbeat(std::time::Duration::from_millis(50)))
+        .unwrap()
 }
 
 /// Sends messages from server 1 to server 2 while another program holds the port of server 2.

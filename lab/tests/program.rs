@@ -1,6 +1,6 @@
 //! The program `node`, with keys and with `promtool` (`apt-get install prometheus`).
 //!
-//! Its other tests are in `node/tests`. They use a libzmq without CURVE, so their servers have no keys.
+//! Its other tests are in `node/tests`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
@@ -16,12 +16,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// The program, with the libzmq of the system. It is built at the first use.
+/// The program. It is built at the first use.
 static NODE: LazyLock<PathBuf> = LazyLock::new(|| {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("node");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["--config", ".cargo/curve.toml", "build", "--package", "node", "--target-dir"]);
-    cargo.arg(&target).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    cargo.args(["build", "--profile", "test", "--package", "node", "--target-dir"]);
+    cargo.arg(target).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     assert!(cargo.status().unwrap().success(), "cannot build the program");
     target.join("debug/node")
 });

@@ -191,7 +191,7 @@ impl Keygen {
     }
 }
 
-/// The versions of the program and of libzmq. Not every libzmq supports keys.
+/// The versions of the program and of libzmq.
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), raft_cluster::libzmq()));
 

@@ -211,20 +211,20 @@ impl Engine {
             }
             Content::Retransmit(request) => self.proposer.handle_retransmit(request),
             Content::InstallSnapshot(chunk, data) => {
-                self.snapshots.handle_chunk(from.member, chunk, data.0, cx)
+                self.snapshots.handle_chunk(from.member, chunk, data.0, cx);
             }
             Content::InstallSnapshotResponse(chunk, result) => {
                 self.snapshots.handle_response(from.member, chunk, result, &mut cx.raft);
             }
             Content::Checksums(checksums) => {
-                cx.output.events.extend(self.divergence.handle_checksums(from, &checksums))
+                cx.output.events.extend(self.divergence.handle_checksums(from, &checksums));
             }
             Content::SetTarget(request) => membership::handle_set_target(request, cx),
             Content::JoinRequest(request) => {
-                self.members.handle_join_request((from, cluster), &request, cx)
+                self.members.handle_join_request((from, cluster), &request, cx);
             }
             Content::JoinResponse(response) => {
-                self.members.handle_join_response(from, response, cx)
+                self.members.handle_join_response(from, response, cx);
             }
             Content::Evict(eviction) => self.retire(eviction),
         }
@@ -253,7 +253,7 @@ impl Engine {
                 self.health.handle_written();
             }
             Report::WriteDelayed(error) => {
-                self.cx.output.events.extend(self.health.handle_write_error(&error))
+                self.cx.output.events.extend(self.health.handle_write_error(&error));
             }
             Report::Retired => self.lifecycle.end_waiting(),
             Report::Applied(applied) => {
@@ -263,7 +263,7 @@ impl Engine {
                 self.divergence.handle_applied(applied.checksums);
             }
             Report::Snapshot(report) if self.lifecycle.takes_part() => {
-                self.snapshots.handle_report(report, &mut self.cx)
+                self.snapshots.handle_report(report, &mut self.cx);
             }
             Report::Snapshot(_) => {}
         }

@@ -5,8 +5,8 @@
 //! Raft protocol, and send their messages with [`raft_cluster`].
 //!
 //! This page is a course: [a first service](#a-first-service), [waiting](#waiting), [time](#time),
-//! [clients](#clients-of-your-service), [testing](#testing), [upgrading](#upgrading), [large states](#large-states)
-//! and [async](#async). The [guarantees](#guarantees) and the operation of a cluster follow.
+//! [clients](#clients-of-your-service), [testing](#testing), [upgrading](#upgrading), [large states](#large-states),
+//! [async](#async) and [keys](#keys). The [guarantees](#guarantees) and the operation of a cluster follow.
 //!
 //! # A first service
 //!
@@ -173,7 +173,10 @@
 //! assert!(failure.details.ends_with("- Seats > sold: 1\n+ Seats > sold: 0"));
 //! ```
 //!
-//! Your own test returns the result of `run`. For a scenario with killed servers and broken links, `testing::Cluster` runs
+//! Your own test returns the result of `run`, a `Result<(), testing::Failure>`. Use `repeat` only for commands that your
+//! service must recognize as repeated.
+//!
+//! For a scenario with killed servers and broken links, `testing::Cluster` runs
 //! whole servers in virtual time. In production, the servers compare their responses, and [`Status::diverged`] names a
 //! server that differs.
 //!
@@ -268,6 +271,44 @@
 //! while the server applies a batch or restores a snapshot. Call `wait_for` and `shutdown` where blocking is allowed, such as
 //! in tokio's `spawn_blocking`.
 //!
+//! # Keys
+//!
+//! Without keys, anyone who reaches the port of a server can change the state. With the feature `tls`, each server has a
+//! secret key, and the configuration lists all public keys. Here are three servers in one process, as for a test:
+//!
+//! ```no_run
+//! # use raft_replica::{Entry, StateMachine};
+//! # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! # struct Counter(u64);
+//! # impl StateMachine for Counter {
+//! #     type Command = u64;
+//! #     type Response = u64;
+//! #     fn apply(&mut self, add: u64, _: &Entry) -> u64 { self.0 += add; self.0 }
+//! # }
+//! use raft_replica::{Config, Pid, Replica, SecretKey, ServerEntry};
+//!
+//! let pids = [1, 2, 3].map(Pid::new);
+//! let keys = [SecretKey::generate()?, SecretKey::generate()?, SecretKey::generate()?];
+//! let mut config = Config::builder();
+//! for (pid, key) in pids.into_iter().zip(&keys) {
+//!     let server = ServerEntry::new(pid, format!("127.0.0.1:470{pid}"));
+//!     config = config.entry(server.public_key(key.public_key()));
+//! }
+//! let config = config.build()?;
+//!
+//! let temporary = tempfile::tempdir()?;
+//! let mut replicas = Vec::new();
+//! for (pid, key) in pids.into_iter().zip(keys) {
+//!     let builder = Replica::builder(&config, pid, temporary.path().join(pid.to_string()));
+//!     replicas.push(builder.secret_key(key).start(Counter::default())?);
+//! }
+//! assert_eq!(replicas[0].propose(5)?, 5);
+//! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
+//! ```
+//!
+//! The cluster keeps the public keys in its log. So if you keep the data directories, generate each key only once:
+//! [`save`](SecretKey::save) it, and [`load`](SecretKey::load) it at each start. `SECURITY.md` in the repository has the details.
+//!
 //! # Guarantees
 //!
 //! 1. **Durability.** When [`propose`](Replica::propose) returns a response, a majority of the servers
@@ -361,7 +402,7 @@ pub mod testing;
 pub use bytes::Bytes;
 pub use event::Event;
 pub use machine::{Entry, Snapshot, State, StateMachine};
-pub use raft_cluster::{Config, Pid, SecretKey};
+pub use raft_cluster::{Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry};
 pub use replica::{
     Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, Salvaged,
     StartError, TransferError, salvage,

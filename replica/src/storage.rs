@@ -37,12 +37,11 @@ mod upkeep;
 mod wal;
 
 pub(crate) use directory::Directory;
-pub(crate) use error::{Damage, OpenError, WriteError};
-pub(crate) use files::{File, Files};
+pub(crate) use error::{OpenError, WriteError};
+pub(crate) use files::Files;
 pub(crate) use open::{Inspection, Opened, Owner, Recovered, inspect, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
-pub(crate) use snapshot_file::SnapshotReader;
-pub(crate) use snapshots::{IncomingSnapshot, SnapshotWriter, Snapshots};
+pub(crate) use snapshots::{IncomingSnapshot, Snapshots};
 pub(crate) use upkeep::Upkeep;
 pub(crate) use wal::Wal;

@@ -6,7 +6,6 @@ use crate::config::Config;
 use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::server::StartError;
-use crate::transport::zmq;
 
 /// Returns the server's secret key and the public keys of its peers, or `None` if the cluster has
 /// no keys.
@@ -17,6 +16,7 @@ pub(super) fn gather(
 ) -> Result<Option<Keyring>, StartError> {
     let (secret, listed) = match (secret, config.public_keys(pid)) {
         (None, []) => return Ok(None),
+        _ if !cfg!(feature = "tls") => return Err(StartError::NoTls),
         (None, _) => return Err(StartError::NoSecretKey { pid }),
         (Some(_), []) => return Err(StartError::NoPublicKeys { pid }),
         (Some(secret), listed) => (secret.clone(), listed),
@@ -30,10 +30,4 @@ pub(super) fn gather(
     }
     peers.remove(&pid);
     Ok(Some(Keyring { secret, peers }))
-}
-
-/// Returns an error if the linked libzmq does not support CURVE, its encryption.
-pub(super) fn require_curve() -> Result<(), StartError> {
-    let linked = zmq::libzmq();
-    if linked.curve { Ok(()) } else { Err(StartError::NoCurve { linked }) }
 }

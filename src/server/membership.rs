@@ -105,40 +105,14 @@ impl Membership {
         let keys = keyring::gather(config, self.own, secret.as_ref())
             .map_err(|source| ReconfigureError::Keys { source })?
             .map(Arc::new);
-        if keys.is_some() {
-            self.routes.check_keys().map_err(|source| ReconfigureError::Keys { source })?;
-        }
         let changes = self.compare(&listed, config, secret.as_ref());
         self.scope.within(|| {
-            self.change_key(&listed, secret.as_ref())?;
             self.apply(&listed.config, config, &changes, keys)?;
             trace::reconfigured(&changes);
             Ok(())
         })?;
         (listed.config, listed.secret) = (config.clone(), secret);
         Ok(changes)
-    }
-
-    /// Applies a new secret key of this server, if it differs from the current one.
-    ///
-    /// No other change can fail in the threads. So the key is changed first, and restored if that
-    /// fails.
-    fn change_key(
-        &self,
-        listed: &Listed,
-        secret: Option<&SecretKey>,
-    ) -> Result<(), ReconfigureError> {
-        let before = keyring::gather(&listed.config, self.own, listed.secret.as_ref());
-        let (Ok(Some(before)), Some(secret)) = (before, secret) else { return Ok(()) };
-        if before.secret.public_key() == secret.public_key() {
-            return Ok(());
-        }
-        let after = Keyring { secret: secret.clone(), peers: before.peers.clone() };
-        let change = |keys| {
-            let now = self.clock.now();
-            self.send(&[], Ways::new(), Ways::new(), Some(Arc::new(keys)), now)
-        };
-        change(after).inspect_err(|_| drop(change(before)))
     }
 
     /// Rejects a configuration that changes something which must not change while the server runs.
@@ -227,8 +201,7 @@ impl Membership {
         let removed = removed.to_vec();
         let change = Change { removed, senders, receivers, rerouted, keys, done };
         self.changes.send(change).map_err(|_| ReconfigureError::Ended)?;
-        let listens = is_done.recv().map_err(|_| ReconfigureError::Ended)?;
-        listens.map_err(|source| ReconfigureError::System { source })
+        is_done.recv().map_err(|_| ReconfigureError::Ended)
     }
 
     /// Returns all servers except this one, in the order of the configuration.

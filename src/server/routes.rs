@@ -8,17 +8,13 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
-use crate::server::{StartError, keyring};
-use crate::transport::zmq::{Attempt, Contexts, ZmqInlet, ZmqOutlet};
+use crate::transport::zmq::{self, Attempt, Contexts, ZmqOutlet};
 use crate::transport::{Inlet, Outlet, Waker};
 
 /// Opens connections to peers, when the server starts and when its configuration changes.
 pub(crate) trait Routes: Send + Sync {
     /// Returns an outlet to a peer at this url. It does not connect yet.
     fn to(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
-
-    /// Returns an error if this transport cannot use keys.
-    fn check_keys(&self) -> Result<(), StartError>;
 }
 
 /// What a transport provides for a server that listens on its url.
@@ -33,13 +29,17 @@ pub(crate) struct Access {
 
 impl Access {
     /// Starts to listen over libzmq.
-    pub(super) fn over_zmq(url: &str, keys: Option<&Keyring>, limits: Limits) -> io::Result<Self> {
+    pub(super) fn over_zmq(
+        url: &str,
+        keys: Option<&Arc<Keyring>>,
+        limits: Limits,
+    ) -> io::Result<Self> {
         let contexts = Contexts::new();
-        let (inlet, waker) = ZmqInlet::bind(contexts.home(), url, limits.frames.max, keys)?;
+        let (inlet, waker) = zmq::listen(contexts.home(), url, limits.frames.max, keys)?;
         let (notify, notified) = bounded(1);
         Ok(Self {
             routes: Box::new(ZmqRoutes { contexts, notify, limits }),
-            inlet: Box::new(inlet),
+            inlet,
             waker: Box::new(waker),
             notified,
         })
@@ -58,9 +58,5 @@ impl Routes for ZmqRoutes {
         let (home, max_held) = (self.contexts.home(), self.limits.max_held());
         let attempt = Attempt::new(peer, home, url.to_owned(), keys.cloned(), max_held);
         Box::new(ZmqOutlet::new(attempt, self.notify.clone()))
-    }
-
-    fn check_keys(&self) -> Result<(), StartError> {
-        keyring::require_curve()
     }
 }

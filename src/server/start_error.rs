@@ -8,7 +8,6 @@ use thiserror::Error;
 use crate::config::listen;
 use crate::id::{Pid, list};
 use crate::key::PublicKey;
-use crate::transport::zmq::Libzmq;
 
 /// Why a server did not start.
 #[derive(Error)]
@@ -99,16 +98,9 @@ pub enum StartError {
         /// The server that has this public key in the configuration, if any.
         owner: Option<Pid>,
     },
-    /// The configuration has keys, but the linked libzmq does not support encryption.
-    #[error(
-        "the configuration has keys, but this program is linked with {linked}: install a libzmq \
-         with CURVE (`apt-get install libzmq3-dev`, `brew install zeromq`), and link it as \
-         SECURITY.md of raft-cluster explains"
-    )]
-    NoCurve {
-        /// The linked libzmq.
-        linked: Libzmq,
-    },
+    /// The configuration has keys, but the library was built without the feature `tls`.
+    #[error("the configuration has keys, which need the feature `tls`: build this program with it")]
+    NoTls,
     /// The system could not provide the sockets or threads for the server.
     #[error("cannot create the sockets or threads of the server")]
     System {

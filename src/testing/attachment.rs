@@ -8,7 +8,6 @@ use crossbeam_channel::{Sender, bounded};
 use super::driver::Driver;
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::server::StartError;
 use crate::server::routes::{Access, Routes};
 use crate::transport::Outlet;
 use crate::transport::memory::network::{ConnectionId, Ends};
@@ -57,11 +56,6 @@ impl Routes for NetworkRoutes {
         let id = self.network.with(|network, _| network.add(ends));
         let connection = Connection { network: self.network.clone(), id };
         Box::new(MemoryOutlet::over(move |sent| connection.take(sent), events))
-    }
-
-    /// Accepts keys with any libzmq, since this network encrypts nothing.
-    fn check_keys(&self) -> Result<(), StartError> {
-        Ok(())
     }
 }
 

@@ -1,6 +1,5 @@
 //! A change of the cluster at run time.
 
-use std::io;
 use std::sync::Arc;
 
 use crossbeam_channel::Sender;
@@ -23,7 +22,6 @@ pub(crate) struct Change {
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,
     /// The new keys, if they have changed.
     pub(crate) keys: Option<Arc<Keyring>>,
-    /// Receives the result. An error means that the server cannot listen with its new key, and
-    /// keeps the old one.
-    pub(crate) done: Sender<io::Result<()>>,
+    /// Receives a signal when both threads have applied the change.
+    pub(crate) done: Sender<()>,
 }

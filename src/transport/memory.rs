@@ -15,7 +15,7 @@ use crossbeam_channel::{Receiver, Select, Sender, TrySendError, bounded, unbound
 
 use crate::link::frame::Frame;
 use crate::link::wire;
-use crate::transport::{ConnectionEvent, Inlet, Outcome, Outlet, Received, Speaker, Waker};
+use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Rejected, Speaker, Waker};
 
 /// What a server passes to the network for one peer.
 #[derive(Clone, Debug)]
@@ -195,8 +195,8 @@ impl Inlet for MemoryInlet {
         None
     }
 
-    fn authenticate(&mut self) -> io::Result<Option<Outcome>> {
-        Ok(None)
+    fn poll_rejection(&mut self) -> Option<Rejected> {
+        None
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {

@@ -1,27 +1,28 @@
 //! The transport over libzmq. No other module uses the crate `zmq`.
 //!
-//! A server has one [`ZmqInlet`], which is bound to its url, and one [`ZmqOutlet`] for each peer.
-//! Both are DEALER sockets that carry frames in one direction only. Each frame names its sender. If
-//! the cluster has keys, CURVE, the encryption of libzmq, proves the sender. The inlet is the CURVE
-//! server, and the outlets are its clients.
+//! A server has one inlet, which is bound to its url, and one [`ZmqOutlet`] for each peer. Each
+//! connection carries frames in one direction only. Without keys, both ends are DEALER sockets. With
+//! keys, they are STREAM sockets that carry TLS: the inlet is the server, and the outlets are clients.
 
 mod allocator;
 mod attempt;
+mod connection;
 #[cfg_attr(not(target_os = "linux"), path = "zmq/descriptors/elsewhere.rs")]
 mod descriptors;
 mod held;
 mod inlet;
+mod listener;
 mod monitor;
 mod outlet;
 mod path_lock;
 mod readiness;
 mod shared;
+#[cfg(feature = "tls")]
+mod stream;
 mod version;
 mod waker;
-mod zap;
 
 pub(crate) use attempt::Attempt;
-pub(crate) use inlet::ZmqInlet;
 pub(crate) use outlet::ZmqOutlet;
 pub use version::{Libzmq, libzmq};
 
@@ -29,7 +30,10 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::key::SecretKey;
+use self::inlet::ZmqInlet;
+use self::waker::ZmqWaker;
+use crate::key::Keyring;
+use crate::transport::Inlet;
 
 /// The longest time for the handshake of a connection, in milliseconds.
 const HANDSHAKE_MS: i32 = 5_000;
@@ -84,13 +88,30 @@ impl Home {
     }
 }
 
+/// Listens on `endpoint` for frames whose bodies have up to `max_body` bytes. If there are `keys`, the
+/// inlet accepts only connections with one of them.
+pub(crate) fn listen(
+    home: Home,
+    endpoint: &str,
+    max_body: usize,
+    keys: Option<&Arc<Keyring>>,
+) -> io::Result<(Box<dyn Inlet>, ZmqWaker)> {
+    match keys {
+        #[cfg(feature = "tls")]
+        Some(keys) => {
+            let (inlet, waker) = stream::TlsInlet::bind(home, endpoint, max_body, keys)?;
+            Ok((Box::new(inlet), waker))
+        }
+        _ => {
+            let (inlet, waker) = ZmqInlet::bind(home, endpoint, max_body)?;
+            Ok((Box::new(inlet), waker))
+        }
+    }
+}
+
 /// Returns `timeout` in milliseconds, rounded up, so that no wait ends early.
 fn whole_millis(timeout: Duration) -> i64 {
     i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
-}
-
-fn set_secret(socket: &zmq::Socket, secret: &SecretKey) -> io::Result<()> {
-    Ok(socket.set_curve_secretkey(secret.as_bytes())?)
 }
 
 /// Sets the options that the sockets of both directions share.

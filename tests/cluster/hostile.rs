@@ -1,6 +1,6 @@
 //! Hostile input: a server rejects it, reports an event, and keeps serving its peers.
 //!
-//! The decoder and the link are fuzzed in `fuzz/`. Attacks on libzmq's handshake, with and without
+//! The decoder and the link are fuzzed in `fuzz/`. Attacks on the handshake, with and without
 //! keys, are in `lab/tests/hostile`.
 
 use std::io::{Read, Write};
@@ -9,15 +9,8 @@ use std::net::{Shutdown, TcpStream};
 use raft_cluster::{Config, Envelope, Event, Mailbox, Rejection, Server, ServerEntry};
 
 use crate::support::{
-    BOUND, Cluster, ONE, THREE, TWO, await_event, config, free_url, receive, start,
+    BOUND, Cluster, ONE, THREE, TWO, await_event, await_rejection, config, free_url, receive, start,
 };
-
-/// Waits until the server reports a rejection for this reason.
-fn await_rejection(server: &Server, wanted: Rejection) {
-    let is_it =
-        |event: &Event| matches!(event, Event::Rejected { reason, .. } if *reason == wanted);
-    await_event(server, is_it);
-}
 
 /// Checks that messages between two servers still arrive.
 fn assert_serving([(one, _), (two, _)]: &[(Mailbox, Server); 2]) {

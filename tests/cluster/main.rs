@@ -12,6 +12,7 @@ mod examples;
 mod failover;
 mod guarantees;
 mod hostile;
+mod keys;
 mod listen;
 mod log;
 mod network;

@@ -13,12 +13,13 @@ use serde_json::{Value, json};
 
 /// Valid keys, and strings that are not keys.
 const KEYS: [&str; 4] = [
-    "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID",
-    "rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7",
-    "JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6",
-    "0000000000000000000000000000000000000000",
+    "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a",
+    "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c",
+    "fc51cd8e6218a1a38da47ed00230f0580816ed13ba3303ac5deb911548908025",
+    "0000000000000000000000000000000000000000000000000000000000000000",
 ];
-const NO_KEYS: [&str; 3] = ["", "Yne@", "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~"];
+const NO_KEYS: [&str; 3] =
+    ["", "d75a", "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~"];
 
 /// Returns a configuration of servers 1, 2 and so on with these values in `public_key`. `null`
 /// leaves the field out.
@@ -87,9 +88,9 @@ fn wrong_keys() -> Vec<(Value, String)> {
         (json!([a]), "{F} is the key of pid 1; each must have its own"),
         (json!([b, c]), "entry 1 of {F} is the key of pid 1; each must have its own"),
         (json!([c, a]), "entry 2 of {F} is the key of pid 1; each must have its own"),
-        (json!(["~", c]), "entry 1 of {F}: a key has 40 characters, not 1"),
-        (json!([c, &d[1..]]), "entry 2 of {F}: a key has 40 characters, not 39"),
-        (json!([&d[1..]]), "{F}: a key has 40 characters, not 39"),
+        (json!(["~", c]), "entry 1 of {F}: a key has 64 characters, not 1"),
+        (json!([c, &d[1..]]), "entry 2 of {F}: a key has 64 characters, not 63"),
+        (json!([&d[1..]]), "{F}: a key has 64 characters, not 63"),
         (
             json!({"old": c}),
             "{F} must be a string, the server's public key, or a list of two, the old key and the \

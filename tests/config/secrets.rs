@@ -1,4 +1,4 @@
-//! Keys as strings, in files and in the configuration. These tests need no libzmq with CURVE.
+//! Keys as strings, in files and in the configuration.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -12,11 +12,24 @@ use serde_json::json;
 
 use crate::chain;
 
-/// Two pairs of secret and public keys from libzmq's manual.
+/// Two pairs of secret and public keys from RFC 8032, §7.1.
 const PAIRS: [(&str, &str); 2] = [
-    ("D:)Q[IlAW!ahhC2ac:9*A}h:p?([4%wOTJ%JR%cs", "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID"),
-    ("JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6", "rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7"),
+    (
+        "-----BEGIN PRIVATE KEY-----\n\
+         MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g\n\
+         -----END PRIVATE KEY-----",
+        "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a",
+    ),
+    (
+        "-----BEGIN PRIVATE KEY-----\n\
+         MC4CAQAwBQYDK2VwBCIEIEzNCJso/5banbbDRuwRTg9bijGfNaumJNqM9u1PuKb7\n\
+         -----END PRIVATE KEY-----",
+        "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c",
+    ),
 ];
+
+/// A secret part of the first key.
+const SECRET_PART: &str = "hsZ3v/VpguoRK9JLs";
 
 #[test]
 fn a_secret_key_has_one_public_key() {
@@ -34,27 +47,19 @@ fn invalid_keys_are_rejected_with_the_position() {
     let (_, key) = PAIRS[0];
     let with = |at: usize, text: &str| {
         let mut wrong = key.to_owned();
-        wrong.replace_range(at..at + text.len(), text);
+        wrong.replace_range(at..at + 1, text);
         wrong
     };
     let table = [
         (String::new(), KeyError::WrongLength { found: 0 }),
-        (key[1..].to_owned(), KeyError::WrongLength { found: 39 }),
-        (format!("{key}\n"), KeyError::WrongLength { found: 41 }),
-        (with(0, " "), KeyError::NotZ85 { position: 1 }),
-        (with(7, "\""), KeyError::NotZ85 { position: 8 }),
-        (with(39, "\u{7f}"), KeyError::NotZ85 { position: 40 }),
-        (with(38, "é"), KeyError::NotZ85 { position: 39 }),
-        // These characters are allowed, but the number that they encode is too large.
-        (with(0, "#####"), KeyError::NotZ85 { position: 1 }),
-        (with(5, "%nSc1"), KeyError::NotZ85 { position: 6 }),
-        // Other uses of Z85 allow padding here.
-        (with(35, "#"), KeyError::NotZ85 { position: 36 }),
-        (with(35, "#####"), KeyError::NotZ85 { position: 36 }),
+        (key[1..].to_owned(), KeyError::WrongLength { found: 63 }),
+        (format!("{key}\n"), KeyError::WrongLength { found: 65 }),
+        (with(0, "+"), KeyError::NotHex { position: 1 }),
+        (with(7, "g"), KeyError::NotHex { position: 8 }),
+        (with(63, "é"), KeyError::NotHex { position: 64 }),
     ];
     for (text, error) in table {
         assert_eq!(text.parse::<PublicKey>(), Err(error), "{text:?}");
-        assert_eq!(text.parse::<SecretKey>().unwrap_err(), error, "{text:?}");
     }
 }
 
@@ -92,7 +97,7 @@ fn a_key_file_that_others_can_access_is_rejected() {
 }
 
 #[test]
-fn a_key_file_holds_one_key_and_an_optional_newline() {
+fn a_key_file_holds_an_ed25519_key_in_pem() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.key");
     let (secret, public) = PAIRS[0];
@@ -101,13 +106,14 @@ fn a_key_file_holds_one_key_and_an_optional_newline() {
         fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         SecretKey::load(&path)
     };
-    for text in [secret.to_owned(), format!("{secret}\n"), format!("{secret}\r\n")] {
+    for text in [secret.to_owned(), format!("{secret}\n"), secret.replace('\n', "\r\n")] {
         assert_eq!(load(text.as_bytes()).unwrap().public_key().to_string(), public);
     }
-    for text in [String::new(), format!("{secret}\n\n"), format!("{secret}{secret}")] {
+    let x25519 = secret.replace("K2Vw", "K2Vu");
+    for text in ["", public, &secret[..80], &x25519] {
         let error = load(text.as_bytes()).unwrap_err();
         assert!(matches!(error, KeyFileError::NotAKey { .. }), "{error}");
-        assert!(!chain(&error).contains(&secret[..8]), "{error}");
+        assert!(!chain(&error).contains(SECRET_PART), "{error}");
     }
     for unreadable in [&path, folder.path(), &folder.path().join("none")] {
         fs::write(&path, [0xff; 40]).unwrap();
@@ -129,8 +135,7 @@ fn a_secret_key_is_never_shown() {
     let shown = format!("{builder:?}");
     let error = builder.start().map(drop).unwrap_err();
     let shown = format!("{shown} {error:?} {}", chain(&error));
-    let bytes = zmq::z85_decode(secret).unwrap();
-    for part in [&secret[..6], &secret[34..], &format!("{}, {}", bytes[0], bytes[1])] {
+    for part in [SECRET_PART, "9d61b19d", "157, 97"] {
         assert!(!shown.contains(part), "{part:?} is in: {shown}");
     }
 }
@@ -164,8 +169,8 @@ fn an_invalid_key_is_reported_with_its_server() {
     let [(_, one), (_, two)] = PAIRS;
     let table = [
         (&[Some(one), Some(one)][..], "server 2 (pid 2): field `public_key` is the key of pid 1"),
-        (&[Some(one), Some(&two[1..])], "server 2 (pid 2): field `public_key`: a key has 40"),
-        (&[Some("~")], "server 1 (pid 1): field `public_key`: a key has 40 characters, not 1"),
+        (&[Some(one), Some(&two[1..])], "server 2 (pid 2): field `public_key`: a key has 64"),
+        (&[Some("~")], "server 1 (pid 1): field `public_key`: a key has 64 characters, not 1"),
     ];
     for (keys, words) in table {
         let error = with_keys(keys).unwrap_err().to_string();
@@ -188,9 +193,7 @@ fn a_server_starts_with_the_secret_of_either_listed_key() {
     let start = |key| Server::builder(&config, Pid::new(1)).secret_key(key).start().map(drop);
 
     for own in [old, new] {
-        let started = start(own);
-        let usable = matches!(started, Ok(()) | Err(StartError::NoCurve { .. }));
-        assert!(usable, "{started:?}");
+        start(own).unwrap();
     }
     let error = start(other).unwrap_err();
     assert!(matches!(error, StartError::WrongSecretKey { owner: None, .. }), "{error}");

@@ -1,6 +1,6 @@
-//! A TCP proxy between two servers. The test can break its connections.
+//! A TCP proxy between two servers. The test can break its connections, and inspect their bytes.
 
-use std::io;
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -10,6 +10,7 @@ pub struct Line {
     /// The url of the proxy.
     pub url: String,
     connections: Arc<Mutex<Vec<TcpStream>>>,
+    capture: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Line {
@@ -19,18 +20,25 @@ impl Line {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("tcp://{}", listener.local_addr().unwrap());
         let connections = Arc::new(Mutex::new(Vec::new()));
-        let line = Self { url, connections: Arc::clone(&connections) };
+        let capture = Arc::default();
+        let line =
+            Self { url, connections: Arc::clone(&connections), capture: Arc::clone(&capture) };
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 // If the server is not running, the client's connection is closed.
                 let Ok(server) = TcpStream::connect(&server) else { continue };
                 let mut connections = connections.lock().unwrap();
                 connections.extend([&client, &server].map(|end| end.try_clone().unwrap()));
-                forward(client.try_clone().unwrap(), server.try_clone().unwrap());
-                forward(server, client);
+                forward(client.try_clone().unwrap(), server.try_clone().unwrap(), &capture);
+                forward(server, client, &capture);
             }
         });
         line
+    }
+
+    /// Returns whether this text has crossed the proxy.
+    pub fn has_carried(&self, text: &str) -> bool {
+        self.capture.lock().unwrap().windows(text.len()).any(|bytes| bytes == text.as_bytes())
     }
 
     /// Breaks all connections. Bytes in flight are lost. Returns `false` if there was no
@@ -41,10 +49,17 @@ impl Line {
     }
 }
 
-fn forward(mut from: TcpStream, mut to: TcpStream) {
+fn forward(mut from: TcpStream, mut to: TcpStream, capture: &Arc<Mutex<Vec<u8>>>) {
+    let capture = Arc::clone(capture);
     thread::spawn(move || {
+        let mut buffer = [0; 8_192];
         // An error ends the connection, like the end of the stream.
-        let _ = io::copy(&mut from, &mut to);
+        while let Ok(read @ 1..) = from.read(&mut buffer) {
+            capture.lock().unwrap().extend(&buffer[..read]);
+            if to.write_all(&buffer[..read]).is_err() {
+                break;
+            }
+        }
         let _ = to.shutdown(Shutdown::Both);
     });
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use raft_cluster::crossbeam_channel::{RecvTimeoutError, bounded};
 use raft_cluster::{
     Builder, Config, ConfigBuilder, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver,
-    Report, Server,
+    Rejection, Report, Server,
 };
 use tempfile::TempDir;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
@@ -143,6 +143,13 @@ pub fn await_event(server: &Server, is_wanted: impl Fn(&Event) -> bool) -> Event
             Err(error) => panic!("server {}: {error} after {skipped:?}", server.pid()),
         }
     }
+}
+
+/// Waits until the server reports a rejection for this reason.
+pub fn await_rejection(server: &Server, wanted: Rejection) {
+    let is_it =
+        |event: &Event| matches!(event, Event::Rejected { reason, .. } if *reason == wanted);
+    await_event(server, is_it);
 }
 
 /// Waits for the next undelivered envelope. Returns the peer, the id of the envelope and the

@@ -170,7 +170,7 @@ impl Key {
 impl KeyText {
     fn value(&self) -> Value {
         match self {
-            Self::Right(bytes) => z85(bytes).into(),
+            Self::Right(bytes) => raft_cluster::PublicKey::from_bytes(*bytes).to_string().into(),
             Self::Other(scalar) => scalar.value(),
         }
     }
@@ -228,16 +228,4 @@ impl Host {
             Self::Wildcard => "*".to_owned(),
         }
     }
-}
-
-/// Bytes as Z85: five characters for four bytes.
-fn z85(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 85] =
-        b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#";
-    let words =
-        bytes.chunks_exact(4).map(|word| u32::from_be_bytes([word[0], word[1], word[2], word[3]]));
-    let digits = words.flat_map(|word| {
-        (0..5).rev().map(move |place| DIGITS[(word / 85_u32.pow(place) % 85) as usize] as char)
-    });
-    digits.collect()
 }

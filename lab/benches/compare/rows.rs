@@ -1,6 +1,6 @@
 //! The rows of the comparison.
 
-use raft_cluster::{Idle, libzmq};
+use raft_cluster::Idle;
 
 use super::absent::OneAbsent;
 use super::batched::Batched;
@@ -40,7 +40,7 @@ pub const SIZES: [usize; 5] = [8, 64, 1024, 64 * 1024, 1024 * 1024];
 pub const PEERS: [usize; 5] = [2, 4, 8, 16, 32];
 
 /// The message sizes of broadcasts with keys, in bytes.
-const CURVE_SIZES: [usize; 2] = [64, 64 * 1024];
+const SIZES_WITH_KEYS: [usize; 2] = [64, 64 * 1024];
 
 /// One server sends to another.
 const ONE_TO_ONE: Layout = Layout { servers: 2, senders: 1, size: 64 };
@@ -73,9 +73,7 @@ pub fn all(effort: Effort) -> Vec<Row> {
     let mut rows: Vec<Row> = SIZES.into_iter().map(|size| by_size(size, effort)).collect();
     rows.extend(PEERS.into_iter().map(|peers| by_peers(peers, effort)));
     rows.extend(traffic(effort));
-    if libzmq().curve {
-        rows.extend(CURVE_SIZES.into_iter().map(|size| with_keys(size, effort)));
-    }
+    rows.extend(SIZES_WITH_KEYS.into_iter().map(|size| with_keys(size, effort)));
     rows.extend(round_trips(effort.seconds));
     for sender in [Sender::Sleeps, Sender::Spins] {
         rows.extend(RATES.map(|rate| at_rate(Pace { rate, sender, peers: 1 }, effort.seconds)));
@@ -151,14 +149,14 @@ fn traffic(effort: Effort) -> [Row; 3] {
 
 fn with_keys(size: usize, effort: Effort) -> Row {
     let layout = Layout::broadcast(4, size);
-    let raw = rate(Raw::CurveDealers, layout, effort);
+    let raw = rate(Raw::Dealers, layout, effort);
     Row {
         chapter: Chapter::Keys,
         name: format!("broadcast to 4 peers with keys, {}", bytes(size)),
         figures: DELIVERIES,
         at: size,
         library: rate(WithKeys, layout, effort),
-        others: vec![against("raw libzmq with CURVE", raw)],
+        others: vec![against("raw libzmq, unencrypted", raw)],
     }
 }
 

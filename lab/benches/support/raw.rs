@@ -1,8 +1,6 @@
 //! Raw libzmq: a socket for each peer, a loop that sends, and a bound socket that receives. There
 //! are no channels, batches or guarantees.
 
-use zmq::CurveKeyPair;
-
 use super::traffic::flood;
 use super::{Contender, Layout, Receipt, Receive, Result, Station, Stations, Transmit};
 
@@ -18,8 +16,6 @@ const NUMBER_BITS: u32 = 48;
 pub enum Raw {
     /// DEALER to DEALER.
     Dealers,
-    /// DEALER to DEALER, with CURVE.
-    CurveDealers,
     /// PUSH to PULL.
     PushPull,
 }
@@ -40,14 +36,14 @@ pub struct Inlet {
 impl Raw {
     fn sending(self) -> zmq::SocketType {
         match self {
-            Self::Dealers | Self::CurveDealers => zmq::DEALER,
+            Self::Dealers => zmq::DEALER,
             Self::PushPull => zmq::PUSH,
         }
     }
 
     fn receiving(self) -> zmq::SocketType {
         match self {
-            Self::Dealers | Self::CurveDealers => zmq::DEALER,
+            Self::Dealers => zmq::DEALER,
             Self::PushPull => zmq::PULL,
         }
     }
@@ -59,12 +55,7 @@ impl Contender for Raw {
 
     fn connect(&self, layout: &Layout) -> Result<Stations<Self>> {
         let contexts: Vec<_> = (0..layout.servers).map(|_| zmq::Context::new()).collect();
-        let keys = match self {
-            Self::CurveDealers => Some(CurveKeyPair::new()?),
-            Self::Dealers | Self::PushPull => None,
-        };
-        let keys = keys.as_ref();
-        let inlets = contexts.iter().map(|context| Inlet::bind(context, self.receiving(), keys));
+        let inlets = contexts.iter().map(|context| Inlet::bind(context, self.receiving()));
         let inlets = inlets.collect::<Result<Vec<_>>>()?;
         let urls = inlets.iter().map(Inlet::url).collect::<Result<Vec<_>>>()?;
         let mut stations = Vec::new();
@@ -74,7 +65,7 @@ impl Contender for Raw {
             if place < layout.senders {
                 let peers = (0..).zip(&urls).filter(|(peer, _)| *peer != place);
                 for (_, url) in peers {
-                    transmitter.sockets.push(connect(context, self.sending(), url, keys)?);
+                    transmitter.sockets.push(connect(context, self.sending(), url)?);
                 }
             }
             stations.push(Station { transmitter, receiver });
@@ -85,16 +76,8 @@ impl Contender for Raw {
 }
 
 impl Inlet {
-    fn bind(
-        context: &zmq::Context,
-        kind: zmq::SocketType,
-        keys: Option<&CurveKeyPair>,
-    ) -> Result<Self> {
+    fn bind(context: &zmq::Context, kind: zmq::SocketType) -> Result<Self> {
         let socket = context.socket(kind)?;
-        if let Some(keys) = keys {
-            socket.set_curve_server(true)?;
-            socket.set_curve_secretkey(&keys.secret_key)?;
-        }
         socket.set_rcvhwm(HIGH_WATER)?;
         socket.bind("tcp://127.0.0.1:*")?;
         Ok(Self { socket, message: zmq::Message::new() })
@@ -105,20 +88,9 @@ impl Inlet {
     }
 }
 
-/// Connects a new socket to this url. `keys` are the keys of the other side, if it has any.
-fn connect(
-    context: &zmq::Context,
-    kind: zmq::SocketType,
-    url: &str,
-    keys: Option<&CurveKeyPair>,
-) -> Result<zmq::Socket> {
+/// Connects a new socket to this url.
+fn connect(context: &zmq::Context, kind: zmq::SocketType, url: &str) -> Result<zmq::Socket> {
     let socket = context.socket(kind)?;
-    if let Some(keys) = keys {
-        let own = CurveKeyPair::new()?;
-        socket.set_curve_serverkey(&keys.public_key)?;
-        socket.set_curve_publickey(&own.public_key)?;
-        socket.set_curve_secretkey(&own.secret_key)?;
-    }
     socket.set_sndhwm(HIGH_WATER)?;
     socket.connect(url)?;
     Ok(socket)
@@ -165,8 +137,8 @@ pub struct Pair {
 impl Pair {
     /// Connects both ends. Each has its own context, as in separate processes.
     pub fn connect(size: usize) -> Result<(Self, Self)> {
-        let inlet = Inlet::bind(&zmq::Context::new(), zmq::DEALER, None)?;
-        let far = connect(&zmq::Context::new(), zmq::DEALER, &inlet.url()?, None)?;
+        let inlet = Inlet::bind(&zmq::Context::new(), zmq::DEALER)?;
+        let far = connect(&zmq::Context::new(), zmq::DEALER, &inlet.url()?)?;
         let end = |place, socket| {
             let (outgoing, incoming) = (vec![7; size], zmq::Message::new());
             Self { place, socket, outgoing, incoming }

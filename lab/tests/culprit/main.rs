@@ -5,8 +5,7 @@
 //! processes, a proxy that breaks or slows down connections, unknown host names, and a processor
 //! quota. No other test may run at the same time, because a busy machine is a fault too.
 //!
-//! The tests need root, a libzmq with CURVE, and the program `prometheus` (`apt-get install
-//! prometheus`).
+//! The tests need root and the program `prometheus` (`apt-get install prometheus`).
 mod cluster;
 mod server;
 mod watch;

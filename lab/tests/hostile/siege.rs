@@ -5,12 +5,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use raft_cluster::{Builder, Config, Envelope, Mailbox, Pid, Server};
+use raft_cluster::{Builder, Config, Envelope, Mailbox, Pid, SecretKey, Server, ServerEntry};
 
 use crate::victim::{Order, PEER_TIMEOUT, Report, Role, Victim, WINDOW};
 use lab::addresses::free_addresses;
 use lab::waits::{Watchdog, poll};
-use lab::{BOUND, receive};
+use lab::{BOUND, keys, receive};
 
 pub const VICTIM: Pid = Pid::new(1);
 
@@ -26,9 +26,9 @@ pub struct Siege {
     /// it leaves.
     peer: (Mailbox, Server),
     pub victim: Victim,
-    pub context: zmq::Context,
     addresses: Vec<SocketAddr>,
-    keys: Option<Vec<zmq::CurveKeyPair>>,
+    /// The secret keys of all servers, as text.
+    keys: Option<Vec<String>>,
     config: Config,
     /// The peak memory of the victim before the attack, in KiB.
     before: u64,
@@ -66,10 +66,10 @@ impl Siege {
     }
 
     pub fn with_keys() -> Self {
-        Self::lay(Some((0..3).map(|_| zmq::CurveKeyPair::new().unwrap()).collect()))
+        Self::lay(Some([VICTIM, PEER, LATE].map(keys::pem).into()))
     }
 
-    fn lay(keys: Option<Vec<zmq::CurveKeyPair>>) -> Self {
+    fn lay(keys: Option<Vec<String>>) -> Self {
         let addresses = free_addresses(3).unwrap();
         let text = config_text(&addresses, keys.as_deref());
         let secret = |pid: Pid| keys.as_ref().map(|keys| secret_text(keys, pid));
@@ -77,10 +77,8 @@ impl Siege {
         let victim = Victim::start(&Role { config, secret: secret(VICTIM), friends });
         let config = text.parse().unwrap();
         let peer = start(&config, PEER, secret(PEER));
-        let context = zmq::Context::new();
         let mut siege = Self {
             victim,
-            context,
             peer,
             addresses,
             keys,
@@ -106,24 +104,16 @@ impl Siege {
         stream
     }
 
-    pub fn has_keys(&self) -> bool {
-        self.keys.is_some()
-    }
-
-    /// Connects a libzmq socket to the victim. If the victim has keys, the key of the socket is not
-    /// listed.
-    pub fn stranger(&self) -> zmq::Socket {
-        let socket = self.context.socket(zmq::DEALER).unwrap();
-        socket.set_linger(0).unwrap();
-        socket.set_sndtimeo(BOUND.as_millis() as i32).unwrap();
-        if let Some(keys) = &self.keys {
-            let own = zmq::CurveKeyPair::new().unwrap();
-            socket.set_curve_serverkey(&keys[0].public_key).unwrap();
-            socket.set_curve_publickey(&own.public_key).unwrap();
-            socket.set_curve_secretkey(&own.secret_key).unwrap();
-        }
-        socket.connect(&format!("tcp://{}", self.address(VICTIM))).unwrap();
-        socket
+    /// Starts a server whose key is not listed. It keeps connecting to the victim.
+    pub fn stranger(&self) -> (Mailbox, Server) {
+        let key = SecretKey::generate().unwrap();
+        let victim = ServerEntry::new(VICTIM, self.address(VICTIM).to_string());
+        let own = ServerEntry::new(PEER, free_addresses(1).unwrap()[0].to_string());
+        let config = Config::builder()
+            .entry(victim.public_key(keys::secret(VICTIM).public_key()))
+            .entry(own.public_key(key.public_key()));
+        let config = config.build().unwrap();
+        Server::builder(&config, PEER).secret_key(key).linger(Duration::ZERO).start().unwrap()
     }
 
     /// Starts another real peer, which the victim has not heard yet.
@@ -189,18 +179,19 @@ fn start(config: &Config, pid: Pid, secret: Option<String>) -> (Mailbox, Server)
     builder.start().unwrap()
 }
 
-fn secret_text(keys: &[zmq::CurveKeyPair], pid: Pid) -> String {
-    zmq::z85_encode(&keys[pid.as_u32() as usize - 1].secret_key).unwrap()
+fn secret_text(keys: &[String], pid: Pid) -> String {
+    keys[pid.as_u32() as usize - 1].clone()
 }
 
-fn config_text(addresses: &[SocketAddr], keys: Option<&[zmq::CurveKeyPair]>) -> String {
+fn config_text(addresses: &[SocketAddr], keys: Option<&[String]>) -> String {
     let servers: Vec<_> = addresses
         .iter()
         .enumerate()
         .map(|(at, address)| {
             let mut server = serde_json::json!({"mypid": at + 1, "url": address.to_string()});
             if let Some(keys) = keys {
-                server["public_key"] = zmq::z85_encode(&keys[at].public_key).unwrap().into();
+                let key: SecretKey = keys[at].parse().unwrap();
+                server["public_key"] = key.public_key().to_string().into();
             }
             server
         })

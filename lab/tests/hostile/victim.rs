@@ -76,6 +76,11 @@ impl Victim {
         self.reports.recv_timeout(BOUND).expect("the server answers")
     }
 
+    /// Returns how many file descriptors the server has open.
+    pub fn descriptors(&self) -> usize {
+        fs::read_dir(format!("/proc/{}/fd", self.process.id())).unwrap().count()
+    }
+
     /// Returns the peak memory of the server, in KiB.
     pub fn peak(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();

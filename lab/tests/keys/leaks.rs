@@ -2,9 +2,11 @@
 
 use std::fs;
 
-use lab::keys::KeyedCluster;
+use lab::keys::with_keys;
 use lab::waits::poll;
-use lab::{Transport, await_all_up, shut_down};
+use lab::{Cluster, Transport, await_all_up, shut_down};
+
+use crate::start;
 
 /// Returns the number of entries in a folder of `/proc/self`.
 fn count(folder: &str) -> usize {
@@ -13,8 +15,9 @@ fn count(folder: &str) -> usize {
 
 fn start_and_end() {
     for transport in [Transport::Tcp, Transport::Ipc] {
-        let keyed = KeyedCluster::new(3, transport);
-        let servers = [1, 2, 3].map(|pid| keyed.builder(pid).start().unwrap());
+        let cluster = Cluster::new(3, transport);
+        let config = with_keys(&cluster.config);
+        let servers: Vec<_> = config.pids().iter().map(|pid| start(&config, *pid)).collect();
         servers.iter().for_each(|(_, server)| await_all_up(server));
         servers.into_iter().for_each(|(_, server)| drop(shut_down(server)));
     }

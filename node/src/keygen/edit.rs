@@ -103,8 +103,8 @@ fn space_before_fields(server: &str) -> &str {
 mod tests {
     use super::*;
 
-    const OLD: &str = "rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7";
-    const NEW: &str = "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID";
+    const OLD: &str = "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c";
+    const NEW: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
 
     fn equipped(text: &str) -> Option<String> {
         let keys = [1, 2].map(|pid| (Pid::new(pid), vec![NEW.parse().unwrap()]));

@@ -191,6 +191,16 @@ mod tests {
     }
 
     #[test]
+    fn sizes_follow_truncation_and_compaction() {
+        let mut log = log(&[1; 6]);
+        let entry = log.get(1).unwrap().size();
+        log.truncate(6);
+        log.compact(4, 3 * entry);
+        assert_eq!((log.start().index, log.size()), (2, 3 * entry));
+        assert_eq!([1, 3, 9].map(|index| log.size_after(index)), [4 * entry, 2 * entry, 0]);
+    }
+
+    #[test]
     fn truncation_restores_the_membership_before() {
         let mut log = log(&[1, 1]);
         let members = |cluster| Arc::new(Membership { cluster, ..Membership::default() });

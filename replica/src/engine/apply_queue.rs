@@ -72,9 +72,9 @@ impl ApplyQueue {
             self.reads.truncate(MAX_READS);
             self.reads.push_back((number, index));
         }
-        let count = self.reads.partition_point(|(_, index)| *index <= self.applied);
-        if let Some((number, _)) = self.reads.drain(..count).next_back() {
-            self.ready_reads = number;
+        if let Some(last) = self.reads.iter().rposition(|(_, index)| *index <= self.applied) {
+            self.ready_reads = self.reads[last].0;
+            self.reads.drain(..=last);
         }
         self.ready_reads
     }

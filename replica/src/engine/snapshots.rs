@@ -113,7 +113,7 @@ impl Snapshots {
                 }
                 data.map(|data| cx.router.send(to, Content::InstallSnapshot(chunk, Slice(data))))
                     .inspect_err(|_| {
-                        self.handle_response(to, chunk, ChunkResult::Damaged, &mut cx.raft)
+                        self.handle_response(to, chunk, ChunkResult::Damaged, &mut cx.raft);
                     })
             }
             SnapshotReport::ChunkWritten { from, chunk, result } => {

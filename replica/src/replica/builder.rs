@@ -57,8 +57,8 @@ impl<M: StateMachine> Builder<M> {
         self
     }
 
-    /// Sets the secret key of this server. It is required if the configuration has public keys: see the
-    /// security section of `raft-cluster`.
+    /// Sets the secret key of this server. It is required if the configuration has public keys, and needs the
+    /// feature `tls`: see [Keys](crate#keys).
     pub fn secret_key(mut self, key: SecretKey) -> Self {
         self.secret_key = Some(key);
         self

@@ -66,7 +66,7 @@ impl Network {
             match with_peer(builder.clone(), server, address) {
                 Ok(extended) => builder = extended,
                 Err(error) => {
-                    events.push(Event::UnusableAddress { server, cause: error.to_string() })
+                    events.push(Event::UnusableAddress { server, cause: error.to_string() });
                 }
             }
         }

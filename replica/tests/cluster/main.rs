@@ -3,6 +3,7 @@
 mod commands;
 mod directories;
 mod harness;
+mod keys;
 mod membership;
 mod metrics;
 mod options;

@@ -1,7 +1,5 @@
 //! The errors of a reconfiguration.
 
-use std::io;
-
 use thiserror::Error;
 
 use crate::id::{Pid, list};
@@ -60,12 +58,6 @@ pub enum ReconfigureError {
     Keys {
         /// The details.
         source: StartError,
-    },
-    /// The system could not provide the sockets or threads for the change.
-    #[error("cannot create the sockets or threads for the new configuration")]
-    System {
-        /// The error of the system.
-        source: io::Error,
     },
     /// The server has ended before it applied the whole change.
     #[error("the server has ended")]

@@ -1,6 +1,5 @@
 //! Removes peers from the list of a process, adds them again, and changes their addresses.
 
-use std::io;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
@@ -18,7 +17,7 @@ pub(super) struct Amendment {
     peer: Pid,
     /// Whether the output thread has applied the change.
     half_done: bool,
-    done: Receiver<io::Result<()>>,
+    done: Receiver<()>,
 }
 
 /// The kind of a change.

@@ -32,7 +32,6 @@ pub(super) fn refuse_impostor(speaker: Speaker, claimed: Pid) -> Result<(), Reje
         Speaker::Unproven => Ok(()),
         Speaker::Proven(actual) if actual == claimed => Ok(()),
         Speaker::Proven(actual) => Err(Rejection::Impostor { claimed, actual }),
-        Speaker::Unknown => Err(Rejection::Stranger),
     }
 }
 
@@ -56,7 +55,6 @@ mod tests {
         assert_eq!(refuse_impostor(Speaker::Proven(PEER), PEER), Ok(()));
         let impostor = Rejection::Impostor { claimed: PEER, actual: OWN };
         assert_eq!(refuse_impostor(Speaker::Proven(OWN), PEER), Err(impostor));
-        assert_eq!(refuse_impostor(Speaker::Unknown, PEER), Err(Rejection::Stranger));
     }
 
     #[test]

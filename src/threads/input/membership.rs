@@ -24,9 +24,11 @@ impl Input {
     fn change(&mut self, change: Change, now: Duration) {
         change.removed.into_iter().for_each(|pid| self.remove(pid));
         change.receivers.into_iter().for_each(|peer| self.add(peer, now));
-        let listens = change.keys.map_or(Ok(()), |keys| self.setup.inlet.handle_keys(&keys));
+        if let Some(keys) = &change.keys {
+            self.setup.inlet.handle_keys(keys);
+        }
         // The caller may have stopped waiting for the result.
-        let _ = change.done.try_send(listens);
+        let _ = change.done.try_send(());
     }
 
     fn add(&mut self, peer: PeerReceiver, now: Duration) {

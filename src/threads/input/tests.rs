@@ -4,14 +4,11 @@ mod bench;
 mod ending;
 mod processes;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use crossbeam_channel::TryRecvError;
 
 use super::*;
 use crate::event::{Event, Rejection};
-use crate::key::{Keyring, SecretKey};
 use crate::link::frame::{Frame, Header, Kind, Payload};
 use crate::message::{Delivery, Recipient, Role};
 use crate::transport::{Received, Speaker};
@@ -124,21 +121,6 @@ fn an_inbox_that_is_dropped_while_over_its_limit_ends() {
 }
 
 #[test]
-fn a_server_that_cannot_listen_with_its_new_key_keeps_running() {
-    let mut bench = Bench::new(&Bounds::default());
-    let (done, is_done) = crossbeam_channel::bounded(1);
-    let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: BTreeMap::new() };
-    let (removed, senders, receivers, rerouted) = (vec![], vec![], vec![], vec![]);
-    let keys = Some(Arc::new(keys));
-    bench.changes.send(Change { removed, senders, receivers, rerouted, keys, done }).unwrap();
-    bench.waits(0);
-    assert_eq!(is_done.recv().unwrap().unwrap_err().kind(), io::ErrorKind::AddrInUse);
-    bench.put(1, batch(&["one"]));
-    bench.waits(1);
-    assert_eq!(bench.inbox.len(), 1);
-}
-
-#[test]
 fn stats_show_when_a_peer_was_last_heard() {
     let mut bench = Bench::new(&Bounds::default());
     let last_heard = |bench: &Bench| bench.counters.snapshot(at(12)).peers[0].last_heard;
@@ -161,9 +143,9 @@ fn feedback_is_sent_again_if_the_channel_was_full() {
 }
 
 #[test]
-fn new_connections_are_authenticated_before_the_thread_waits() {
-    let requests = REQUESTS_AT_ONCE + 1;
-    let mut bench = Bench::new(&Bounds { requests, ..Bounds::default() });
+fn rejected_connections_are_reported_before_the_thread_waits() {
+    let rejections = REJECTIONS_AT_ONCE + 1;
+    let mut bench = Bench::new(&Bounds { rejections, ..Bounds::default() });
     assert_eq!(bench.turn(0), Next::Again, "one request is left");
     assert_eq!(bench.calls.try_iter().collect::<Vec<_>>(), [Call::Rearm]);
     bench.waits(1);
@@ -171,7 +153,7 @@ fn new_connections_are_authenticated_before_the_thread_waits() {
         Event::Rejected { reason: Rejection::Stranger, count, .. } => count,
         other => panic!("{other:?}"),
     };
-    assert_eq!(bench.events.try_iter().map(counts).sum::<u64>(), REQUESTS_AT_ONCE as u64);
+    assert_eq!(bench.events.try_iter().map(counts).sum::<u64>(), REJECTIONS_AT_ONCE as u64);
     bench.turn(1_001);
     assert_eq!(bench.events.try_iter().map(counts).sum::<u64>(), 1);
 }

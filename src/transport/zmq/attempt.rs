@@ -15,12 +15,13 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use socket2::{SockAddr, Socket, Type};
 
+use super::Home;
+use super::connection::{Connection, PlainConnection};
 use super::held::Held;
-use super::{Home, set_common, set_secret, shared};
+#[cfg(feature = "tls")]
+use super::stream::TlsConnection;
 use crate::id::Pid;
-use crate::key::{Keyring, PublicKey};
-use crate::link::frame::Frame;
-use crate::link::wire;
+use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
 use crate::trace::{self, Scope};
 
@@ -28,21 +29,8 @@ use crate::trace::{self, Scope};
 /// apart.
 const REACH_WITHIN: Duration = Duration::from_secs(1);
 
-/// The longest time for the handshake of libzmq, in milliseconds. It is shorter than the time after
-/// which libzmq gives up.
-const GREET_MS: i64 = 4_000;
-
 /// How many addresses of one name are used at most. No server has more.
 const MOST_ADDRESSES: usize = 64;
-
-/// How many messages may wait for one peer. Without a limit, they would pile up for a peer that
-/// reads nothing but keeps asking for frames to be resent. [`Held`] bounds the bodies, so this
-/// bounds the headers, of [`HEADER_LEN`](wire::HEADER_LEN) bytes each.
-const SEND_AHEAD: i32 = 1 << 15;
-
-/// The largest message part that is accepted from a peer, in bytes. The commands of a handshake are
-/// smaller.
-const LARGEST_ANSWER: i64 = 4_096;
 
 /// What an attempt to connect needs to know.
 #[derive(Clone)]
@@ -60,23 +48,16 @@ pub(crate) struct Attempt {
     pub(super) skipped: usize,
 }
 
-/// Where the peer may be, and the keys of this server and of the peer.
+/// Where the peer may be.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Candidate {
     address: SockAddr,
     /// The same address for libzmq.
     url: String,
-    keys: KeyPair,
 }
 
-type KeyPair = Option<(PublicKey, PublicKey)>;
-
-/// A connection whose handshake has succeeded.
-pub(super) struct Connection {
-    socket: zmq::Socket,
-    held: Held,
-    pub(super) candidate: Candidate,
-}
+/// A new connection and where it leads, or why there is none.
+pub(super) type Outcome = Result<(Box<dyn Connection>, Candidate), ConnectionFailure>;
 
 impl Attempt {
     pub(crate) fn new(
@@ -90,10 +71,7 @@ impl Attempt {
     }
 
     /// Starts the attempt on a new thread. If there can be none, the channel is disconnected.
-    pub(super) fn start(
-        self,
-        notify: Sender<()>,
-    ) -> Receiver<Result<Connection, ConnectionFailure>> {
+    pub(super) fn start(self, notify: Sender<()>) -> Receiver<Outcome> {
         let (result, receiver) = bounded(1);
         let scope = Scope::current();
         let thread = thread::Builder::new().name(format!("connect-{}", self.peer));
@@ -107,18 +85,14 @@ impl Attempt {
     }
 
     /// Tries each candidate in turn. A refusal counts more than other failures.
-    fn run(&self) -> Result<Connection, ConnectionFailure> {
+    fn run(&self) -> Outcome {
         let mut failure = ConnectionFailure::Name;
         // DNS may be slow, and the peer is probably still where it was.
-        let last = self.last.iter().filter(|last| self.allows(last));
         let others = iter::once_with(|| self.look_up()).flatten();
         let others = others.filter(|candidate| Some(candidate) != self.last.as_ref());
-        for candidate in last.cloned().chain(others) {
-            match reach(&candidate.address).and_then(|()| self.greet(&candidate)) {
-                Ok(socket) => {
-                    let held = Held::new(self.max_held);
-                    return Ok(Connection { socket, held, candidate });
-                }
+        for candidate in self.last.iter().cloned().chain(others) {
+            match reach(&candidate.address).and_then(|()| self.connect(&candidate.url)) {
+                Ok(connection) => return Ok((connection, candidate)),
                 Err(error) => {
                     trace::attempt_failed(self.peer, &candidate.url, &error);
                     failure = if failure.is_refusal() { failure } else { cause(&error) };
@@ -134,95 +108,22 @@ impl Attempt {
             trace::attempt_failed(self.peer, &self.url, &error);
             Vec::new()
         });
-        let keys = self.key_pairs();
-        let of_endpoint = |(address, url): (SockAddr, String)| {
-            let candidate =
-                move |keys| Candidate { address: address.clone(), url: url.clone(), keys };
-            keys.clone().into_iter().map(candidate)
-        };
-        let mut candidates: Vec<_> = endpoints.into_iter().flat_map(of_endpoint).collect();
+        let candidate = |(address, url)| Candidate { address, url };
+        let mut candidates: Vec<_> = endpoints.into_iter().map(candidate).collect();
         let first = self.skipped % candidates.len().max(1);
         candidates.rotate_left(first);
         candidates
     }
 
-    /// Returns one pair for each key that the peer may have.
-    fn key_pairs(&self) -> Vec<KeyPair> {
-        let Some(keys) = &self.keys else { return vec![None] };
-        let own = keys.secret.public_key();
-        keys.of(self.peer).iter().map(|peer| Some((own, *peer))).collect()
-    }
-
-    /// Returns whether the keys of a candidate are still in use.
-    pub(super) fn allows(&self, candidate: &Candidate) -> bool {
-        self.key_pairs().contains(&candidate.keys)
-    }
-
     /// Connects with libzmq, and waits until the handshake is complete.
-    fn greet(&self, candidate: &Candidate) -> io::Result<zmq::Socket> {
-        let socket = self.home.socket(zmq::DEALER)?;
-        set_common(&socket, &candidate.url)?;
-        socket.set_sndhwm(SEND_AHEAD)?;
-        // Peers send nothing on this connection. If another program does, it must not fill the memory.
-        socket.set_rcvhwm(1)?;
-        socket.set_maxmsgsize(LARGEST_ANSWER)?;
-        // The socket accepts messages only while it is connected, and never connects again.
-        socket.set_immediate(true)?;
-        socket.set_reconnect_ivl(-1)?;
-        if let (Some(keys), Some((own, peer))) = (&self.keys, candidate.keys) {
-            socket.set_curve_serverkey(peer.as_bytes())?;
-            socket.set_curve_publickey(own.as_bytes())?;
-            set_secret(&socket, &keys.secret)?;
-        }
-        socket.connect(&candidate.url)?;
-        // This handles what `connect` has told the socket. From now on, libzmq only tells it that the
-        // handshake is complete, or that the connection is lost.
-        if is_writable(&socket)? {
-            return Ok(socket);
-        }
-        let told = zmq::PollItem::from_fd(socket.get_fd()?, zmq::POLLIN);
-        match zmq::poll(&mut [told], GREET_MS)? {
-            0 => Err(io::ErrorKind::TimedOut.into()),
-            _ if is_writable(&socket)? => Ok(socket),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
-        }
+    fn connect(&self, url: &str) -> io::Result<Box<dyn Connection>> {
+        let held = Held::new(self.max_held);
+        Ok(match &self.keys {
+            #[cfg(feature = "tls")]
+            Some(keys) => Box::new(TlsConnection::open(&self.home, url, held, keys, self.peer)?),
+            _ => Box::new(PlainConnection::open(&self.home, url, held)?),
+        })
     }
-}
-
-impl Connection {
-    /// Returns whether the connection still exists. If the peer is slow, the socket may be full.
-    pub(super) fn is_open(&self) -> bool {
-        !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
-    }
-
-    /// Shares the body of the frame with libzmq instead of copying it. Drops the frame if [too many
-    /// messages](SEND_AHEAD) or [too many bytes](Held) are waiting.
-    pub(super) fn send(&mut self, frame: Frame) -> io::Result<()> {
-        let header = wire::encode_header(&frame.header, &frame.payload);
-        let body = frame.payload.into_body();
-        if !body.is_empty() && !self.held.admits(body.len()) {
-            return Ok(());
-        }
-        let more = if body.is_empty() { 0 } else { zmq::SNDMORE };
-        match self.socket.send(&header[..], zmq::DONTWAIT | more) {
-            Err(zmq::Error::EAGAIN) if !self.held.is_empty() => return Ok(()),
-            sent => sent?,
-        }
-        if !body.is_empty() {
-            shared::send(&mut self.socket, body, &self.held)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn close(self, linger: Duration) {
-        let millis = i32::try_from(linger.as_millis()).unwrap_or(i32::MAX);
-        // If this fails, the socket keeps its linger time of zero.
-        let _ = self.socket.set_linger(millis);
-    }
-}
-
-fn is_writable(socket: &zmq::Socket) -> io::Result<bool> {
-    Ok(socket.get_events()?.contains(zmq::POLLOUT))
 }
 
 /// Returns each address of a url, and a url for libzmq that has only this address. Blocks until DNS
@@ -270,7 +171,7 @@ fn cause(error: &io::Error) -> ConnectionFailure {
         // There is no file at the path of an `ipc://` url.
         io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => ConnectionFailure::Refused,
         io::ErrorKind::TimedOut => ConnectionFailure::Unanswered,
-        io::ErrorKind::UnexpectedEof => ConnectionFailure::Handshake,
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => ConnectionFailure::Handshake,
         _ => ConnectionFailure::Unreachable,
     }
 }

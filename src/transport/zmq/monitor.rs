@@ -1,15 +1,102 @@
-//! The monitor of a libzmq socket. libzmq reports the events of the socket through it.
+//! The monitor of a listening socket. libzmq reports the events of the socket through it.
+
+use std::io;
+use std::os::fd::RawFd;
+use std::time::{Duration, Instant};
 
 use zmq::SocketEvent;
 
-/// Stops the monitor with this name. libzmq does so when another monitor is started, so this starts
-/// one without events. If that fails, the socket has no monitor at all.
-pub(super) fn stop(socket: &zmq::Socket, name: &str) {
-    let _ = socket.monitor(&format!("{name}-none"), 0);
+use super::readiness::EdgeTriggered;
+use super::{Home, whole_millis};
+
+/// The address of the monitor. A context has one listening socket at most.
+const ENDPOINT: &str = "inproc://monitor";
+
+/// The events that libzmq reports.
+const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
+    | SocketEvent::LISTENING as i32
+    | SocketEvent::CLOSED as i32;
+
+/// Follows the events of one socket.
+pub(super) struct Monitor {
+    events: EdgeTriggered,
+    descriptor: Option<RawFd>,
 }
 
-/// Decodes the event of a message: two bytes for its kind, and four for its value.
-pub(super) fn parse(message: &[u8]) -> Option<SocketEvent> {
-    let event = message.get(..2)?.try_into().ok()?;
-    Some(SocketEvent::from_raw(u16::from_ne_bytes(event)))
+impl Monitor {
+    /// Starts the monitor of a socket, which must not be bound yet.
+    pub(super) fn start(home: &Home, socket: &zmq::Socket) -> io::Result<Self> {
+        socket.monitor(ENDPOINT, EVENTS)?;
+        let events = home.socket(zmq::PAIR)?;
+        events.set_linger(0)?;
+        events.set_rcvhwm(0)?;
+        events.connect(ENDPOINT)?;
+        Ok(Self { events: EdgeTriggered::new(events), descriptor: None })
+    }
+
+    /// Stops the monitor. Call this before the socket is closed. Otherwise libzmq's I/O thread blocks
+    /// forever when it reports an event that is no longer read.
+    pub(super) fn stop(socket: &zmq::Socket) {
+        // A monitor without events replaces it. If that fails, the socket has no monitor at all.
+        let _ = socket.monitor(&format!("{ENDPOINT}-none"), 0);
+    }
+
+    /// Reads events up to the next failed handshake of libzmq. Returns whether there was one.
+    pub(super) fn poll_failed_handshake(&mut self) -> bool {
+        while let Some(event) = self.next_event() {
+            if event == SocketEvent::HANDSHAKE_FAILED_PROTOCOL {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Waits until the socket no longer listens, but at most for `timeout`.
+    pub(super) fn await_closed(&mut self, timeout: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            self.rearm();
+            while let Some(event) = self.next_event() {
+                if event == SocketEvent::CLOSED {
+                    return Ok(());
+                }
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Ok(());
+            }
+            match zmq::poll(&mut [self.poll_item()?], whole_millis(left)) {
+                Ok(_) | Err(zmq::Error::EINTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Returns the descriptor on which the socket listens.
+    pub(super) fn descriptor(&self) -> Option<RawFd> {
+        self.descriptor
+    }
+
+    pub(super) fn poll_item(&self) -> io::Result<zmq::PollItem<'static>> {
+        self.events.poll_item()
+    }
+
+    pub(super) fn rearm(&mut self) {
+        self.events.rearm();
+    }
+
+    /// Decodes the next event: two bytes for its kind, and four for its value.
+    fn next_event(&mut self) -> Option<SocketEvent> {
+        let parts = self.events.receive()?;
+        let (kind, value) = parts.first()?.split_first_chunk()?;
+        let event = SocketEvent::from_raw(u16::from_ne_bytes(*kind));
+        match event {
+            SocketEvent::LISTENING => {
+                self.descriptor = value.first_chunk().copied().map(RawFd::from_ne_bytes);
+            }
+            SocketEvent::CLOSED => self.descriptor = None,
+            _ => {}
+        }
+        Some(event)
+    }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
-use super::attempt::{Attempt, Connection};
+use super::attempt::{Attempt, Outcome};
+use super::connection::Connection;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
@@ -24,8 +25,8 @@ const MTU_PROBING: Duration = Duration::from_secs(10);
 pub(crate) struct ZmqOutlet {
     attempt: Attempt,
     /// Receives the result of the attempt in progress.
-    result: Option<Receiver<Result<Connection, ConnectionFailure>>>,
-    connection: Option<Connection>,
+    result: Option<Receiver<Outcome>>,
+    connection: Option<Box<dyn Connection>>,
     /// When to check the connection.
     look_at: Duration,
     /// Wakes the output thread when an attempt has ended.
@@ -54,8 +55,8 @@ impl Outlet for ZmqOutlet {
             };
             self.result = None;
             return Some(match result {
-                Ok(connection) => {
-                    self.attempt.last = Some(connection.candidate.clone());
+                Ok((connection, candidate)) => {
+                    self.attempt.last = Some(candidate);
                     self.connection = Some(connection);
                     ConnectionEvent::Made
                 }
@@ -68,7 +69,7 @@ impl Outlet for ZmqOutlet {
         // All outlets of a server look at the same time, so the thread wakes once for all of them.
         let late = Duration::from_secs_f64(now.as_secs_f64() % LOOK_EVERY.as_secs_f64());
         self.look_at = now - late + LOOK_EVERY;
-        if self.connection.as_ref().is_some_and(Connection::is_open) {
+        if self.connection.as_deref().is_some_and(Connection::is_open) {
             return None;
         }
         self.connection = None;
@@ -93,7 +94,7 @@ impl Outlet for ZmqOutlet {
     fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
         self.attempt.keys = Some(Arc::clone(keys));
         let connection = self.connection.as_ref();
-        !connection.is_some_and(|connection| self.attempt.allows(&connection.candidate))
+        !connection.is_some_and(|connection| connection.matches(keys))
     }
 
     fn repair_time(&self) -> Duration {
@@ -147,7 +148,7 @@ mod tests {
     fn a_lost_connection_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
-        let (inlet, _waker) = ZmqInlet::bind(Contexts::new().home(), &url, 1_000, None).unwrap();
+        let (inlet, _waker) = ZmqInlet::bind(Contexts::new().home(), &url, 1_000).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));

@@ -18,10 +18,6 @@ impl EdgeTriggered {
         Self { socket, ready: true }
     }
 
-    pub(super) fn socket(&self) -> &zmq::Socket {
-        &self.socket
-    }
-
     /// Returns the item to poll.
     pub(super) fn poll_item(&self) -> io::Result<zmq::PollItem<'static>> {
         Ok(zmq::PollItem::from_fd(self.socket.get_fd()?, zmq::POLLIN))

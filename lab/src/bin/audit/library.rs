@@ -37,14 +37,14 @@ impl Library {
 impl Contender for Library {
     fn receiver(&self, url: &str) -> Result<Box<dyn Receiver>> {
         let config = self.config(url)?;
-        let (mailbox, server) = Server::builder(&config, RECEIVER).idle_timeout(None).start()?;
+        let (mailbox, server) = lab::keys::start(&config, RECEIVER, |builder| builder)?;
         Ok(Box::new(Inlet { mailbox, _server: server }))
     }
 
     fn sender(&self, sender: usize, url: &str) -> Result<Box<dyn Sender>> {
         let config = self.config(url)?;
         let pid = config.pids()[sender];
-        let (mailbox, server) = Server::builder(&config, pid).idle_timeout(None).start()?;
+        let (mailbox, server) = lab::keys::start(&config, pid, |builder| builder)?;
         Ok(Box::new(Outlet { mailbox, server }))
     }
 }

@@ -190,7 +190,7 @@ impl Search {
                 cluster.change(number, &next);
             }
             Action::Tick => {
-                _ = cluster.act(number, |raft| raft.tick(raft.node.config.heartbeat_interval()))
+                _ = cluster.act(number, |raft| raft.tick(raft.node.config.heartbeat_interval()));
             }
             Action::Receive(envelope) => {
                 cluster.deliver(Envelope::clone(&self.messages.get(envelope)));

@@ -300,3 +300,11 @@ fn a_late_snapshot_removes_no_entries() {
     cluster.act(2, |server| server.install_snapshot(snapshot));
     assert_eq!((cluster.at(2).durable(), cluster.at(2).leader()), (3, Some(id(1))));
 }
+
+#[test]
+fn a_new_leader_needs_no_rejection_from_followers_with_its_log() {
+    let mut cluster = Cluster::new(3);
+    cluster.loses = |body| matches!(body, Body::AppendEntriesRejected { .. });
+    cluster.elect(2);
+    assert_eq!(cluster.at(2).commit(), 2);
+}

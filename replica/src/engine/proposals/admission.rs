@@ -28,7 +28,7 @@ impl Admission {
         self.catch_up(raft, committed);
         match proposal {
             Proposal::OpenSession(open) => {
-                self.append(Payload::OpenSession(open.into()), raft, now)
+                self.append(Payload::OpenSession(open.into()), raft, now);
             }
             Proposal::Acknowledge { session, sequence } => {
                 self.append(Payload::Acknowledge { session, sequence }, raft, now);

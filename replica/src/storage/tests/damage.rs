@@ -2,10 +2,9 @@
 
 use super::{Action, FIRST, PID, Server, at, contents, entries, owner, restart, segment, voted};
 use crate::entry::HardState;
+use crate::storage::error::Damage;
 use crate::storage::names::Name;
-use crate::storage::{
-    Damage, Fault, OpenError, Owner, Recovered, SimulatedDisk, batch, inspect, open,
-};
+use crate::storage::{Fault, OpenError, Owner, Recovered, SimulatedDisk, batch, inspect, open};
 
 /// Checks all that follows from damage, and returns the damage.
 fn check_damage(disk: &SimulatedDisk) -> Damage {

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use crossbeam_channel::{bounded, unbounded};
 
 use crate::id::Incarnation;
-use crate::key::Keyring;
 use crate::link::frame::{Acknowledgement, Epoch, Position, Sequence, Stamp, StreamId};
 use crate::link::wire::Batch;
 use crate::link::{Ends, Incoming, Limits};
@@ -26,10 +25,10 @@ pub(super) const fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// An inlet that returns prepared frames and requests, and records its calls.
+/// An inlet that returns prepared frames and rejections, and records its calls.
 pub(super) struct Script {
     frames: Receiver<Received>,
-    requests: VecDeque<Outcome>,
+    rejections: VecDeque<Rejected>,
     calls: Sender<Call>,
 }
 
@@ -48,12 +47,8 @@ impl Inlet for Script {
         Some(Ipv4Addr::LOCALHOST.into())
     }
 
-    fn authenticate(&mut self) -> io::Result<Option<Outcome>> {
-        Ok(self.requests.pop_front())
-    }
-
-    fn handle_keys(&mut self, _keys: &Keyring) -> io::Result<()> {
-        Err(io::ErrorKind::AddrInUse.into())
+    fn poll_rejection(&mut self) -> Option<Rejected> {
+        self.rejections.pop_front()
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
@@ -73,7 +68,6 @@ pub(super) struct Bench {
     pub(super) inbox: Receiver<Envelope>,
     pub(super) feedback: Receiver<Feedback>,
     pub(super) control: Sender<Stage>,
-    pub(super) changes: Sender<Change>,
     pub(super) events: Receiver<Event>,
     pub(super) counters: Arc<Counters>,
 }
@@ -86,7 +80,7 @@ pub(super) struct Bounds {
     pub(super) window: usize,
     pub(super) feedback: usize,
     pub(super) idle_timeout: Option<Duration>,
-    pub(super) requests: usize,
+    pub(super) rejections: usize,
     pub(super) heartbeat: Duration,
 }
 
@@ -97,7 +91,7 @@ impl Default for Bounds {
             window: 10_000,
             feedback: 10,
             idle_timeout: None,
-            requests: 0,
+            rejections: 0,
             heartbeat: HEARTBEAT,
         }
     }
@@ -121,13 +115,12 @@ impl Bench {
         let (inbox_end, inbox) = bounded(bounds.inbox);
         let (feedback_end, feedback) = bounded(bounds.feedback);
         let (control, control_end) = bounded(4);
-        let (changes, changes_end) = unbounded();
         let counters = Arc::new(Counters::new(&[PEER]));
         let questions = Questions::new(&[PEER]);
         let (channel, events) = EventChannel::new(Arc::clone(&counters));
         let link = incoming(bounds.window);
-        let refused = Outcome::Refused { reason: Rejection::Stranger, address: None };
-        let requests = std::iter::repeat_n(refused, bounds.requests).collect();
+        let refused = Rejected { reason: Rejection::Stranger, address: None };
+        let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
         let setup = Setup {
             own: OWN,
             cluster: ClusterId::new(None),
@@ -137,9 +130,9 @@ impl Bench {
                 Arc::clone(&questions),
                 counters.of(PEER).unwrap(),
             )]),
-            inlet: Box::new(Script { frames: arrivals, requests, calls: calls_end }),
+            inlet: Box::new(Script { frames: arrivals, rejections, calls: calls_end }),
             inbox: Some(BoundedInbox::new(inbox_end, bounds.window, Arc::clone(&questions))),
-            changes: changes_end,
+            changes: crossbeam_channel::never(),
             feedback: feedback_end,
             refused: crossbeam_channel::never(),
             control: control_end,
@@ -151,7 +144,7 @@ impl Bench {
             heartbeat: bounds.heartbeat,
         };
         let input = Input::new(setup, at(0));
-        Self { input, frames, calls, inbox, feedback, control, changes, events, counters }
+        Self { input, frames, calls, inbox, feedback, control, events, counters }
     }
 
     pub(super) fn put(&self, sequence: u64, payload: Payload) {

@@ -21,11 +21,20 @@ pub(super) fn await_ring(site: &mut Site, victim: Option<Pid>) {
     let is_healthy = |pid: &Pid| membership.target.contains_key(pid) && Some(*pid) != victim;
     let server = cluster.running().find(is_healthy).unwrap();
     let ticket = cluster.propose(server, Command::SetAlarm(cluster.settings.election_timeouts(4)));
-    let has_ended = cluster.run_until(cluster.settings.election_timeouts(200), |cluster| {
+    let has_ended = |cluster: &Journals| {
         // A late change may remove the server.
         !cluster.can_answer(ticket)
             || cluster.outcome(ticket).is_some()
                 && journal::read(cluster, server, |it| it.alarm.is_none())
-    });
-    assert!(has_ended, "the alarm of server {server} does not ring");
+    };
+    for _ in 0..20 {
+        if cluster.run_until(cluster.settings.election_timeouts(10), has_ended) {
+            return;
+        }
+        // A shutdown that began during the faults may have ended only now.
+        for pid in cluster.pids().into_iter().filter(is_healthy) {
+            cluster.supervise(pid);
+        }
+    }
+    panic!("the alarm of server {server} does not ring");
 }

@@ -20,10 +20,10 @@ pub(super) fn await_recovery(site: &mut Site, victim: Option<Pid>) {
     let mut probes = BTreeMap::new();
     for round in 1..=5 * LIMIT {
         site.cluster.run(site.cluster.settings.heartbeat_interval());
-        let Some(membership) = site.membership() else { continue };
         for pid in site.cluster.pids().into_iter().filter(|pid| Some(*pid) != victim) {
             site.cluster.supervise(pid);
         }
+        let Some(membership) = site.membership() else { continue };
         if round % (5 * VISIT) == 0 && victim.is_none() {
             correct_files(site);
             wipe_excluded(site);

@@ -1,0 +1,74 @@
+//! The keys in the log reach the transport.
+
+use raft_cluster::ServerEntry;
+use raft_replica::prometheus::prometheus_client::{encoding, registry::Registry};
+use raft_replica::{Config, Pid, ReconfigureError, Replica, SecretKey, StartError};
+
+use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status};
+
+const THREE: Pid = Pid::new(3);
+
+/// Returns the configuration with these keys for the servers from 1 on.
+fn with_keys(cluster: &Cluster, keys: [&[&SecretKey]; 3]) -> Config {
+    let entries = cluster.config.pids().iter().zip(keys).map(|(&pid, keys)| {
+        let entry = ServerEntry::new(pid, cluster.config.url(pid).unwrap());
+        keys.iter().map(|key| key.public_key()).fold(entry, ServerEntry::public_key)
+    });
+    entries.fold(Config::builder(), raft_cluster::ConfigBuilder::entry).build().unwrap()
+}
+
+fn start(cluster: &Cluster, config: &Config, pid: u32, key: &SecretKey) -> Replica<Sum> {
+    let builder = Replica::builder(config, Pid::new(pid), cluster.data(pid));
+    builder.timeout(TIMEOUT).secret_key(key.clone()).start(Sum::default()).unwrap()
+}
+
+#[test]
+fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
+    let cluster = Cluster::new(3);
+    let [a, b, old, new] = &[(); 4].map(|()| SecretKey::generate().unwrap());
+    let [before, during, after] =
+        [&[old][..], &[old, new], &[new]].map(|keys| with_keys(&cluster, [&[a], &[b], keys]));
+    let [one, two, three] =
+        [(1, a), (2, b), (3, old)].map(|(pid, key)| start(&cluster, &before, pid, key));
+    assert_eq!(three.propose(vec![1]).unwrap(), 1);
+    assert_eq!(one.reconfigure(&after), Err(ReconfigureError::KeyInUse(THREE)));
+
+    one.reconfigure(&during).unwrap();
+    let pending: Vec<_> = (0..100).map(|_| two.submit(vec![1]).unwrap()).collect();
+    drop(three);
+    let three = start(&cluster, &during, 3, new);
+    assert!(pending.into_iter().map(|pending| pending.wait(TIMEOUT).unwrap()).eq(2..=101));
+    assert_eq!(three.propose(vec![1]).unwrap(), 102);
+    one.reconfigure(&after).unwrap();
+    assert_eq!(one.reconfigure(&during), Err(ReconfigureError::KeyReused(THREE)));
+
+    drop((one, two, three));
+    let one = start(&cluster, &before, 1, a);
+    assert_eq!(one.status().config_mismatches, [THREE]);
+    let mut registry = Registry::default();
+    raft_replica::prometheus::register(&mut registry, &one);
+    let thief = start(&cluster, &before, 3, old);
+    wait_for_status(&one, |_| has_rejected_a_key(&registry));
+    assert_eq!(thief.status().leader, None);
+}
+
+fn has_rejected_a_key(registry: &Registry) -> bool {
+    let mut metrics = String::new();
+    encoding::text::encode(&mut metrics, registry).unwrap();
+    metrics.lines().any(|line| line.contains(r#"reason="stranger""#) && !line.ends_with(" 0"))
+}
+
+#[test]
+fn a_cluster_takes_its_first_keys_from_the_files_and_then_requires_them() {
+    let cluster = Cluster::new(3);
+    for server in &cluster.start_all() {
+        server.propose(vec![1]).unwrap();
+    }
+    let [a, b, c] = &[(); 3].map(|()| SecretKey::generate().unwrap());
+    let config = with_keys(&cluster, [&[a], &[b], &[c]]);
+    let servers = [(1, a), (2, b), (3, c)].map(|(pid, key)| start(&cluster, &config, pid, key));
+    assert_eq!(servers[0].propose(vec![1]).unwrap(), 4);
+    wait_for_status(&servers[0], |status| status.config_mismatches.is_empty());
+    drop(servers);
+    assert!(matches!(cluster.start(1), Err(StartError::Incompatible { .. })));
+}

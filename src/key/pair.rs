@@ -1,0 +1,61 @@
+//! Generates and parses secret keys.
+
+use std::io;
+use std::sync::Arc;
+
+use base64ct::{Base64, Encoding};
+use rustls::crypto::ring;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::sign::CertifiedKey;
+use zeroize::Zeroizing;
+
+use super::{KeyError, PublicKey};
+
+/// The bytes before an Ed25519 key in PKCS#8 (RFC 8410, §7). `ring` generates only version 2 of this
+/// format, which OpenSSL 3.0 cannot read.
+const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// The length of a secret key in bytes. All values are valid (RFC 8032, §5.1.5).
+const BYTES: usize = 32;
+
+/// A secret key and its public key.
+pub(super) struct KeyPair {
+    pem: Zeroizing<String>,
+    certified: Arc<CertifiedKey>,
+    public: PublicKey,
+}
+
+impl KeyPair {
+    pub(super) fn generate() -> io::Result<Self> {
+        let mut der = Zeroizing::new([PKCS8_PREFIX, &[0; BYTES]].concat());
+        getrandom::fill(&mut der[PKCS8_PREFIX.len()..])?;
+        let base64 = Zeroizing::new(Base64::encode_string(&der));
+        let lines = ["-----BEGIN PRIVATE KEY-----", &base64, "-----END PRIVATE KEY-----\n"];
+        Self::from_pem(&Zeroizing::new(lines.join("\n"))).map_err(io::Error::other)
+    }
+
+    /// Parses a key. It drops the errors of the parsers, which may quote the secret text.
+    pub(super) fn from_pem(pem: &str) -> Result<Self, KeyError> {
+        let der = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes());
+        let der = Zeroizing::new(der.map_err(|_| KeyError::NotPkcs8)?);
+        let signer = ring::sign::any_eddsa_type(&der).map_err(|_| KeyError::NotPkcs8)?;
+        let spki = signer.public_key().ok_or(KeyError::NotPkcs8)?.to_vec();
+        let public = PublicKey::from_spki(&spki).ok_or(KeyError::NotPkcs8)?;
+        // A raw public key takes the place of the certificate (RFC 7250).
+        let certified = Arc::new(CertifiedKey::new(vec![spki.into()], signer));
+        Ok(Self { pem: Zeroizing::new(pem.to_owned()), certified, public })
+    }
+
+    pub(super) fn pem(&self) -> &str {
+        &self.pem
+    }
+
+    pub(super) fn public_key(&self) -> PublicKey {
+        self.public
+    }
+
+    pub(super) fn certified(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.certified)
+    }
+}

@@ -1,0 +1,76 @@
+//! Public keys. They need no cryptography, so they exist without the feature `tls`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::KeyError;
+
+/// The length of a key in bytes.
+const BYTES: usize = 32;
+
+/// The length of a key as text.
+pub(super) const CHARACTERS: usize = 2 * BYTES;
+
+/// The Ed25519 public key of a server: its `public_key` in the configuration.
+///
+/// As text, a key has 64 hexadecimal digits.
+///
+/// ```
+/// use raft_cluster::{PublicKey, SecretKey};
+///
+/// let key: PublicKey = SecretKey::generate()?.public_key();
+/// assert_eq!(key.to_string().parse(), Ok(key));
+/// assert_eq!(PublicKey::from_bytes(*key.as_bytes()), key);
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PublicKey([u8; BYTES]);
+
+impl PublicKey {
+    /// Creates a key from its bytes (RFC 8032). It does not check that they belong to a secret key.
+    pub const fn from_bytes(bytes: [u8; BYTES]) -> Self {
+        Self(bytes)
+    }
+
+    /// Returns the bytes of the key.
+    pub const fn as_bytes(&self) -> &[u8; BYTES] {
+        &self.0
+    }
+
+    /// Decodes a `SubjectPublicKeyInfo` (RFC 8410, §4). Returns `None` unless it has an Ed25519 key.
+    #[cfg(feature = "tls")]
+    pub(crate) fn from_spki(der: &[u8]) -> Option<Self> {
+        const PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
+        der.strip_prefix(PREFIX)?.try_into().ok().map(Self)
+    }
+}
+
+impl FromStr for PublicKey {
+    type Err = KeyError;
+
+    fn from_str(text: &str) -> Result<Self, KeyError> {
+        let found = text.chars().count();
+        if found != CHARACTERS {
+            return Err(KeyError::WrongLength { found });
+        }
+        let mut bytes = [0; BYTES];
+        for (at, character) in text.chars().enumerate() {
+            let digit = character.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+            let digit = digit.ok_or(KeyError::NotHex { position: at + 1 })?;
+            bytes[at / 2] = bytes[at / 2] * 16 + digit;
+        }
+        Ok(Self(bytes))
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl fmt::Debug for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PublicKey({self})")
+    }
+}

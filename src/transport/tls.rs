@@ -1,0 +1,74 @@
+//! Mutual TLS 1.3 between servers, without sockets, clock or threads.
+//!
+//! 1. A [`Client`] and an [`Acceptor`] complete a handshake with raw public keys (RFC 7250). Each side
+//!    accepts only keys that the configuration lists.
+//! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was accepted.
+//! 3. The client sends [frames](framing). The acceptor sends nothing more.
+
+mod acceptor;
+mod client;
+mod config;
+pub(crate) mod framing;
+mod handshake;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use acceptor::{Acceptor, Action};
+pub(crate) use client::Client;
+
+use std::io::{self, BufRead};
+
+use rustls::{CommonState, ConnectionCommon};
+
+use crate::key::PublicKey;
+
+/// The only byte of application data from the acceptor.
+const CONFIRMATION: u8 = b'+';
+
+/// Passes the first of these bytes to rustls, and removes them from the slice.
+fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {
+    if tls.read_tls(bytes)? == 0 {
+        // These bytes follow a `close_notify`.
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok(())
+}
+
+/// Decrypts these bytes, and passes all available plaintext to `handle`, piece by piece.
+fn decrypt<Side>(
+    tls: &mut ConnectionCommon<Side>,
+    mut bytes: &[u8],
+    mut handle: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    loop {
+        let mut reader = tls.reader();
+        // An error only means that there is no plaintext now.
+        while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
+            let len = plaintext.len();
+            handle(plaintext)?;
+            reader.consume(len);
+        }
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        feed(tls, &mut bytes)?;
+    }
+}
+
+/// Returns the bytes that rustls wants to send.
+fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while tls.wants_write() {
+        tls.write_tls(&mut bytes)?;
+    }
+    // The limit for waiting bytes does not count spare capacity.
+    bytes.shrink_to_fit();
+    Ok(bytes)
+}
+
+/// Returns the key of the other side, once the handshake has proved it.
+fn proven_key(tls: &CommonState) -> Option<PublicKey> {
+    let presented = tls.peer_certificates().filter(|_| !tls.is_handshaking())?;
+    PublicKey::from_spki(presented.first()?)
+}

@@ -1,0 +1,74 @@
+//! The sending end of a TLS connection.
+
+use std::io::{self, IoSlice, Write};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use rustls::ClientConnection;
+
+use super::{CONFIRMATION, config, decrypt, framing, proven_key, take_output};
+use crate::id::Pid;
+use crate::key::{Keyring, PublicKey};
+use crate::link::frame::Frame;
+use crate::link::wire;
+
+/// Authenticates one peer, and encrypts the frames for it.
+pub(crate) struct Client {
+    tls: ClientConnection,
+    own_key: PublicKey,
+    peer: Pid,
+    is_confirmed: bool,
+}
+
+impl Client {
+    /// Starts a handshake. [`take_output`](Self::take_output) returns its first bytes.
+    pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid) -> io::Result<Self> {
+        let config = config::client(keys, peer).map_err(io::Error::other)?;
+        // Only the key identifies the peer. rustls needs a name, but does not send an address.
+        let name = Ipv4Addr::UNSPECIFIED.into();
+        let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+        // The buffer holds one frame at a time.
+        tls.set_buffer_limit(None);
+        Ok(Self { tls, own_key: keys.secret.public_key(), peer, is_confirmed: false })
+    }
+
+    /// Continues the handshake. After an error, the output may contain an alert.
+    pub(crate) fn handle_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        decrypt(&mut self.tls, bytes, |plaintext| {
+            self.is_confirmed = plaintext == [CONFIRMATION];
+            if self.is_confirmed { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+        })
+    }
+
+    /// Returns the next bytes of the handshake, which may be none.
+    pub(crate) fn take_output(&mut self) -> io::Result<Vec<u8>> {
+        take_output(&mut self.tls)
+    }
+
+    /// Returns whether each side has accepted the key of the other one.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// Returns whether both ends of the connection use keys of this keyring.
+    pub(crate) fn matches(&self, keys: &Keyring) -> bool {
+        let peer = proven_key(&self.tls).and_then(|key| keys.owner(key));
+        peer == Some(self.peer) && keys.secret.public_key() == self.own_key
+    }
+
+    /// Encrypts a frame. The caller must send all of the result, or close the connection.
+    pub(crate) fn encrypt(&mut self, frame: Frame) -> io::Result<Vec<u8>> {
+        let header = wire::encode_header(&frame.header, &frame.payload);
+        let body = frame.payload.into_body();
+        let prefix = framing::prefix(&body)?;
+        // With a single write, the parts share a record.
+        let mut parts = &mut [&prefix[..], &header, &body].map(IoSlice::new)[..];
+        while !parts.is_empty() {
+            match self.tls.writer().write_vectored(parts)? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                written => IoSlice::advance_slices(&mut parts, written),
+            }
+        }
+        self.take_output()
+    }
+}

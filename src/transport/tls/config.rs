@@ -1,0 +1,168 @@
+//! Configures rustls: TLS 1.3, pinned raw public keys on both sides, and no resumption.
+//!
+//! A resumed session would skip the check of the keys.
+
+use std::sync::{Arc, LazyLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::crypto::ring::{self, cipher_suite, kx_group};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error,
+    PeerIncompatible, ServerConfig, SignatureScheme,
+};
+
+use crate::id::Pid;
+use crate::key::{Keyring, PublicKey};
+
+/// The error for a key that is not listed. The other side receives the alert `access_denied`.
+pub(super) const UNLISTED_KEY: Error =
+    Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
+
+/// The algorithms. They do not depend on the default provider of the application.
+#[expect(
+    deprecated,
+    reason = "`ring` builds quickly. SECURITY.md says that it is not post-quantum"
+)]
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    // Every implementation has this suite (RFC 8446, §9.1), and it is as strong as the keys.
+    let cipher_suites = vec![cipher_suite::TLS13_AES_128_GCM_SHA256];
+    // With a choice, an attacker would pick the group that takes the most CPU time.
+    let kx_groups = vec![kx_group::X25519];
+    Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() })
+});
+
+/// Returns the configuration for a connection to this peer.
+pub(super) fn client(keys: &Arc<Keyring>, peer: Pid) -> Result<ClientConfig, Error> {
+    let own = AlwaysResolvesClientRawPublicKeys::new(keys.secret.certified());
+    let mut config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(OnePeer { keys: Arc::clone(keys), peer }))
+        .with_client_cert_resolver(Arc::new(own));
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+/// Returns the configuration for a connection from any peer.
+pub(super) fn server(keys: &Arc<Keyring>) -> Result<ServerConfig, Error> {
+    let own = AlwaysResolvesServerRawPublicKeys::new(keys.secret.certified());
+    let mut config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(Arc::new(AnyPeer(Arc::clone(keys))))
+        .with_cert_resolver(Arc::new(own));
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+/// Accepts the keys of one peer.
+#[derive(Debug)]
+struct OnePeer {
+    keys: Arc<Keyring>,
+    peer: Pid,
+}
+
+impl ServerCertVerifier for OnePeer {
+    fn verify_server_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_peer = owner(&self.keys, key) == Some(self.peer);
+        is_peer.then(ServerCertVerified::assertion).ok_or(UNLISTED_KEY)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _key: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_signature(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+/// Accepts the keys of all peers.
+#[derive(Debug)]
+struct AnyPeer(Arc<Keyring>);
+
+impl ClientCertVerifier for AnyPeer {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        owner(&self.0, key).map(|_| ClientCertVerified::assertion()).ok_or(UNLISTED_KEY)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _key: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_signature(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+fn owner(keys: &Keyring, spki: &[u8]) -> Option<Pid> {
+    keys.owner(PublicKey::from_spki(spki)?)
+}
+
+/// Checks that the other side has the secret key for the public key that it has presented.
+fn verify_signature(
+    message: &[u8],
+    spki: &[u8],
+    signature: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let algorithms = &PROVIDER.signature_verification_algorithms;
+    verify_tls13_signature_with_raw_key(message, &spki.into(), signature, algorithms)
+}

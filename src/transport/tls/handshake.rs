@@ -1,0 +1,97 @@
+//! The handshake of one incoming connection.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use rustls::{AlertDescription, Error, ServerConnection};
+
+use super::config::{self, UNLISTED_KEY};
+use super::{CONFIRMATION, feed, proven_key, take_output};
+use crate::event::Rejection;
+use crate::id::Pid;
+use crate::key::{Keyring, PublicKey};
+
+/// How many bytes a client may send before it is authenticated. A peer needs less than 1 KiB.
+const MAX_BYTES: usize = 16 * 1024;
+
+/// The first byte of libzmq's own protocol, which a server without keys speaks.
+const ZMTP_SIGNATURE: u8 = 0xff;
+
+/// A connection whose client is not authenticated yet.
+pub(super) struct Handshake {
+    tls: ServerConnection,
+    received_bytes: usize,
+}
+
+/// A peer, and the key that it has proved to have.
+#[derive(Clone, Copy)]
+pub(super) struct PeerIdentity {
+    pub(super) pid: Pid,
+    key: PublicKey,
+}
+
+impl PeerIdentity {
+    pub(super) fn is_listed(&self, keys: &Keyring) -> bool {
+        keys.owner(self.key) == Some(self.pid)
+    }
+}
+
+impl Handshake {
+    pub(super) fn new(keys: &Arc<Keyring>) -> Result<Self, Error> {
+        let tls = ServerConnection::new(Arc::new(config::server(keys)?))?;
+        Ok(Self { tls, received_bytes: 0 })
+    }
+
+    /// Continues the handshake, and removes its bytes from the slice. Returns the peer once the handshake
+    /// is complete. `reply` receives the bytes for the client, even after an error.
+    pub(super) fn handle_bytes(
+        &mut self,
+        bytes: &mut &[u8],
+        keys: &Keyring,
+        reply: &mut Vec<u8>,
+    ) -> Result<Option<PeerIdentity>, Rejection> {
+        // This client gets no alert, which libzmq would mistake for a greeting.
+        if self.received_bytes == 0 && bytes.first() == Some(&ZMTP_SIGNATURE) {
+            return Err(Rejection::OtherSecurity);
+        }
+        self.received_bytes += bytes.len();
+        if self.received_bytes > MAX_BYTES {
+            return Err(Rejection::Handshake);
+        }
+        let peer = self.authenticate(bytes, keys);
+        *reply = take_output(&mut self.tls).map_err(|error| rejection(&error))?;
+        peer.map_err(|error| rejection(&error))
+    }
+
+    /// Returns the connection, to read the frames that follow the handshake.
+    pub(super) fn into_connection(self) -> ServerConnection {
+        self.tls
+    }
+
+    fn authenticate(
+        &mut self,
+        bytes: &mut &[u8],
+        keys: &Keyring,
+    ) -> io::Result<Option<PeerIdentity>> {
+        while self.tls.is_handshaking() {
+            if bytes.is_empty() {
+                return Ok(None);
+            }
+            feed(&mut self.tls, bytes)?;
+        }
+        // The key may have been revoked since the handshake began.
+        let identify = |key| keys.owner(key).map(|pid| PeerIdentity { pid, key });
+        let peer = proven_key(&self.tls).and_then(identify);
+        let peer = peer.ok_or_else(|| io::Error::other(UNLISTED_KEY))?;
+        self.tls.writer().write_all(&[CONFIRMATION])?;
+        Ok(Some(peer))
+    }
+}
+
+fn rejection(error: &io::Error) -> Rejection {
+    match error.get_ref().and_then(|error| error.downcast_ref()) {
+        Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => Rejection::Stranger,
+        Some(Error::AlertReceived(AlertDescription::AccessDenied)) => Rejection::WrongServerKey,
+        _ => Rejection::Handshake,
+    }
+}

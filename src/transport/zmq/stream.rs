@@ -1,0 +1,48 @@
+//! Carries [TLS](crate::transport::tls) over STREAM sockets.
+//!
+//! Each message of such a socket has two parts: the id of a connection, and plain TCP bytes. A received
+//! message without bytes reports a new or a lost connection. Sending one closes the connection.
+
+mod connection;
+mod inlet;
+
+pub(super) use connection::TlsConnection;
+pub(super) use inlet::TlsInlet;
+
+use std::io;
+
+use super::readiness::next_part;
+
+/// The id that libzmq gives to a connection: a zero, and a counter of four bytes.
+type RoutingId = [u8; 5];
+
+/// Returns the next message, or `None` if none has arrived.
+fn receive(socket: &zmq::Socket) -> io::Result<Option<(RoutingId, zmq::Message)>> {
+    let id = match uninterrupted(|| socket.recv_msg(zmq::DONTWAIT)) {
+        Err(zmq::Error::EAGAIN) => return Ok(None),
+        id => id?[..].try_into().map_err(io::Error::other)?,
+    };
+    Ok(Some((id, next_part(socket)?)))
+}
+
+/// Sends a copy of these bytes. Fails with `EAGAIN` while libzmq closes the connection, and with
+/// `EHOSTUNREACH` afterwards.
+fn send(socket: &zmq::Socket, id: RoutingId, bytes: &[u8]) -> zmq::Result<()> {
+    send_id(socket, id)?;
+    uninterrupted(|| socket.send(bytes, zmq::DONTWAIT))
+}
+
+/// Sends the first part of a message.
+fn send_id(socket: &zmq::Socket, id: RoutingId) -> zmq::Result<()> {
+    uninterrupted(|| socket.send(&id[..], zmq::DONTWAIT | zmq::SNDMORE))
+}
+
+/// Repeats a call that a signal has interrupted.
+fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
+    loop {
+        match call() {
+            Err(zmq::Error::EINTR) => {}
+            result => return result,
+        }
+    }
+}

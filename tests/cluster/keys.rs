@@ -1,0 +1,229 @@
+//! Servers with keys. Only listed servers can send and read messages, and none can use another's pid.
+
+use std::thread;
+
+use raft_cluster::{
+    Config, Envelope, Event, Mailbox, Pid, ReconfigureError, Rejection, SecretKey, Server,
+    ServerEntry, StartError,
+};
+
+use crate::support::{
+    self, BOUND, Cluster, Line, ONE, THREE, TWO, await_connection, await_event, await_rejection,
+    await_stats, config, join, receive,
+};
+
+const CONFIDENTIAL: &str = "for your eyes only";
+
+fn keys<const N: usize>() -> [SecretKey; N] {
+    std::array::from_fn(|_| SecretKey::generate().unwrap())
+}
+
+/// Returns the configuration with these public keys.
+fn with_keys(plain: &Config, keys: &[(Pid, &SecretKey)]) -> Config {
+    let mut builder = Config::builder();
+    for &pid in plain.pids() {
+        let own = keys.iter().filter(|(owner, _)| *owner == pid).map(|(_, key)| key.public_key());
+        let entry = ServerEntry::new(pid, plain.url(pid).unwrap());
+        builder = builder.entry(own.fold(entry, ServerEntry::public_key));
+    }
+    builder.build().unwrap()
+}
+
+/// Starts a server whose peers never time out.
+fn start(config: &Config, pid: Pid, key: &SecretKey) -> (Mailbox, Server) {
+    support::start(config, pid, |builder| builder.secret_key(key.clone()).peer_timeout(BOUND * 2))
+}
+
+/// Returns a proxy before server 2, and the configuration in which server 1 uses it.
+fn behind_proxy(plain: &Config) -> (Line, Config) {
+    let line = Line::to(plain.url(TWO).unwrap());
+    let config = config([plain.url(ONE).unwrap().to_owned(), line.url.clone()]);
+    (line, config)
+}
+
+fn assert_delivers(from: &Mailbox, to: &Mailbox) {
+    from.outbox.send(Envelope::broadcast(CONFIDENTIAL)).unwrap();
+    assert_eq!(receive(to).msg, CONFIDENTIAL);
+}
+
+/// Runs an action while messages flow in both directions. Checks that they arrive once and in order.
+fn under_load(mailboxes: [&Mailbox; 2], action: impl FnOnce() + Send) {
+    const BURST: i64 = 500;
+    let mut next = 0;
+    let mut exchange = || {
+        let ids = next..next + BURST;
+        next = ids.end;
+        for mailbox in mailboxes {
+            let message = |id| Envelope::broadcast(vec![7; 1_000]).with_id(id);
+            ids.clone().for_each(|id| mailbox.outbox.send(message(id)).unwrap());
+        }
+        for mailbox in mailboxes {
+            ids.clone().for_each(|id| assert_eq!(receive(mailbox).msg_id, id));
+        }
+    };
+    exchange();
+    thread::scope(|scope| {
+        let action = scope.spawn(action);
+        while !action.is_finished() {
+            exchange();
+        }
+    });
+    exchange();
+}
+
+/// Waits until server 1 has delivered more messages.
+fn await_progress(server_one: &Server) {
+    let before = server_one.stats_of(TWO).unwrap().acknowledged;
+    await_stats(server_one, TWO, |peer| peer.acknowledged > before);
+}
+
+#[test]
+fn messages_of_all_sizes_arrive() {
+    for cluster in [Cluster::new(2), Cluster::over_tcp(2)] {
+        let [a, b] = &keys();
+        let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
+        let [(one, server_one), (two, server_two)] =
+            [start(&config, ONE, a), start(&config, TWO, b)];
+        for len in [0, 1, 16 << 10, (1 << 20) - 1, 1 << 20, 3 << 20] {
+            let message: Vec<u8> = (0..251).cycle().take(len).collect();
+            one.outbox.send(Envelope::to(TWO, message.clone())).unwrap();
+            assert!(receive(&two).msg == message, "{len} bytes");
+        }
+        drop((one, two));
+        for report in [server_one, server_two].map(join) {
+            assert!(report.all_acknowledged() && report.stats.rejected == 0, "{report:?}");
+        }
+    }
+}
+
+#[test]
+fn a_capture_shows_messages_only_without_keys() {
+    let plain = Cluster::over_tcp(2).config;
+    let (line, proxied) = behind_proxy(&plain);
+    let [two, one] = [(&plain, TWO), (&proxied, ONE)]
+        .map(|(config, pid)| support::start(config, pid, |builder| builder));
+    assert_delivers(&one.0, &two.0);
+    assert!(line.has_carried(CONFIDENTIAL) && line.has_carried("rcl\x03"));
+
+    let (plain, [a, b]) = (Cluster::over_tcp(2).config, &keys());
+    let (line, proxied) = behind_proxy(&plain);
+    let two = start(&with_keys(&plain, &[(ONE, a), (TWO, b)]), TWO, b);
+    let one = start(&with_keys(&proxied, &[(ONE, a), (TWO, b)]), ONE, a);
+    assert_delivers(&one.0, &two.0);
+    assert!(!line.has_carried(CONFIDENTIAL) && !line.has_carried("rcl\x03"));
+}
+
+#[test]
+fn broken_connections_lose_no_messages() {
+    let (plain, [a, b]) = (Cluster::over_tcp(2).config, &keys());
+    let (line, proxied) = behind_proxy(&plain);
+    let (two, _server_two) = start(&with_keys(&plain, &[(ONE, a), (TWO, b)]), TWO, b);
+    let (one, server_one) = start(&with_keys(&proxied, &[(ONE, a), (TWO, b)]), ONE, a);
+    under_load([&one, &two], || {
+        for _ in 0..5 {
+            line.cut();
+            await_progress(&server_one);
+        }
+    });
+}
+
+#[test]
+fn a_crash_is_detected_without_the_peer_timeout() {
+    let (cluster, [a, b]) = (Cluster::over_tcp(2), &keys());
+    let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
+    let [(one, server_one), (two, server_two)] = [start(&config, ONE, a), start(&config, TWO, b)];
+    await_connection(&server_one, (&one, &two));
+    server_two.abort();
+    await_event(&server_one, |event| *event == Event::Down(TWO));
+    server_one.abort();
+}
+
+#[test]
+fn a_server_with_wrong_keys_is_rejected_until_they_are_corrected() {
+    let (cluster, [a, b, other]) = (Cluster::over_tcp(2), &keys());
+    let listing = |one, two| with_keys(&cluster.config, &[(ONE, one), (TWO, two)]);
+    let (one, server_one) = start(&listing(a, b), ONE, a);
+    let assert_rejected = |(mailbox, server): (Mailbox, Server), reason| {
+        mailbox.outbox.send(Envelope::to(ONE, "let me in")).unwrap();
+        await_rejection(&server_one, reason);
+        server.abort();
+    };
+    assert_rejected(cluster.start(TWO), Rejection::OtherSecurity);
+    assert_rejected(start(&listing(a, other), TWO, other), Rejection::Stranger);
+    assert_rejected(start(&listing(other, b), TWO, b), Rejection::WrongServerKey);
+    let (two, _server_two) = start(&listing(a, b), TWO, b);
+    assert_delivers(&two, &one);
+}
+
+#[test]
+fn a_listed_server_cannot_use_another_pid() {
+    let (plain, [a, b, c]) = (Cluster::over_tcp(3).config, &keys());
+    let (one, server) = start(&with_keys(&plain, &[(ONE, a), (TWO, b), (THREE, c)]), ONE, a);
+    let (two, impostor) = start(&with_keys(&plain, &[(ONE, a), (TWO, c), (THREE, b)]), THREE, b);
+    two.outbox.send(Envelope::to(ONE, "let me in")).unwrap();
+    let event = await_event(&server, |event| matches!(event, Event::Rejected { .. }));
+    let Event::Rejected { reason, address: Some(address), .. } = event else { panic!("{event}") };
+    assert!(matches!(reason, Rejection::Impostor { claimed: THREE, actual: TWO, .. }), "{reason}");
+    assert!(address.is_loopback() && one.inbox.is_empty());
+    impostor.abort();
+    server.abort();
+}
+
+#[test]
+fn rotation_under_load_loses_no_messages() {
+    let (plain, [a, old, new]) = (Cluster::over_tcp(2).config, &keys());
+    let before = with_keys(&plain, &[(ONE, a), (TWO, old)]);
+    let both = with_keys(&plain, &[(ONE, a), (TWO, old), (TWO, new)]);
+    let after = with_keys(&plain, &[(ONE, a), (TWO, new)]);
+    let [(one, server_one), (two, server_two)] = [start(&before, ONE, a), start(&before, TWO, old)];
+    let reconfigure_all = |config| {
+        for server in [&server_one, &server_two] {
+            await_progress(&server_one);
+            assert_eq!(server.reconfigure(config).unwrap().changed, [TWO]);
+        }
+    };
+    under_load([&one, &two], || {
+        let failures = || server_one.stats_of(TWO).unwrap().connection_failures;
+        let failures_before = failures();
+        reconfigure_all(&both);
+        server_two.reconfigure_with_key(&both, new.clone()).unwrap();
+        reconfigure_all(&after);
+        assert_eq!(failures(), failures_before, "the port stays open");
+    });
+}
+
+#[test]
+fn a_revoked_key_neither_sends_nor_receives_on_open_connections() {
+    let (cluster, [a, b, other]) = (Cluster::new(2), &keys());
+    let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
+    let [(one, server_one), (two, server_two)] = [start(&config, ONE, a), start(&config, TWO, b)];
+    await_connection(&server_one, (&one, &two));
+    server_one.reconfigure(&with_keys(&cluster.config, &[(ONE, a), (TWO, other)])).unwrap();
+    for mailbox in [&one, &two] {
+        mailbox.outbox.send(Envelope::broadcast(CONFIDENTIAL)).unwrap();
+    }
+    await_rejection(&server_one, Rejection::Stranger);
+    await_rejection(&server_two, Rejection::WrongServerKey);
+    assert!(one.inbox.is_empty() && two.inbox.is_empty());
+
+    server_one.reconfigure(&config).unwrap();
+    assert_eq!([receive(&one).msg, receive(&two).msg], [CONFIDENTIAL; 2]);
+}
+
+#[test]
+fn a_server_refuses_a_missing_or_wrong_secret_key() {
+    let (cluster, [a, b]) = (Cluster::new(2), &keys());
+    let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
+    let error = Server::start(&config, ONE).unwrap_err();
+    assert!(matches!(error, StartError::NoSecretKey { pid: ONE }), "{error}");
+    let error = Server::builder(&cluster.config, ONE).secret_key(a.clone()).start().unwrap_err();
+    assert!(matches!(error, StartError::NoPublicKeys { pid: ONE }), "{error}");
+
+    let [(one, server), (two, _server_two)] = [start(&config, ONE, a), start(&config, TWO, b)];
+    let error = server.reconfigure_with_key(&config, b.clone()).unwrap_err();
+    let ReconfigureError::Keys { source } = error else { panic!("{error}") };
+    assert!(matches!(source, StartError::WrongSecretKey { owner: Some(TWO), .. }), "{source}");
+    let error = server.reconfigure(&cluster.config).unwrap_err();
+    assert!(matches!(error, ReconfigureError::OtherSecurity { has_keys: true }), "{error}");
+    assert_delivers(&one, &two);
+}
