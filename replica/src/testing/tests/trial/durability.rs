@@ -89,9 +89,9 @@ impl Synced {
         }
         let Recovered { state, snapshot, entries, .. } = self.recover(raft);
         assert!(state.term >= term, "term {term} is not durable: {state:?}");
-        // The leader of a later term may have replaced the entry.
-        let is_replaced =
-            state.term > term || snapshot.is_some_and(|snapshot| snapshot.last.index >= id.index);
+        // The leader of a later term may have replaced the entry. Its term can first reach the disk in a snapshot.
+        let compacted = snapshot.map_or(LogId::default(), |snapshot| snapshot.last);
+        let is_replaced = state.term.max(compacted.term) > term || compacted.index >= id.index;
         assert!(is_replaced || entries.iter().any(|entry| entry.id == id), "{id:?} is not durable");
     }
 
