@@ -7,6 +7,8 @@ mod fields;
 mod keys;
 pub(crate) mod listen;
 mod local;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,6 +58,7 @@ pub use fields::ConfigPlace;
 /// | `url` | where peers find the server: `host:port`, with or without `tcp://`, or `ipc:///path` |
 /// | `listen` | optional: where the server [listens](Self::listen), if not at its url |
 /// | `public_key` | optional: the server's public key, or a list of the old and the new one |
+/// | `voter` | optional: `false` makes the server a [permanent learner](Self::is_voter) |
 /// | `info` | optional: any JSON of the application |
 ///
 /// Either all servers have a `public_key`, or none has. A server has two keys only while one
@@ -81,6 +84,7 @@ struct Member {
     url: String,
     listen: Option<SocketAddr>,
     public_keys: Vec<PublicKey>,
+    is_voter: bool,
     info: Option<Value>,
 }
 
@@ -174,6 +178,25 @@ impl Config {
         self.members.get(&pid).map_or(&[], |member| &member.public_keys)
     }
 
+    /// Returns whether a server is listed, and does not have `"voter": false`.
+    ///
+    /// In `raft-replica`, a server with that field is a permanent learner. It reads and proposes, and
+    /// counts for no majority. This library treats all servers alike.
+    ///
+    /// ```
+    /// use raft_cluster::{Config, Pid};
+    ///
+    /// let config: Config = r#"{"object": {"total": 2, "Servers": [
+    ///     {"mypid": 1, "url": "db-1:34465"},
+    ///     {"mypid": 2, "url": "db-2:34465", "voter": false}]}}"#
+    ///     .parse()?;
+    /// assert_eq!([1, 2, 3].map(|pid| config.is_voter(Pid::new(pid))), [true, false, false]);
+    /// # Ok::<(), raft_cluster::ConfigError>(())
+    /// ```
+    pub fn is_voter(&self, pid: Pid) -> bool {
+        self.members.get(&pid).is_some_and(|member| member.is_voter)
+    }
+
     /// Returns the field `info` of a server, if it has one. It can be any JSON of the application,
     /// such as the address for clients. The library does not use it.
     ///
@@ -250,10 +273,11 @@ impl Config {
 
     /// Adds the next server of the list.
     fn add(&mut self, server: &RawValue, place: ConfigPlace) -> Result<(), ConfigError> {
-        let [pid, url, listen, key, info] =
-            fields(server, &["mypid", "url", "listen", "public_key", "info"], &place)?;
+        let [pid, url, listen, key, voter, info] =
+            fields(server, &["mypid", "url", "listen", "public_key", "voter", "info"], &place)?;
         let pid: Pid = pid.required("a whole number from 0 to 4294967295")?;
         let listed: String = url.required("a string, `host:port` or `ipc:///path`")?;
+        let is_voter = voter.optional("`true` or `false`")?.unwrap_or(true);
         let info: Option<Value> = info.optional("any JSON")?;
 
         if let Some(index) = self.pids.iter().position(|&other| other == pid) {
@@ -275,7 +299,7 @@ impl Config {
             listed,
             port,
         }));
-        self.members.insert(pid, Member { url, listen, public_keys, info });
+        self.members.insert(pid, Member { url, listen, public_keys, is_voter, info });
         Ok(())
     }
 
@@ -339,61 +363,4 @@ pub enum ConfigWarning {
         /// The port that the server uses.
         port: u16,
     },
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Parses a configuration of servers 1, 2 and so on with these urls.
-    fn parse(urls: &[&str]) -> Result<Config, ConfigError> {
-        let server = |(pid, url)| serde_json::json!({"mypid": pid, "url": url});
-        let servers: Vec<_> = (1..).zip(urls).map(server).collect();
-        serde_json::json!({"object": {"total": urls.len(), "Servers": servers}}).to_string().parse()
-    }
-
-    #[test]
-    fn the_path_of_another_servers_lock_file_is_rejected() {
-        // The order does not matter, nor does the spelling of the path.
-        let pairs = [
-            ["ipc:///run/a", "ipc:///run/a.lock"],
-            ["ipc:///run/a", "IPC:///run//./a.lock"],
-            ["ipc:///run/a.lock", "ipc:///run/a"],
-            ["ipc:///run/a.lock", "ipc:///run/a.lock.lock"],
-        ];
-        for [former, later] in pairs {
-            let error = parse(&["127.0.0.1:34465", former, later]).unwrap_err();
-            assert!(matches!(error, ConfigError::PathOfLock { first, .. } if first == Pid::new(2)));
-            assert_eq!(
-                error.to_string(),
-                format!(
-                    "the configuration, server 3 (pid 3): field `url` is {later:?}, which \
-                     conflicts with {former:?} of pid 2: a server also locks the file `PATH.lock` \
-                     beside its own path; rename one of the two"
-                )
-            );
-        }
-    }
-
-    #[test]
-    fn info_is_returned_as_the_application_wrote_it() {
-        let config: Config = r#"{"object": {"total": 3, "Servers": [
-            {"mypid": 1, "url": "a:1", "INFO": {"clients": ["a:80", null], "weight": 1.5}},
-            {"mypid": 2, "url": "b:1", "info": null},
-            {"mypid": 3, "url": "c:1"}]}}"#
-            .parse()
-            .unwrap();
-        let info = |pid| config.info(Pid::new(pid));
-        let written = serde_json::json!({"clients": ["a:80", null], "weight": 1.5});
-        assert_eq!(info(1), Some(&written));
-        assert!(info(2).is_none_or(Value::is_null));
-        assert_eq!((info(3), info(9)), (None, None));
-    }
-
-    #[test]
-    fn urls_that_only_resemble_lock_files_are_accepted() {
-        for harmless in [["ipc:///run/a", "ipc:///run/b.lock"], ["a:1", "a.lock:1"]] {
-            parse(&harmless).unwrap();
-        }
-    }
 }

@@ -75,7 +75,7 @@ struct Server {
 impl Server {
     fn start(pid: usize, config: &Path) -> Result<Self> {
         let mut command = Command::new(env::current_exe()?);
-        command.args(["--pid", &pid.to_string(), "--config"]).arg(config);
+        command.args(["--pid", &pid.to_string(), "--config"]).arg(config).env_remove("RUST_LOG");
         let mut process = Process(command.stdout(Stdio::piped()).spawn()?);
         let mut output =
             BufReader::new(process.0.stdout.take().context("a server has no output")?).lines();
@@ -86,7 +86,7 @@ impl Server {
 
     fn await_leader(&mut self) -> Result<usize> {
         for line in &mut self.output {
-            if let ["server", pid, "leads"] = line?.split(' ').collect::<Vec<_>>()[..] {
+            if let [.., "server", pid, "leads"] = line?.split(' ').collect::<Vec<_>>()[..] {
                 return Ok(pid.parse()?);
             }
         }

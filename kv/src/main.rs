@@ -8,6 +8,7 @@ mod command;
 mod connection;
 mod demo;
 mod keyspace;
+mod log;
 mod reply;
 mod request;
 mod resp;
@@ -27,7 +28,8 @@ use clap::Parser;
     version,
     arg_required_else_help = true,
     override_usage = "raft-kv --pid <PID> --config <FILE> [OPTIONS]\n       raft-kv --demo",
-    after_help = "Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
+    after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info.\n\n\
+                  Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
 struct Args {
     #[command(flatten)]

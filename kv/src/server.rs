@@ -58,6 +58,7 @@ struct Info {
 pub fn run(options: &Options) -> Result<()> {
     let pid = options.pid;
     let signal = stop_signal().context("cannot handle signals")?;
+    let lines = crate::log::start()?;
     let config = Config::load(&options.config)?;
     let info = config.info(pid).with_context(|| {
         format!("the configuration has no server {pid} with an `info`; see --help")
@@ -81,17 +82,19 @@ pub fn run(options: &Options) -> Result<()> {
     loop {
         select! {
             recv(signal) -> _ => break,
-            recv(events) -> event => match event {
-                Ok(event) => log(event),
-                Err(_) => break,
+            recv(events) -> event => if event.is_err() {
+                break;
             },
+            recv(lines) -> line => log(line?),
         }
     }
 
     if let Err(error) = clients.drain(DRAIN_TIMEOUT) {
         log(error);
     }
-    if let Some(failure) = replica.shutdown().failure {
+    let report = replica.shutdown();
+    lines.try_iter().for_each(log);
+    if let Some(failure) = report.failure {
         bail!("server {pid} has stopped: {failure}");
     }
     log(format_args!("server {pid} has stopped"));

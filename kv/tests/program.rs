@@ -3,6 +3,8 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -149,6 +151,27 @@ fn the_program_fails_with_the_reason_when_the_replica_stops() {
     let (status, errors) = server.wait();
     assert_eq!(status, Some(1));
     assert!(errors.contains("deleted or replaced"), "{errors}");
+}
+
+#[test]
+fn the_log_has_the_problem_of_a_server_and_its_cause() {
+    let directory = tempdir().unwrap();
+    let info = json!({"clients": "127.0.0.1:0", "folder": "data"});
+    let url = |pid| format!("ipc://{}/{pid}", directory.path().display());
+    let servers = [1, 2].map(|pid| json!({"mypid": pid, "url": url(pid), "info": info}));
+    let config = json!({"object": {"total": 2, "Servers": servers}});
+    fs::write(directory.path().join("config.json"), config.to_string()).unwrap();
+    let mut command = Command::new(PROGRAM);
+    command.args(["--pid", "1", "--config", "config.json"]).current_dir(&directory);
+    let (output, input) = UnixStream::pair().unwrap();
+    input.set_read_timeout(Some(BOUND)).unwrap();
+    command.env("RUST_LOG", "raft_replica=warn").stdout(OwnedFd::from(output));
+    let _server = Server { process: command.spawn().unwrap(), address: String::new() };
+    let mut lines = BufReader::new(input).lines().map(Result::unwrap).skip(1);
+    for text in ["no answer from server 2", "server 2 refuses connections"] {
+        let line = lines.next().unwrap();
+        assert!(line.contains(&format!("WARN replica{{pid=1}}: raft_replica: {text}")), "{line}");
+    }
 }
 
 #[test]

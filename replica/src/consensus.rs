@@ -128,7 +128,9 @@ impl Raft {
     /// Returns the last membership that is known to be committed. Only the last one of a log can be uncommitted.
     pub(crate) fn committed_membership(&self) -> &Arc<Membership> {
         let before_last = self.log().membership_index().saturating_sub(1);
-        self.log().membership_at(self.commit().max(before_last))
+        // A restore writes its membership to the disk of the only voter.
+        let restored = self.log().membership().origin.index;
+        self.log().membership_at(self.commit().max(before_last).max(restored))
     }
 
     /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.

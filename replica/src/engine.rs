@@ -8,8 +8,10 @@ mod calls;
 mod clock;
 mod context;
 mod deadlines;
+mod diagnosis;
 mod divergence;
 mod health;
+mod inquiries;
 mod lifecycle;
 mod membership;
 pub(crate) mod output;
@@ -18,6 +20,7 @@ mod proposals;
 mod routing;
 mod settings;
 mod snapshots;
+mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timer;
@@ -34,8 +37,12 @@ pub(crate) use self::calls::{Call, CallError, CallId};
 use self::clock::Clock;
 use self::context::Context;
 use self::deadlines::Deadlines;
+use self::diagnosis::Diagnosis;
+pub(crate) use self::diagnosis::Incident;
 use self::divergence::Divergence;
 use self::health::Health;
+use self::inquiries::Inquiries;
+pub(crate) use self::inquiries::{Answer, Question};
 use self::lifecycle::Lifecycle;
 pub(crate) use self::lifecycle::Stop;
 pub(crate) use self::membership::Link;
@@ -48,12 +55,12 @@ use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
 use self::timer::Timer;
+use crate::backup::Excerpt;
 use crate::consensus::{Body, Log, Message, Raft};
 use crate::entry::{EncodedCommand, OpenSession, Timestamp};
 use crate::event::Event;
 use crate::id::{MemberId, SessionId};
 use crate::machine::StoredSnapshot;
-use crate::status::Status;
 use crate::storage::Recovered;
 
 /// For how many election timeouts an evicted server waits until its disk has the mark.
@@ -72,6 +79,8 @@ pub(crate) struct Engine {
     deadlines: Deadlines,
     divergence: Divergence,
     health: Health,
+    diagnosis: Diagnosis,
+    inquiries: Inquiries,
     /// The leader that the last event has named.
     reported_leader: Option<Pid>,
 }
@@ -111,6 +120,8 @@ impl Engine {
             deadlines: Deadlines::new(settings.clone()),
             divergence: Divergence::default(),
             health: Health::new(settings.clone()),
+            diagnosis: Diagnosis::new(&settings),
+            inquiries: Inquiries::new(settings.clone(), session.nonce),
             reported_leader: None,
             cx,
             settings,
@@ -136,6 +147,8 @@ impl Engine {
         cx.clock.tick(elapsed, cx.raft.log().last_time());
         cx.clock.observe(cx.raft.id(), wall_clock);
         self.calls.tick(elapsed);
+        self.diagnosis.tick(elapsed);
+        self.inquiries.tick(elapsed);
         // After a pause of the process, the packets that have arrived meanwhile come before any timeout.
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         cx.raft.tick(elapsed);
@@ -164,6 +177,16 @@ impl Engine {
         self.calls.begin(call, timeout, self.cx.raft.read_index())
     }
 
+    /// Begins a snapshot, unless nothing is committed. Returns the index that it will reach.
+    pub(crate) fn snapshot(&mut self) -> Option<u64> {
+        Some(self.raft().commit()).filter(|index| *index > 0).inspect(|_| self.snapshots.request())
+    }
+
+    /// Returns the next entries for a backup.
+    pub(crate) fn excerpt(&self, after: u64) -> Excerpt {
+        Excerpt::new(self.raft(), self.snapshots.compaction().latest_index(), after)
+    }
+
     /// Stops the engine. A leader first transfers its leadership.
     pub(crate) fn shutdown(&mut self) {
         if self.lifecycle == Lifecycle::Running {
@@ -177,6 +200,7 @@ impl Engine {
     }
 
     pub(crate) fn handle_link(&mut self, pid: Pid, link: Link) {
+        self.diagnosis.handle_link(pid, link);
         self.members.handle_link(pid, link, &mut self.cx);
     }
 
@@ -188,8 +212,8 @@ impl Engine {
     /// Handles the bytes of a packet that a peer has delivered. They may be anything.
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
         let keys = self.members.addresses().keys(pid).filter(|_| self.lifecycle.takes_part());
-        // A malformed packet counts as lost.
-        let (Some(keys), Ok(packet)) = (keys, Packet::decode(bytes)) else { return };
+        let Some(keys) = keys else { return };
+        let Some(packet) = self.diagnosis.decode(pid, bytes, &self.cx) else { return };
         if let Some(packet) = self.cx.router.admit(Neighbor { pid, keys }, packet, &self.cx.raft) {
             self.dispatch(packet);
         }
@@ -227,6 +251,8 @@ impl Engine {
                 self.members.handle_join_response(from, response, cx);
             }
             Content::Evict(eviction) => self.retire(eviction),
+            Content::StatusRequest(request) => self.handle_status_request(from, request),
+            Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
         }
     }
 
@@ -276,6 +302,7 @@ impl Engine {
             self.calls.poll(&mut self.cx);
             self.members.poll(&mut self.cx);
             self.send_proposals();
+            self.poll_inquiries();
             if !self.is_log_full() {
                 self.deadlines.poll(&mut self.cx);
             }
@@ -352,25 +379,11 @@ impl Engine {
     }
 
     fn accepts_proposals(&self) -> bool {
-        self.raft().accepts_proposals() && !self.is_log_full()
+        let raft = self.raft();
+        raft.accepts_proposals() && !raft.log().membership().awaits_voters && !self.is_log_full()
     }
 
     fn is_log_full(&self) -> bool {
         self.snapshots.compaction().is_log_full(self.raft().log())
-    }
-
-    pub(crate) fn status(&self) -> Status {
-        let Self { cx, members, health, .. } = self;
-        let membership = cx.raft.log().membership();
-        let problem = health.own_problem(cx).or_else(|| members.problem());
-        Status {
-            snapshot: self.snapshots.compaction().latest().map_or(0, |latest| latest.last.index),
-            pending: self.proposer.pending(),
-            waiting: members.waiting(&cx.raft),
-            config_mismatches: members.addresses().mismatches(),
-            diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
-            problem: problem.or_else(|| health.cluster_problem(cx)),
-            ..cx.status()
-        }
     }
 }

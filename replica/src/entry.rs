@@ -28,6 +28,12 @@ pub(crate) struct HardState {
 pub(crate) struct Timestamp(#[serde(with = "postcard::fixint::le")] pub u64);
 
 impl Timestamp {
+    #[expect(clippy::disallowed_methods, reason = "entries carry the time of day")]
+    pub(crate) fn wall_clock() -> Self {
+        // A clock before 1970 is just another wrong clock.
+        Self::after_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or(Duration::ZERO))
+    }
+
     pub(crate) fn after_epoch(time: Duration) -> Self {
         Self(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
     }

@@ -34,6 +34,9 @@ pub enum Event {
     /// The data directory was damaged. The server has started as a new member with an empty log, and rejoins by
     /// itself. It keeps the old files until it is a voter again. Check the disk.
     Damaged(String),
+    /// The server runs without its [admin socket](crate::admin), for this reason. `raftctl` cannot reach it until its
+    /// next start.
+    AdminSocketFailed(String),
     /// This server cannot connect to another one, since the transport rejects its url or key. Correct it with
     /// [`reconfigure`](crate::Replica::reconfigure).
     UnusableAddress {
@@ -69,6 +72,9 @@ impl fmt::Display for Event {
             Self::DiskFull(cause) => write!(f, "the disk is full: {cause}"),
             Self::WriteFailed(cause) => write!(f, "cannot write the log: {cause}"),
             Self::Damaged(cause) => write!(f, "{cause}; the server rejoins as a new member"),
+            Self::AdminSocketFailed(cause) => {
+                write!(f, "cannot open the socket for `raftctl`: {cause}")
+            }
             Self::UnusableAddress { server, cause } => {
                 write!(f, "cannot connect to server {server}: {cause}")
             }

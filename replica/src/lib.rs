@@ -347,7 +347,11 @@
 //!
 //! [`Replica::status`] returns who leads and how far each server is. If nothing moves, it says why.
 //! [`Replica::events`] reports changes of the leader. The module `raft_replica::prometheus`, which the feature
-//! `prometheus` adds, serves metrics over HTTP.
+//! `prometheus` adds, serves metrics over HTTP. The feature `tracing` logs elections, membership changes, snapshots and
+//! each new problem. The server's threads call the subscriber, so give it a writer that does not block.
+//!
+//! [`Replica::cluster_status`] asks all members. [`Replica::ready`] and [`Replica::can_stop`] serve probes and rolling
+//! restarts. The program `raftctl` does the same from a shell, through the [`admin`] socket.
 //!
 //! A server stops by itself if its disk or its state machine fails, or if the cluster evicts it. The channel of
 //! events then ends. Let the process exit, and let a supervisor restart it.
@@ -382,6 +386,7 @@
     )
 )]
 
+pub mod backup;
 mod consensus;
 mod encoding;
 mod engine;
@@ -399,15 +404,20 @@ mod storage;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
 pub use event::Event;
 pub use machine::{Entry, Snapshot, State, StateMachine};
 pub use raft_cluster::{Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry};
 pub use replica::{
-    Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, Salvaged,
-    StartError, TransferError, salvage,
+    Builder, Pending, ProposeError, ReadError, ReconfigureError, Replica, Report, StartError,
+    TransferError, admin,
 };
-pub use status::{MemberStatus, PeerStatus, Problem, Role, Status, Waiting};
+pub use runtime::SnapshotError;
+pub use status::{
+    CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan, Problem, Role,
+    ServerReport, ServerStatus, Status, Step, Waiting,
+};
 
 /// Tests the example in the README.
 #[cfg(doctest)]

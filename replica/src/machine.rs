@@ -21,7 +21,7 @@ pub(crate) use self::responses::Outcome;
 pub(crate) use self::sessions::{Sessions, TooOld};
 pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::{CapturedSnapshot, StoredSnapshot};
+pub(crate) use self::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
 use crate::entry::EncodedCommand;
 
 /// The state of a service, and how commands change it.
@@ -171,6 +171,9 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
+    ///
+    /// After a [restore](crate::backup::restore), it continues at the nanoseconds since 1970, so it stays a valid
+    /// fencing token. Such a number fits into an `i64`, but not into an `f64`.
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///

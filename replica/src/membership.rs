@@ -25,6 +25,19 @@ pub(crate) struct Membership {
     pub removed: BTreeSet<MemberId>,
     /// Former keys. They are never accepted again.
     pub revoked: BTreeSet<Key>,
+    pub origin: Origin,
+    /// The cluster was restored, and a majority of the listed voters have not been voters yet. Commands and deadlines
+    /// wait, since too few disks would have them.
+    pub awaits_voters: bool,
+}
+
+/// Where a restored cluster begins. A bootstrapped cluster has zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The index of its first membership. Earlier entries come from the backup.
+    pub index: u64,
+    /// The difference between `Entry::index` and the index in the log.
+    pub offset: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,9 +47,10 @@ pub(crate) struct Member {
     pub suffrage: Suffrage,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Suffrage {
     /// Counts for elections and commits.
+    #[default]
     Voter,
     /// Receives the log, and counts for no quorum.
     Learner,
@@ -45,11 +59,12 @@ pub(crate) enum Suffrage {
 /// A list of servers, as a configuration file has it.
 pub(crate) type Servers = BTreeMap<Pid, Address>;
 
-/// The url of a server, and the keys that it may use.
+/// The url of a server, the keys that it may use, and its listed role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub url: String,
     pub keys: BTreeSet<Key>,
+    pub suffrage: Suffrage,
 }
 
 /// A public key, as the configuration file writes it.
@@ -66,9 +81,15 @@ impl From<&PublicKey> for Key {
 pub(crate) fn servers_of(config: &Config) -> Servers {
     let server = |&pid: &Pid| {
         let keys = config.public_keys(pid).iter().map(Key::from).collect();
-        Some((pid, Address { url: config.url(pid)?.to_owned(), keys }))
+        let suffrage = if config.is_voter(pid) { Suffrage::Voter } else { Suffrage::Learner };
+        Some((pid, Address { url: config.url(pid)?.to_owned(), keys, suffrage }))
     };
     config.pids().iter().filter_map(server).collect()
+}
+
+/// Returns the servers that are not listed as permanent learners, in order.
+pub(crate) fn listed_voters(servers: &Servers) -> impl Iterator<Item = Pid> {
+    servers.iter().filter(|(_, address)| address.suffrage == Suffrage::Voter).map(|(pid, _)| *pid)
 }
 
 impl Membership {
@@ -128,12 +149,28 @@ impl Membership {
         self.addresses().find(|(_, address)| address.keys.contains(key)).map(|(pid, _)| pid)
     }
 
-    /// Returns whether the members are the servers of the target.
+    /// Returns the listed voters that are no voters yet.
+    pub(crate) fn missing_voters(&self) -> impl Iterator<Item = Pid> {
+        listed_voters(&self.target)
+            .filter(|pid| self.member_at(*pid).is_none_or(|id| !self.is_voter(id)))
+    }
+
+    /// Returns whether at most half of the listed voters are voters.
+    pub(crate) fn lacks_listed_majority(&self) -> bool {
+        2 * self.missing_voters().count() >= listed_voters(&self.target).count()
+    }
+
+    /// Returns whether the target lists a member with the role that it has.
+    pub(crate) fn has_listed_role(&self, id: MemberId) -> bool {
+        self.members.get(&id).is_some_and(|member| {
+            self.target.get(&member.pid).is_some_and(|listed| listed.suffrage == member.suffrage)
+        })
+    }
+
+    /// Returns whether the members are the servers of the target, in their listed roles.
     pub(crate) fn has_reached_target(&self) -> bool {
-        let is_as_listed = |member: &Member| {
-            member.suffrage == Suffrage::Voter && self.target.contains_key(&member.pid)
-        };
-        self.members.len() == self.target.len() && self.members.values().all(is_as_listed)
+        self.members.len() == self.target.len()
+            && self.members.keys().all(|id| self.has_listed_role(*id))
     }
 }
 

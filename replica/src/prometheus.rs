@@ -19,6 +19,7 @@
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, fs, io};
 
 use raft_cluster::prometheus::prometheus_client::collector;
@@ -27,11 +28,15 @@ use raft_cluster::prometheus::prometheus_client::metrics::MetricType;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
+use crate::engine::Question;
 use crate::machine::StateMachine;
 use crate::replica::Replica;
 use crate::runtime::Shared;
 use crate::runtime::histogram::Histogram;
 use crate::status::{Role, Status};
+
+/// How long a scrape waits for members that are silent or behind.
+const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
 /// the returned [`Endpoint`] is dropped.
@@ -52,6 +57,8 @@ pub fn serve<M: StateMachine>(
 
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two
 /// would export the same series.
+///
+/// Each scrape asks the other members for their state. It blocks for up to 2 s while one of them is silent or behind.
 pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
     let (monitor, directory) = replica.metrics.clone();
     let shared = Arc::clone(&replica.shared);
@@ -69,7 +76,10 @@ type Samples = Vec<(Vec<(&'static str, String)>, f64)>;
 
 impl collector::Collector for Collector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        for (name, help, samples) in gauges(&self.shared.status(), disk_usage(&self.directory)) {
+        let answer = self.shared.inquire(Question::Status, INQUIRY_TIMEOUT);
+        let tolerance = answer.and_then(|answer| answer.status.failure_tolerance).unwrap_or(0);
+        let status = self.shared.status();
+        for (name, help, samples) in gauges(&status, tolerance, disk_usage(&self.directory)) {
             let name = format!("raft_replica_{name}");
             let mut metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
             for (labels, value) in samples {
@@ -100,18 +110,22 @@ impl collector::Collector for Collector {
 }
 
 /// Returns the name, the description and the samples of each gauge.
-fn gauges(status: &Status, disk: Samples) -> [(&'static str, &'static str, Samples); 11] {
+fn gauges(
+    status: &Status,
+    tolerance: usize,
+    disk: Samples,
+) -> [(&'static str, &'static str, Samples); 12] {
     let one = |value: u64| vec![(Vec::new(), value as f64)];
-    let role = |(role, name): (Role, &str)| {
-        (vec![("role", name.to_owned())], f64::from(u8::from(status.role == role)))
-    };
+    let role =
+        |role: Role| (vec![("role", role.to_string())], f64::from(u8::from(status.role == role)));
     let peers = status.peers.iter();
     let durable = peers.map(|peer| (vec![("peer", peer.pid.to_string())], peer.durable as f64));
     let diverged = status.diverged.iter().map(|pid| (vec![("server", pid.to_string())], 1.0));
-    let leader = status.leader.map_or(0, |pid| u64::from(pid.as_u32()));
+    let leader = status.leader.map_or(-1.0, |pid| f64::from(pid.as_u32()));
     [
         ("role", "1 for the role of the server, 0 for the others.", ROLES.map(role).into()),
-        ("leader", "The pid of the leader, or 0.", one(leader)),
+        ("leader", "The pid of the leader, or -1.", vec![(Vec::new(), leader)]),
+        ("failure_tolerance", "How many more voters may fail.", one(tolerance as u64)),
         ("term", "The number of the term. Each election begins one.", one(status.term)),
         ("committed_index", "The last committed entry.", one(status.committed)),
         ("applied_index", "The last applied entry.", one(status.applied)),
@@ -124,14 +138,8 @@ fn gauges(status: &Status, disk: Samples) -> [(&'static str, &'static str, Sampl
     ]
 }
 
-const ROLES: [(Role, &str); 6] = [
-    (Role::Joining, "joining"),
-    (Role::Learner, "learner"),
-    (Role::Follower, "follower"),
-    (Role::Candidate, "candidate"),
-    (Role::Leader, "leader"),
-    (Role::Stopped, "stopped"),
-];
+const ROLES: [Role; 6] =
+    [Role::Joining, Role::Learner, Role::Follower, Role::Candidate, Role::Leader, Role::Stopped];
 
 /// Returns how many bytes the log and the snapshots take.
 fn disk_usage(directory: &Path) -> Samples {

@@ -1,10 +1,12 @@
 //! The handle of a replica.
 
+pub mod admin;
 mod builder;
 mod error;
+mod operator;
 mod pending;
-mod salvage;
 
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,16 +17,16 @@ use raft_cluster::{Config, Pid};
 
 pub use self::builder::Builder;
 pub use self::error::{ProposeError, ReadError, ReconfigureError, StartError, TransferError};
+use self::operator::Operator;
 pub use self::pending::Pending;
 #[cfg(feature = "testing")]
 pub(crate) use self::pending::into_result;
-pub use self::salvage::{Salvaged, salvage};
-use crate::engine::Call;
+use crate::backup::{BackupError, BackupInfo};
+use crate::engine::Question;
 use crate::event::Event;
 use crate::machine::{SharedMachine, StateMachine, assert_outside, encode_command};
-use crate::membership::servers_of;
-use crate::runtime::{Rejection, Shared, Threads};
-use crate::status::Status;
+use crate::runtime::{Rejection, Shared, SnapshotError, Threads};
+use crate::status::{CheckError, ClusterStatus, Plan, Status};
 
 /// The largest command in bytes.
 pub(crate) const MAX_COMMAND: usize = 8 << 20;
@@ -239,9 +241,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// If the server does not lead within the [timeout](Builder::timeout). The old leader then continues.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
-        assert_outside();
-        let result = self.shared.call(Call::TransferLeadership(to), self.timeout);
-        result.ok_or(TransferError::Stopped)?.map_err(|_| TransferError::TimedOut { to })
+        self.operator().transfer_leadership(to)
     }
 
     /// Makes the cluster consist of the servers in this configuration. Works on every server, while the
@@ -250,6 +250,8 @@ impl<M: StateMachine> Replica<M> {
     /// The servers change one after the other. New ones first get the whole state. Start each of them with
     /// the new configuration and [`join_only`](Builder::join_only), before or after this call. It returns `Ok`
     /// when the members are as listed. Keys that the configuration no longer has are revoked for good.
+    ///
+    /// A server with `"voter": false` is a permanent learner. Change that field to promote or demote a member.
     ///
     /// At least one server must stay. To replace all of them, call this twice.
     ///
@@ -261,20 +263,89 @@ impl<M: StateMachine> Replica<M> {
     /// After [`TimedOut`](ReconfigureError::TimedOut), the change continues if the cluster had a leader when you
     /// called this. Call this again to wait longer.
     pub fn reconfigure(&self, config: &Config) -> Result<(), ReconfigureError> {
-        let has_keys =
-            |config: &Config| config.pids().iter().any(|&pid| config.public_key(pid).is_some());
-        if config.cluster() != self.config.cluster() || has_keys(config) != has_keys(&self.config) {
-            return Err(ReconfigureError::OtherCluster);
-        }
+        self.operator().reconfigure(config)
+    }
+
+    /// Returns the steps that [`reconfigure`](Self::reconfigure) would take, and changes nothing. The plan assumes that
+    /// the new servers start, and that no member fails or recovers.
+    ///
+    /// # Errors
+    ///
+    /// If `reconfigure` would refuse the configuration, or if the [timeout](Builder::timeout) passes without a leader.
+    pub fn plan(&self, config: &Config) -> Result<Plan, ReconfigureError> {
+        self.operator().plan(config)
+    }
+
+    /// Writes a [backup](crate::backup) with every command that was answered before this call. Works on every server.
+    ///
+    /// This thread copies the latest snapshot and the entries after it. A slow or blocked writer does not delay the
+    /// server.
+    ///
+    /// ```no_run
+    /// # fn example<M: raft_replica::StateMachine>(replica: &raft_replica::Replica<M>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let file = std::fs::File::create_new("orders.backup")?;
+    /// replica.backup(&file)?;
+    /// file.sync_all()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the [timeout](Builder::timeout) passes without a leader, if the snapshot is unreadable, or if a write fails.
+    /// Discard the output then.
+    pub fn backup(&self, to: impl Write) -> Result<BackupInfo, BackupError> {
         assert_outside();
-        let result = self.shared.call(Call::Reconfigure(servers_of(config)), self.timeout);
-        Ok(result.ok_or(ReconfigureError::Stopped)??)
+        self.shared.backup(to, self.timeout)
+    }
+
+    /// Takes a snapshot of this server now, and returns the index of its last entry. This needs no leader.
+    ///
+    /// Servers take snapshots by themselves. An extra one shortens the next restart, or replaces a damaged file.
+    ///
+    /// # Errors
+    ///
+    /// If the snapshot fails, or takes longer than the [timeout](Builder::timeout).
+    pub fn snapshot(&self) -> Result<u64, SnapshotError> {
+        assert_outside();
+        self.shared.snapshot(self.timeout)
     }
 
     /// Returns the state of this server. Its `Display` says in words why the cluster makes no progress.
     pub fn status(&self) -> Status {
         assert_outside();
         self.shared.status()
+    }
+
+    /// Asks all members for their state. Returns `None` if this server has stopped.
+    ///
+    /// This needs no leader. It waits up to four election timeouts for members that are silent or behind.
+    pub fn cluster_status(&self) -> Option<ClusterStatus> {
+        self.operator().cluster_status()
+    }
+
+    /// Checks that this server has its listed role, and has applied all that was committed before this call.
+    ///
+    /// # Errors
+    ///
+    /// If the leader and a majority do not confirm that within four election timeouts.
+    pub fn ready(&self) -> Result<(), CheckError> {
+        self.operator().check(Question::Ready)
+    }
+
+    /// Checks that the other voters keep a majority without this server. The answer reserves nothing, so check and stop
+    /// one server at a time.
+    ///
+    /// # Errors
+    ///
+    /// If too few of the others write and apply a new entry within four election timeouts.
+    pub fn can_stop(&self) -> Result<(), CheckError> {
+        self.operator().check(Question::CanStop)
+    }
+
+    fn operator(&self) -> Operator<'_> {
+        assert_outside();
+        Operator { shared: &self.shared, config: &self.config, timeout: self.timeout }
     }
 
     /// Returns a new channel of events. It begins with the current leader and members, if they are known. It ends

@@ -7,6 +7,7 @@
 //! | apply | runs the state machine |
 //! | snapshots | writes, reads and receives snapshots |
 //! | upkeep | allocates, deletes and checks the files of the log |
+//! | admin | serves the admin socket, with one more thread for each request |
 //!
 //! The engine bounds the queues of jobs: it accepts no entries while the log is full.
 
@@ -15,10 +16,14 @@ mod commands;
 mod engine_thread;
 mod events;
 pub(crate) mod histogram;
+mod incidents;
 mod network;
 mod reads;
 mod shared;
 mod slot;
+mod snapshot_requests;
+#[cfg(feature = "tracing")]
+mod trace;
 pub(crate) mod workers;
 
 use std::io;
@@ -37,9 +42,10 @@ pub(crate) use self::network::Network;
 use self::shared::Failure;
 pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Slot;
+pub use self::snapshot_requests::SnapshotError;
 use self::workers::{LogWorker, Parts};
 use crate::engine::output::{LogJob, Report};
-use crate::storage::{Files, Upkeep, WriteError};
+use crate::storage::{Directory, Files, Upkeep, WriteError};
 
 /// The pause before the log tries a delayed write again.
 pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
@@ -59,14 +65,15 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    pub(crate) fn start<F: Files>(
+    pub(crate) fn start(
         pid: Pid,
-        parts: Parts<F>,
+        parts: Parts<Directory>,
         network: Network,
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
         let Parts { engine, log, upkeep, mut apply, mut snapshots } = parts;
-        let ((shared, inputs), (alive, ended)) = (Shared::new(), bounded(0));
+        let ((shared, inputs), (alive, ended)) =
+            (Shared::new(pid, snapshots.files().clone()), bounded(0));
         let (shared, running) = (Arc::new(shared), (Some(alive), ended));
         let mut threads = Self { pid, shared, handles: Vec::new(), running, shutdown_timeout };
         let (log_jobs, apply_jobs, snapshot_jobs) = (unbounded(), unbounded(), unbounded());
@@ -104,15 +111,19 @@ impl Threads {
     /// Starts a thread. The server stops when any thread ends.
     ///
     /// `state` is dropped after that. So the cause is known before another thread sees a channel disconnect.
-    fn spawn<S: Send + 'static>(
+    pub(crate) fn spawn<S: Send + 'static>(
         &mut self,
         name: &'static str,
         mut state: S,
         run: impl FnOnce(&mut S, &Shared) -> Result<(), Failure> + Send + 'static,
     ) -> io::Result<()> {
         let (shared, alive) = (Arc::clone(&self.shared), self.running.0.clone());
+        #[cfg(feature = "tracing")]
+        let span = tracing::error_span!(target: trace::TARGET, "replica", pid = self.pid.as_u32());
         let handle =
             thread::Builder::new().name(format!("{name}-{}", self.pid)).spawn(move || {
+                #[cfg(feature = "tracing")]
+                let _entered = span.enter();
                 let result = catch_unwind(AssertUnwindSafe(|| run(&mut state, &shared)));
                 shared.stop(result.unwrap_or(Err(Failure::Panicked(name))));
                 drop((state, alive));

@@ -1,14 +1,23 @@
 //! The state of a replica, for people.
 
+mod cluster;
+mod fault;
+mod plan;
+
 use std::fmt;
 use std::time::Duration;
 
 use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+pub use self::cluster::{CheckError, ClusterStatus, ServerReport, ServerStatus};
+pub use self::fault::{Fault, PeerFault};
+pub use self::plan::{Plan, Step};
 
 /// The state of a replica. [`Replica::status`](crate::Replica::status) returns it.
 ///
 /// `Display` writes a line that says who leads, or why the cluster makes no progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Status {
     /// What this server does in the cluster.
@@ -44,10 +53,12 @@ pub struct Status {
     pub diverged: Vec<Pid>,
     /// Why this server makes no progress.
     pub problem: Option<Problem>,
+    /// Why this server cannot talk to others.
+    pub faults: Vec<Fault>,
 }
 
 /// What a server does in its cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Role {
     /// Belongs to no cluster yet.
@@ -65,7 +76,7 @@ pub enum Role {
 }
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberStatus {
     /// The server.
@@ -75,13 +86,15 @@ pub struct MemberStatus {
 }
 
 /// What the next step of a membership change waits for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Waiting {
     /// These servers must start, and ask to join.
     ToJoin(Vec<Pid>),
     /// These learners must catch up with the leader.
     ToCatchUp(Vec<Pid>),
+    /// The leader must make these voters permanent learners. If this lasts, its own status says why.
+    ForDemotion(Vec<Pid>),
     /// The leader must remove these servers. If this lasts, its own status says why.
     ToLeave(Vec<Pid>),
     /// The step would leave no working majority, since these servers do not write the leader's entries.
@@ -89,7 +102,7 @@ pub enum Waiting {
 }
 
 /// What a leader knows of another server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PeerStatus {
     /// The other server.
@@ -103,7 +116,7 @@ pub struct PeerStatus {
 }
 
 /// Why a server makes no progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Problem {
     /// This server has no cluster yet, and these servers have not answered. Either they do not run, or their
@@ -128,10 +141,16 @@ pub enum Problem {
     /// There is no leader although a majority is connected. An election is under way, or other servers have a
     /// problem.
     NoLeader,
+    /// These voters run without their data, and the others are no majority. Unless their data directories return, the
+    /// cluster needs a [restore](crate::backup).
+    MajorityLost(Vec<Pid>),
     /// This server leads, and these servers do not write its entries. Without them there is no majority.
     NoMajority(Vec<Pid>),
     /// This leader sends no new commits. Its own status says why: it may first send a snapshot.
     LeaderStalled(Pid),
+    /// The cluster was restored from a backup, and these servers are no voters yet. Commands and deadlines wait until
+    /// a majority of the listed voters are voters.
+    AwaitingVoters(Vec<Pid>),
     /// The disk of this server is very slow, or hangs.
     DiskStalled,
     /// The log cannot be written for this reason, such as a full disk. The server keeps trying.
@@ -163,6 +182,7 @@ impl Status {
             config_mismatches: Vec::new(),
             diverged: Vec::new(),
             problem: None,
+            faults: Vec::new(),
         }
     }
 }
@@ -203,7 +223,20 @@ impl fmt::Display for Status {
                 list(&self.diverged)
             )?;
         }
-        Ok(())
+        self.faults.iter().try_for_each(|fault| write!(f, "; {fault}"))
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Joining => "joining",
+            Self::Learner => "learner",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
+            Self::Stopped => "stopped",
+        })
     }
 }
 
@@ -212,6 +245,7 @@ impl fmt::Display for Waiting {
         match self {
             Self::ToJoin(pids) => write!(f, "waits for {} to start and join", list(pids)),
             Self::ToCatchUp(pids) => write!(f, "waits for {} to catch up", list(pids)),
+            Self::ForDemotion(pids) => write!(f, "waits for the demotion of {}", list(pids)),
             Self::ToLeave(pids) => write!(f, "waits for the removal of {}", list(pids)),
             Self::ForQuorum(pids) => write!(f, "needs {} to keep a majority", list(pids)),
         }
@@ -245,11 +279,18 @@ impl fmt::Display for Problem {
             Self::NoLeader => f.write_str(
                 "no leader, although a majority is connected; if this lasts, see the status of the others",
             ),
+            Self::MajorityLost(pids) => {
+                write!(f, "no leader: the majority is lost without the data of {}; restore a backup", list(pids))
+            }
             Self::NoMajority(pids) => {
                 write!(f, "no majority: this server leads, and waits for the disks of {}", list(pids))
             }
             Self::LeaderStalled(pid) => {
                 write!(f, "waits for entries or a snapshot from server {pid}; if this lasts, see its status")
+            }
+            Self::AwaitingVoters(pids) => {
+                write!(f, "restored from a backup: commands wait until a majority of the listed voters have joined; \
+                     start {} with an empty data directory", list(pids))
             }
             Self::DiskStalled => f.write_str("the disk is very slow, or hangs; check it"),
             Self::WriteFailed(cause) => write!(f, "cannot write the log, and keeps trying: {cause}"),

@@ -9,21 +9,23 @@
 //! | `ID.cluster` | the name of the cluster, if it has one |
 //! | `ID.retired` | marks a member that the cluster has removed |
 //! | `ID….new`, `ID….incoming` | unfinished files |
+//! | `admin.sock` | the admin socket, while the server runs |
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
 //!
 //! A member with damaged files may have forgotten a vote or an entry, so a new member takes its place.
-//! Replacing `identity` does this in one atomic step. The old files stay until the new member is a voter.
+//! Replacing `identity` does this in one atomic step. The old files stay until the new member has its listed role.
 
 mod batch;
 mod directory;
 mod error;
 mod files;
 mod identity;
+mod import;
 mod names;
 mod notes;
 mod open;
-mod record;
+pub(crate) mod record;
 mod recovery;
 mod segment;
 #[cfg(any(test, feature = "testing"))]
@@ -39,6 +41,7 @@ mod wal;
 pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::Files;
+pub(crate) use import::Import;
 pub(crate) use open::{Inspection, Opened, Owner, Recovered, inspect, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};

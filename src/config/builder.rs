@@ -36,6 +36,7 @@ pub struct ServerEntry {
     url: String,
     listen: Option<String>,
     public_keys: Vec<PublicKey>,
+    is_voter: bool,
     info: Option<Value>,
 }
 
@@ -43,7 +44,14 @@ impl ServerEntry {
     /// Creates an entry for a server. The url is `host:port`, with or without `tcp://`, or
     /// `ipc:///path`.
     pub fn new(pid: Pid, url: impl Into<String>) -> Self {
-        Self { pid, url: url.into(), listen: None, public_keys: Vec::new(), info: None }
+        Self {
+            pid,
+            url: url.into(),
+            listen: None,
+            public_keys: Vec::new(),
+            is_voter: true,
+            info: None,
+        }
     }
 
     /// Sets where the server [listens](Config::listen), such as `0.0.0.0:34465`.
@@ -56,6 +64,12 @@ impl ServerEntry {
     /// with the new one.
     pub fn public_key(mut self, key: PublicKey) -> Self {
         self.public_keys.push(key);
+        self
+    }
+
+    /// Makes the server a [permanent learner](Config::is_voter), as `"voter": false` does.
+    pub fn learner(mut self) -> Self {
+        self.is_voter = false;
         self
     }
 
@@ -77,6 +91,7 @@ impl ServerEntry {
             [key] => drop(fields.insert("public_key".to_owned(), json!(key))),
             several => drop(fields.insert("public_key".to_owned(), json!(several))),
         }
+        fields.insert("voter".to_owned(), json!(self.is_voter));
         fields.extend(self.info.map(|info| ("info".to_owned(), info)));
         Value::Object(fields)
     }

@@ -31,7 +31,7 @@ impl Config {
         let ports = free_ports(servers.max(1));
         let member = |port| {
             let url = format!("tcp://127.0.0.1:{port}");
-            Member { url, listen: None, public_keys: Vec::new(), info: None }
+            Member { is_voter: true, url, listen: None, public_keys: Vec::new(), info: None }
         };
         let members: BTreeMap<_, _> =
             (1..).map(Pid::new).zip(ports.into_iter().map(member)).collect();

@@ -88,6 +88,7 @@ fn check_keys(config: &Config) {
 fn written(config: &Config) -> String {
     let servers = config.pids().iter().map(|pid| {
         let mut server = json!({"mypid": pid, "url": config.url(*pid)});
+        server["voter"] = config.is_voter(*pid).into();
         let keys = config.public_keys(*pid);
         if !keys.is_empty() {
             server["public_key"] = keys.iter().map(PublicKey::to_string).collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_cluster::{Config, KeyFileError, Pid, PublicKey, SecretKey};
 
 use crate::args::Arguments;
-use crate::{chain, keygen};
+use crate::chain;
 
 /// How often the files are read.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ impl Files {
 
     /// Loads the secret key, if the arguments name one.
     pub(crate) fn secret_key(&self) -> Result<Option<SecretKey>, KeyFileError> {
-        self.secret_key.as_ref().map(|path| keygen::load(path, self.pid)).transpose()
+        self.secret_key.as_ref().map(|path| raft_keygen::load(path, self.pid)).transpose()
     }
 
     pub(super) fn read(&self) -> Reading {

@@ -114,6 +114,11 @@ impl Log {
         &self.memberships[later.unwrap_or(0)].1
     }
 
+    /// Returns whether the log still begins in the cluster that this one was restored from.
+    pub(crate) fn begins_before_origin(&self) -> bool {
+        self.start.index < self.membership().origin.index
+    }
+
     /// Adds an entry at the end.
     pub(crate) fn push(&mut self, entry: LogEntry) {
         debug_assert_eq!(entry.id.index, self.last().index + 1);

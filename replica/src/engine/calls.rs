@@ -16,6 +16,8 @@ use crate::membership::{Membership, Servers};
 pub(crate) enum Call {
     Reconfigure(Servers),
     TransferLeadership(Pid),
+    /// Waits until this server has committed every answered command. A read would also wait for the state machine.
+    Barrier,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,6 +109,7 @@ impl OpenCall {
         match (&self.stage, &self.call) {
             (Stage::Reading(_), _) => None,
             (Stage::CatchingUp(index), _) if cx.raft.commit() < *index => None,
+            (_, Call::Barrier) => Some(Ok(())),
             (_, Call::TransferLeadership(to)) => self.transfer_leadership(*to, cx),
             (_, Call::Reconfigure(servers)) => {
                 self.reconfigure(servers.clone(), retry_interval, cx)

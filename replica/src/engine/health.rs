@@ -10,7 +10,7 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::event::Event;
 use crate::id::MemberId;
-use crate::status::Problem;
+use crate::status::{Fault, PeerFault, Problem};
 
 /// For how many election timeouts a follower waits for a snapshot while the cluster works without it.
 const MAX_SNAPSHOT_WAIT: u32 = 120;
@@ -129,16 +129,26 @@ impl Health {
     }
 
     /// Returns what this member lacks from the others.
-    pub(super) fn cluster_problem(&self, cx: &Context) -> Option<Problem> {
+    pub(super) fn cluster_problem(&self, cx: &Context, faults: &[Fault]) -> Option<Problem> {
         let membership = cx.raft.log().membership();
         let reaches = |id| cx.router.pid_of(id).is_some_and(|pid| cx.router.reaches(pid));
+        let is_lost = |id: &MemberId| {
+            faults.contains(&Fault::Peer(membership.members[id].pid, PeerFault::LostData))
+        };
+        let lost = membership.pids(membership.voters().filter(is_lost));
         Some(match cx.leader() {
+            None if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) => {
+                Problem::MajorityLost(lost)
+            }
             None if membership.members.is_empty() || membership.has_quorum(reaches) => {
                 Problem::NoLeader
             }
             None => Problem::Unreachable(
                 membership.pids(membership.voters().filter(|id| !reaches(*id))),
             ),
+            Some(_) if membership.awaits_voters => {
+                Problem::AwaitingVoters(membership.missing_voters().collect())
+            }
             Some(_) if !self.is_stalled(self.commit.time) => return None,
             Some(leader) if !cx.raft.is_leader() => Problem::LeaderStalled(leader),
             Some(_) => {

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod applicants;
+mod dry_run;
 mod joining;
 mod plan;
 mod reconfigurer;
@@ -16,6 +17,7 @@ use raft_cluster::Pid;
 use self::addresses::AddressBook;
 pub(crate) use self::addresses::Link;
 use self::applicants::Applicants;
+pub(super) use self::dry_run::dry_run;
 use self::joining::Joining;
 use self::reconfigurer::{Decision, Reconfigurer};
 use super::context::Context;
@@ -27,7 +29,7 @@ use crate::consensus::Raft;
 use crate::entry::Payload;
 use crate::event::Event;
 use crate::id::ClusterId;
-use crate::membership::Membership;
+use crate::membership::{Membership, listed_voters};
 use crate::status::{Problem, Waiting};
 
 /// For how many election timeouts the answer to a challenge counts as fresh.
@@ -154,7 +156,8 @@ impl Members {
         if cx.raft.is_leader() {
             self.evict_rolled_back(cx);
         }
-        if cx.raft.can_change_membership() && cx.raft.accepts_proposals() {
+        // A new member must not replay the memberships of a backup. It would take their addresses and keys.
+        if cx.raft.can_change_membership() && !cx.raft.log().begins_before_origin() {
             self.reconfigure(cx);
         }
         self.addresses.handle_membership(cx.raft.log().membership());
@@ -200,7 +203,7 @@ impl Members {
             cx.router.send(id, Content::Evict(Eviction::Removed));
             self.departure = Timer::after(self.settings.peer_timeout());
         }
-        if committed.is_voter(cx.raft.id()) && !before.is_voter(cx.raft.id()) {
+        if committed.has_listed_role(cx.raft.id()) && !before.has_listed_role(cx.raft.id()) {
             cx.output.log.push(LogJob::DeleteFormerFiles(committed.cluster));
         }
         if committed.voters().ne(before.voters()) {
@@ -247,13 +250,14 @@ pub(super) fn handle_set_target(request: SetTarget, cx: &mut Context) {
     let current = cx.raft.log().membership();
     if cx.raft.can_change_membership()
         && current.version == request.replaces
-        && !request.servers.is_empty()
+        && listed_voters(&request.servers).next().is_some()
     {
         append(target::with_target(current, request.servers), cx);
     }
 }
 
-fn append(next: Membership, cx: &mut Context) {
+fn append(mut next: Membership, cx: &mut Context) {
+    next.awaits_voters &= next.lacks_listed_majority();
     let now = cx.entry_time();
     let index = cx.raft.change_membership(next, now);
     debug_assert!(index.is_some(), "the caller has checked that a change is possible");

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::calls::{CallError, CallId};
+use super::inquiries::Answer;
 use super::packet::{Chunk, ChunkResult, Packet};
 use crate::entry::{HardState, LogEntry};
 use crate::event::Event;
@@ -26,6 +27,8 @@ pub(crate) struct Output {
     /// The reads up to this number may run.
     pub ready_reads: u64,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
+    /// The inquiries that have ended, by their ids.
+    pub answers: Vec<(u64, Answer)>,
     pub events: Vec<Event>,
 }
 
@@ -34,7 +37,7 @@ pub(crate) enum LogJob {
     Write(LogWrite),
     /// Deletes the entries that a durable snapshot replaces.
     Compact(LogId),
-    /// Deletes the files of former members, since this one is a voter of the cluster.
+    /// Deletes the files of former members, since this one has its listed role in the cluster.
     DeleteFormerFiles(ClusterId),
     /// Makes the next process start as a new member.
     Retire,

@@ -1,5 +1,8 @@
 //! The packets between servers: one byte with the version of the protocol, and an encoded [`Packet`].
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use bytes::Bytes;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
@@ -10,8 +13,9 @@ use crate::entry::{EncodedCommand, OpenSession, Timestamp};
 use crate::id::{ClusterId, MemberId, SessionId, SnapshotId};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
+use crate::status::ServerReport;
 
-const PROTOCOL_VERSION: u8 = 4;
+pub(crate) const PROTOCOL_VERSION: u8 = 5;
 
 /// A packet may be lost, late, repeated or out of order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +57,8 @@ pub(crate) enum Content {
     JoinResponse(JoinResponse),
     /// The receiver must give up its member id.
     Evict(Eviction),
+    StatusRequest(StatusRequest),
+    StatusResponse(Box<StatusResponse>),
 }
 
 /// Asks the leader to append entries.
@@ -143,6 +149,46 @@ pub(crate) enum Eviction {
          rejoins at its next start"
     )]
     LostEntries,
+}
+
+/// Asks a member for its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StatusRequest {
+    pub inquiry: u64,
+    /// The age of the inquiry at this request.
+    pub sent: Duration,
+    /// Asks the leader for a baseline.
+    pub goal: Option<Goal>,
+}
+
+/// The entry that a [`Baseline`] names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Goal {
+    /// The last committed one.
+    Committed,
+    /// A new empty one. In an idle cluster, only that reveals a disk that hangs.
+    Probe,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StatusResponse {
+    pub request: StatusRequest,
+    pub baseline: Option<Baseline>,
+    /// The `VERSION` of the program.
+    pub version: u32,
+    /// The process has opened its session, and is not shutting down.
+    pub is_serving: bool,
+    /// The time since the last packet of each peer.
+    pub contacts: BTreeMap<Pid, Duration>,
+    pub report: ServerReport,
+}
+
+/// The entry that a healthy member must have, and the voters, according to the leader of a term.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    pub term: u64,
+    pub index: u64,
+    pub voters: BTreeMap<Pid, MemberId>,
 }
 
 impl Packet {

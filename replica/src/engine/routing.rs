@@ -41,6 +41,10 @@ impl Router {
         Self { me, cluster, wall_clock: Timestamp::default(), pids, routes, outgoing: Vec::new() }
     }
 
+    pub(super) fn pid(&self) -> Pid {
+        self.me.pid
+    }
+
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }

@@ -53,7 +53,8 @@ impl Snapshots {
     pub(super) fn awaited(&self, raft: &Raft) -> Option<u64> {
         let is_busy = self.compaction.sendable().is_none() || self.sender.is_reading();
         let is_awaited = is_busy && self.followers(raft).any(Progress::needs_snapshot)
-            || self.compaction.blocks(raft.log());
+            || self.compaction.blocks(raft.log())
+            || raft.log().begins_before_origin();
         is_awaited.then(|| self.sender.chunks_read())
     }
 
@@ -61,6 +62,10 @@ impl Snapshots {
         self.compaction.tick(elapsed);
         self.sender.tick(elapsed);
         self.receiver.tick(elapsed);
+    }
+
+    pub(super) fn request(&mut self) {
+        self.compaction.request();
     }
 
     pub(super) fn handle_committed(&mut self, entries: &[LogEntry]) {
@@ -165,6 +170,9 @@ impl Snapshots {
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context) {
+        if cx.raft.log().begins_before_origin() {
+            self.compact_backup(cx);
+        }
         let matched = self.followers(&cx.raft).map(Progress::matched).min();
         if self.compaction.poll_capture(matched.map_or(0, |index| cx.raft.log().size_after(index)))
         {
@@ -179,6 +187,16 @@ impl Snapshots {
         cx.output.snapshots.extend(self.sender.poll_reads());
         for (to, chunk) in self.sender.poll_probes() {
             cx.router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
+        }
+    }
+
+    /// Replaces the entries of a restored backup by a snapshot of the new cluster.
+    fn compact_backup(&mut self, cx: &mut Context) {
+        let origin = cx.raft.log().membership().origin.index;
+        if self.compaction.latest_index() >= origin {
+            cx.raft.compact(origin, 0);
+        } else if cx.applying.dispatched() >= origin && !self.compaction.is_writing() {
+            self.compaction.request();
         }
     }
 

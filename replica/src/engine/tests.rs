@@ -40,7 +40,11 @@ pub(super) fn keys<C: FromIterator<Key>>(letters: &str) -> C {
 
 /// Returns the servers 1, 2, … with these keys.
 pub(crate) fn keyed(letters: &[&str]) -> Servers {
-    let address = |pid: u32, letters| Address { url: pid.to_string(), keys: keys(letters) };
+    let address = |pid: u32, letters| Address {
+        url: pid.to_string(),
+        keys: keys(letters),
+        ..Address::default()
+    };
     (1..).zip(letters).map(|(pid, letters)| (Pid::new(pid), address(pid, letters))).collect()
 }
 

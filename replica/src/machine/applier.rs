@@ -100,9 +100,9 @@ impl<M: StateMachine> Applier<M> {
     pub(crate) fn applied(&self) -> Applied {
         let answered = self.header.sessions.get(self.own).map_or(0, |session| session.last);
         let index = self.header.last.index;
-        let deadline = self.deadline.map(|time| Deadline { time, after: index });
+        let deadline = self.deadline().map(|time| Deadline { time, after: index });
         let soon = self.header.time.since_epoch() + NEAR;
-        let is_deadline_near = self.deadline.is_some_and(|time| time.since_epoch() < soon);
+        let is_deadline_near = self.deadline().is_some_and(|time| time.since_epoch() < soon);
         Applied { index, answered, checksums: self.checksums, deadline, is_deadline_near }
     }
 
@@ -126,18 +126,14 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<Option<Outcome>, MachineError> {
         assert_eq!(entry.id.index, self.header.last.index + 1, "a committed entry is missing");
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
-        (self.header.last, self.header.time) = (entry.id, entry.time);
-        let takes_effect = self.header.sessions.apply(&entry.payload);
+        let takes_effect = self.header.apply(entry);
         self.header.sessions.check_version(M::VERSION)?;
-        if let Payload::Membership(membership) = &entry.payload {
-            self.header.membership = Arc::clone(membership);
-        }
         self.update_deadline(machine)?;
-        if self.deadline.is_some_and(|deadline| deadline <= entry.time) {
-            let entry = self.current_entry();
+        if self.deadline().is_some_and(|deadline| deadline <= entry.time) {
+            let (index, entry) = (entry.id.index, self.current_entry());
             // The command of the same entry must get other random numbers.
             let entry = Entry { seed: !entry.seed, ..entry };
-            MachineError::catch("on_deadline", entry.index, || machine.on_deadline(&entry))?;
+            MachineError::catch("on_deadline", index, || machine.on_deadline(&entry))?;
         }
         let (Payload::Command(command), true) = (&entry.payload, takes_effect) else {
             return Ok(None);
@@ -156,8 +152,9 @@ impl<M: StateMachine> Applier<M> {
             let older = self.header.sessions.older_than(command.body.version);
             return Ok(Outcome::NotUpgraded(self.header.membership.pids(older)));
         }
-        let command = codec::decode_command(&command.body.bytes)
-            .map_err(|cause| MachineError::UnknownCommand { index: entry.index, cause })?;
+        let command = codec::decode_command(&command.body.bytes).map_err(|cause| {
+            MachineError::UnknownCommand { index: self.header.last.index, cause }
+        })?;
         Ok(match codec::encode_response(&machine.apply(command, &entry)) {
             Ok(bytes) => Outcome::Response(bytes),
             Err(error) => Outcome::InvalidResponse(error.to_string()),
@@ -167,11 +164,15 @@ impl<M: StateMachine> Applier<M> {
     fn current_entry(&self) -> Entry {
         let Header { last, time, membership, sessions, .. } = &self.header;
         Entry {
-            index: last.index,
+            index: last.index.saturating_add(membership.origin.offset),
             time: time.to_system_time(),
             seed: xxh3_64_with_seed(&last.index.to_le_bytes(), membership.cluster.0 ^ time.0),
             version: sessions.version(),
         }
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        self.deadline.filter(|_| !self.header.membership.awaits_voters)
     }
 
     fn update_deadline(&mut self, machine: &M) -> Result<(), MachineError> {

@@ -29,10 +29,6 @@ impl<M> SharedMachine<M> {
         Self(RwLock::new(Guarded { machine, is_poisoned: false }))
     }
 
-    pub(crate) fn into_inner(self) -> M {
-        self.0.into_inner().machine
-    }
-
     pub(crate) fn read<R>(
         &self,
         timeout: Duration,

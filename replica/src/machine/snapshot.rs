@@ -10,7 +10,7 @@ use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
 use crate::encoding::{decode, encode};
-use crate::entry::Timestamp;
+use crate::entry::{LogEntry, Payload, Timestamp};
 use crate::id::{LogId, SnapshotId};
 use crate::membership::Membership;
 use crate::storage::{Files, Snapshots};
@@ -53,6 +53,23 @@ pub(crate) struct Header {
     pub(super) responses: Responses,
 }
 
+impl Header {
+    /// Advances to the next entry. Returns whether the entry takes effect.
+    pub(crate) fn apply(&mut self, entry: &LogEntry) -> bool {
+        (self.last, self.time) = (entry.id, entry.time);
+        if let Payload::Membership(membership) = &entry.payload {
+            self.membership = Arc::clone(membership);
+        }
+        self.sessions.apply(&entry.payload)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut header = Vec::new();
+        encode(self, &mut header);
+        [&(header.len() as u64).to_le_bytes(), &header[..]].concat()
+    }
+}
+
 /// A snapshot that is not written yet.
 #[derive(Debug)]
 pub(crate) struct CapturedSnapshot {
@@ -62,10 +79,7 @@ pub(crate) struct CapturedSnapshot {
 
 impl CapturedSnapshot {
     pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<()> {
-        let mut header = Vec::new();
-        encode(&self.header, &mut header);
-        file.write_all(&(header.len() as u64).to_le_bytes())?;
-        file.write_all(&header)?;
+        file.write_all(&self.header.encode())?;
         self.state.write_to(file)
     }
 }
@@ -85,6 +99,11 @@ impl StoredSnapshot {
         file.by_ref().take(u64::from_le_bytes(length)).read_to_end(&mut header)?;
         let header = decode(&header.into()).map_err(io::Error::other)?;
         Ok(Self { id, header, state: Box::new(file) })
+    }
+
+    /// Returns the whole content, as it was written.
+    pub(crate) fn into_content(self) -> impl Read {
+        io::Cursor::new(self.header.encode()).chain(self.state)
     }
 
     /// Returns a log that continues after the snapshot.

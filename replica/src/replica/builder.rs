@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use raft_cluster::{Config, Mailbox, Pid, SecretKey, Server};
 
 use crate::engine::{Settings, Setup};
+use crate::event::Event;
 use crate::id::MemberId;
 use crate::machine::{SharedMachine, StateMachine};
 use crate::membership::{Key, servers_of};
-use crate::replica::{Replica, StartError};
+use crate::replica::{Replica, StartError, admin};
 use crate::runtime::workers::Parts;
 use crate::runtime::{Network, Threads};
-use crate::storage::{self, Directory, OpenError, Owner};
+use crate::storage::{self, Directory, OpenError, Opened, Owner};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -113,8 +114,11 @@ impl<M: StateMachine> Builder<M> {
             let listed = self.config.pids().to_vec();
             StartError::Network { pid, source: raft_cluster::StartError::NotListed { pid, listed } }
         })?;
+        if !self.config.pids().iter().any(|&pid| self.config.is_voter(pid)) {
+            return Err(StartError::NoVoters);
+        }
         let machine = Arc::new(SharedMachine::new(machine));
-        let parts =
+        let (directory, parts) =
             self.open(Arc::clone(&machine), MemberId(random()?), random()?).map_err(|error| {
                 StartError::Directory { directory: self.directory.clone(), source: error.into() }
             })?;
@@ -126,8 +130,12 @@ impl<M: StateMachine> Builder<M> {
         let metrics = (transport.1.monitor(), self.directory);
         let network = Network::new(own_config, transport);
         let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
-        let threads = Threads::start(pid, parts, network, shutdown_timeout)
+        let mut threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
+        // A full disk, or a file system without sockets, must not cost the cluster a voter.
+        if let Err(error) = admin::serve(directory, self.config.clone(), &mut threads) {
+            threads.shared().events.publish(Event::AdminSocketFailed(error.to_string()));
+        }
         Ok(Replica {
             machine,
             shared: Arc::clone(threads.shared()),
@@ -144,12 +152,12 @@ impl<M: StateMachine> Builder<M> {
         machine: Arc<SharedMachine<M>>,
         new_member: MemberId,
         seed: u64,
-    ) -> Result<Parts<Directory>, OpenError> {
+    ) -> Result<(Directory, Parts<Directory>), OpenError> {
         let Self { pid, is_join_only, .. } = *self;
         let (listed, cluster_name) =
             (servers_of(&self.config), self.config.cluster().map(str::to_owned));
         let owner = Owner { pid, cluster_name, new_member, listed_servers: listed.len() };
-        let opened = storage::open(Directory::open(&self.directory)?, &owner)?;
+        let (directory, opened) = open_directory(&self.directory, &owner)?;
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
         let setup = Setup {
             pid,
@@ -160,7 +168,7 @@ impl<M: StateMachine> Builder<M> {
             settings: self.settings.clone(),
             seed,
         };
-        Ok(Parts::new(setup, opened, machine)?)
+        Ok((directory, Parts::new(setup, opened, machine)?))
     }
 
     fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {
@@ -179,6 +187,12 @@ impl<M: StateMachine> Builder<M> {
         }
         builder.start().map_err(|source| StartError::Network { pid: self.pid, source })
     }
+}
+
+/// This is not generic, so that applications do not compile the storage again.
+fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
+    let directory = Directory::open(path)?;
+    Ok((directory.clone(), storage::open(directory, owner)?))
 }
 
 fn random() -> Result<u64, StartError> {

@@ -37,6 +37,9 @@ pub enum StartError {
         /// The cause, and how to correct it.
         reason: String,
     },
+    /// All servers have `"voter": false`.
+    #[error("the configuration has no voter; remove `\"voter\": false` from a server")]
+    NoVoters,
     /// The operating system has refused a thread or a random number.
     #[error("cannot start the threads of the server")]
     Threads {
@@ -131,6 +134,9 @@ pub enum ReconfigureError {
         "the new configuration has none of the members; keep one of them, and replace it later"
     )]
     NoMemberStays,
+    /// All servers have `"voter": false`. Nothing was changed.
+    #[error("the new configuration has no voter; remove `\"voter\": false` from a server")]
+    NoVoters,
     /// The configuration drops the key that this member uses, so it would be locked out. Nothing was changed.
     #[error(
         "the new configuration drops the key that server {0} uses; list both keys and restart it with the new one, \
@@ -165,6 +171,7 @@ impl From<CallError> for ReconfigureError {
             CallError::TimedOut => Self::TimedOut,
             CallError::Superseded => Self::Superseded,
             CallError::Refused(Refusal::NoMemberStays) => Self::NoMemberStays,
+            CallError::Refused(Refusal::NoVoters) => Self::NoVoters,
             CallError::Refused(Refusal::KeyInUse(pid)) => Self::KeyInUse(pid),
             CallError::Refused(Refusal::KeyReused(pid)) => Self::KeyReused(pid),
         }

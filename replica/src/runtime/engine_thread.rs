@@ -1,19 +1,27 @@
 //! Connects the engine with the channels and the clocks.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, select_biased};
 use raft_cluster::{Envelope, Event};
 
+use super::incidents::Incidents;
 use super::network::Network;
 use super::shared::{Failure, Inputs, Request, Shared, deliver};
+use super::snapshot_requests::SnapshotRequests;
+#[cfg(feature = "tracing")]
+use super::trace::StatusLog;
 use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
-use crate::engine::{CallError, CallId, Engine, Link, Stop};
+use crate::engine::{Answer, CallError, CallId, Engine, Incident, Link, Stop};
 use crate::entry::Timestamp;
+use crate::status::PeerFault;
 
 /// How many packets and events a turn takes at most.
 const MAX_PER_TURN: usize = 1_024;
+
+/// The time between two looks at the statistics of the transport, and at the status for the log.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct EngineThread {
     engine: Engine,
@@ -21,6 +29,12 @@ pub(super) struct EngineThread {
     inputs: Inputs,
     jobs: Jobs,
     replies: BTreeMap<CallId, Sender<Result<(), CallError>>>,
+    snapshot_requests: SnapshotRequests,
+    answers: BTreeMap<u64, Sender<Answer>>,
+    incidents: Incidents,
+    monitored_at: Instant,
+    #[cfg(feature = "tracing")]
+    status_log: StatusLog,
 }
 
 pub(super) struct Jobs {
@@ -39,17 +53,30 @@ struct First {
 
 impl EngineThread {
     pub(super) fn new(engine: Engine, network: Network, inputs: Inputs, jobs: Jobs) -> Self {
-        Self { engine, network, inputs, jobs, replies: BTreeMap::new() }
+        Self {
+            engine,
+            network,
+            inputs,
+            jobs,
+            replies: BTreeMap::new(),
+            snapshot_requests: SnapshotRequests::default(),
+            answers: BTreeMap::new(),
+            incidents: Incidents::default(),
+            monitored_at: Instant::now(),
+            #[cfg(feature = "tracing")]
+            status_log: StatusLog::new(),
+        }
     }
 
     pub(super) fn run(&mut self, shared: &Shared) -> Result<(), Failure> {
         let (mut first, mut last_turn) = (First::default(), Instant::now());
         while !shared.has_stopped() {
             let now = Instant::now();
-            self.engine.tick(now - last_turn, wall_clock());
+            self.engine.tick(now - last_turn, Timestamp::wall_clock());
             last_turn = now;
             self.take_inputs(first, shared);
             self.pass_output(shared)?;
+            self.monitor(now);
             first = match self.engine.stopped() {
                 None => self.wait()?,
                 Some(Stop::Shutdown) => break,
@@ -57,6 +84,18 @@ impl EngineThread {
             };
         }
         Ok(())
+    }
+
+    fn monitor(&mut self, now: Instant) {
+        if now < self.monitored_at + MONITOR_INTERVAL {
+            return;
+        }
+        self.monitored_at = now;
+        for incident in self.incidents.poll(self.network.stats()) {
+            self.engine.handle_incident(incident);
+        }
+        #[cfg(feature = "tracing")]
+        self.status_log.update(self.engine.status());
     }
 
     fn wait(&self) -> Result<First, Failure> {
@@ -81,7 +120,7 @@ impl EngineThread {
             engine.handle_packet(envelope.from, &envelope.msg);
         }
         for event in first.event.into_iter().chain(network.events().try_iter().take(MAX_PER_TURN)) {
-            handle_event(engine, &event);
+            handle_event(engine, &mut self.incidents, &event);
         }
         shared.commands.take_fresh().into_iter().for_each(|command| engine.propose(command));
         shared.reads.begin(|| engine.read());
@@ -90,6 +129,14 @@ impl EngineThread {
                 self.replies.insert(engine.call(call, timeout), reply);
             }
             Some(Request::Status(reply)) => deliver(&reply, engine.status()),
+            Some(Request::Snapshot(reply)) => self.snapshot_requests.push(engine.snapshot(), reply),
+            Some(Request::Excerpt(after, reply)) => deliver(&reply, engine.excerpt(after)),
+            Some(Request::Inquire(question, timeout, reply)) => {
+                self.answers.insert(engine.inquire(question, timeout), reply);
+            }
+            Some(Request::Plan(target, status, reply)) => {
+                deliver(&reply, engine.plan(target, &status));
+            }
             Some(Request::Shutdown) => engine.shutdown(),
             None => {}
         }
@@ -106,11 +153,17 @@ impl EngineThread {
                 self.engine.handle_undeliverable(to);
             }
         }
+        output.events.iter().for_each(|event| self.snapshot_requests.handle_event(event));
         output.events.into_iter().for_each(|event| shared.events.publish(event));
         output.log.into_iter().for_each(|job| deliver(&self.jobs.log, job));
         output.apply.into_iter().for_each(|job| deliver(&self.jobs.apply, job));
         output.snapshots.into_iter().for_each(|job| deliver(&self.jobs.snapshots, job));
         shared.reads.complete(output.ready_reads);
+        for (id, answer) in output.answers {
+            if let Some(reply) = self.answers.remove(&id) {
+                deliver(&reply, answer);
+            }
+        }
         for (id, result) in output.replies {
             if let Some(reply) = self.replies.remove(&id) {
                 deliver(&reply, result);
@@ -120,22 +173,21 @@ impl EngineThread {
     }
 }
 
-fn handle_event(engine: &mut Engine, event: &Event) {
+fn handle_event(engine: &mut Engine, incidents: &mut Incidents, event: &Event) {
     match *event {
         Event::Up(pid) => engine.handle_link(pid, Link::Up),
         Event::OneWay(pid) => engine.handle_link(pid, Link::OneWay),
-        Event::Down(pid) | Event::Left(pid) => engine.handle_link(pid, Link::Down),
+        Event::Down(pid) => engine.handle_link(pid, Link::Down),
+        Event::Left(pid) => {
+            engine.handle_link(pid, Link::Down);
+            engine.handle_incident(Incident::ConnectionFailed(pid, PeerFault::Left));
+        }
         Event::Restarted(pid) => {
             engine.handle_link(pid, Link::Down);
             engine.handle_link(pid, Link::Up);
         }
         Event::Undeliverable { peer, .. } => engine.handle_undeliverable(peer),
+        Event::Rejected { reason, .. } => incidents.handle_rejection(reason),
         _ => {}
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "entries carry the time of day")]
-fn wall_clock() -> Timestamp {
-    // A clock before 1970 is just another wrong clock.
-    Timestamp::after_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or(Duration::ZERO))
 }

@@ -30,10 +30,16 @@ impl Events {
         receiver
     }
 
-    pub(super) fn publish(&self, event: Event) {
+    pub(crate) fn publish(&self, event: Event) {
+        #[cfg(feature = "tracing")]
+        super::trace::event(&event);
         let mut state = self.0.lock();
         state.subscribers.retain(|subscriber| offer(subscriber, &event));
-        if let Event::Leader(_) | Event::Members(_) | Event::Damaged(_) = event {
+        if let Event::Leader(_)
+        | Event::Members(_)
+        | Event::Damaged(_)
+        | Event::AdminSocketFailed(_) = event
+        {
             state.current.retain(|earlier| discriminant(earlier) != discriminant(&event));
             state.current.push(event);
         }

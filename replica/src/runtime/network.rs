@@ -58,6 +58,10 @@ impl Network {
         self.server.events()
     }
 
+    pub(super) fn stats(&self) -> raft_cluster::Stats {
+        self.server.stats()
+    }
+
     /// Replaces the peers. Returns an event for each one that the transport cannot have together with the others.
     pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Event>, Box<dyn Error>> {
         let (mut builder, mut events) =

@@ -1,21 +1,28 @@
 //! The state that the threads share with the application.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use parking_lot::Mutex;
+use raft_cluster::Pid;
 
 use super::changes::Changes;
 use super::commands::Commands;
 use super::events::Events;
 use super::histogram::Histogram;
 use super::reads::Reads;
+use super::snapshot_requests::{SnapshotError, SnapshotReply};
+use crate::backup::{BackupError, BackupInfo, Excerpt, Source};
 use crate::engine::output::Report;
-use crate::engine::{Call, CallError, Stop};
+use crate::engine::{Answer, Call, CallError, Question, Refusal, Stop};
 use crate::machine::MachineError;
-use crate::status::{Problem, Role, Status};
+use crate::membership::Servers;
+use crate::status::{ClusterStatus, Plan, Problem, Role, Status};
+use crate::storage::{Directory, Snapshots};
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -31,6 +38,11 @@ pub(crate) struct Shared {
     /// Each job has one report, and the engine limits the jobs.
     reports: Sender<Report>,
     failure: OnceLock<Failure>,
+    /// These are closed when the server stops.
+    stop_signals: Mutex<Vec<UnixStream>>,
+    pid: Pid,
+    /// `None` once the server has stopped, since this holds the lock of the directory.
+    snapshots: Mutex<Option<Snapshots<Directory>>>,
 }
 
 /// The engine's ends of the channels.
@@ -43,6 +55,10 @@ pub(super) struct Inputs {
 pub(super) enum Request {
     Call(Call, Duration, Sender<Result<(), CallError>>),
     Status(Sender<Status>),
+    Inquire(Question, Duration, Sender<Answer>),
+    Plan(Servers, ClusterStatus, Sender<Result<Plan, Refusal>>),
+    Snapshot(SnapshotReply),
+    Excerpt(u64, Sender<Excerpt>),
     Shutdown,
 }
 
@@ -87,7 +103,7 @@ pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
 }
 
 impl Shared {
-    pub(super) fn new() -> (Self, Inputs) {
+    pub(super) fn new(pid: Pid, snapshots: Snapshots<Directory>) -> (Self, Inputs) {
         // Without a buffer, no request is left behind when the engine ends.
         let ((engine, signal), requests, reports) = (Signal::new(), bounded(0), unbounded());
         let shared = Self {
@@ -102,20 +118,74 @@ impl Shared {
             events: Events::default(),
             changes: Changes::default(),
             failure: OnceLock::new(),
+            stop_signals: Mutex::default(),
+            pid,
+            snapshots: Mutex::new(Some(snapshots)),
         };
         (shared, Inputs { signal, requests: requests.1, reports: reports.1 })
     }
 
     pub(crate) fn status(&self) -> Status {
-        self.request(Request::Status).filter(|_| !self.has_stopped()).unwrap_or_else(|| {
-            let reason = self.failure().map_or(Stop::Shutdown.to_string(), Failure::to_string);
-            Status { problem: Some(Problem::Stopped(reason)), ..Status::new(Role::Stopped) }
+        self.request(Request::Status).filter(|_| !self.has_stopped()).unwrap_or_else(|| Status {
+            problem: Some(self.why_stopped()),
+            ..Status::new(Role::Stopped)
         })
+    }
+
+    pub(crate) fn why_stopped(&self) -> Problem {
+        Problem::Stopped(self.failure().map_or(Stop::Shutdown.to_string(), Failure::to_string))
+    }
+
+    /// Blocks until an inquiry has its answer. Returns `None` if the server stops before.
+    pub(crate) fn inquire(&self, question: Question, timeout: Duration) -> Option<Answer> {
+        self.request(|reply| Request::Inquire(question, timeout, reply))
+    }
+
+    pub(crate) fn plan(
+        &self,
+        target: Servers,
+        status: ClusterStatus,
+    ) -> Option<Result<Plan, Refusal>> {
+        self.request(|reply| Request::Plan(target, status, reply))
+    }
+
+    /// Returns a socket that becomes readable at the next [`stop`](Self::stop), for a thread that waits in `poll`.
+    pub(crate) fn stop_signal(&self) -> io::Result<UnixStream> {
+        let (sender, receiver) = UnixStream::pair()?;
+        self.stop_signals.lock().push(sender);
+        Ok(receiver)
     }
 
     /// Blocks until a call has a result. Returns `None` if the server stops before.
     pub(crate) fn call(&self, call: Call, timeout: Duration) -> Option<Result<(), CallError>> {
         self.request(|reply| Request::Call(call, timeout, reply))
+    }
+
+    /// Blocks until a new snapshot is durable. Returns the index of its last entry.
+    pub(crate) fn snapshot(&self, timeout: Duration) -> Result<u64, SnapshotError> {
+        let (reply, response) = bounded(1);
+        deliver(&self.requests, Request::Snapshot(reply));
+        response.recv_timeout(timeout).map_err(|error| match error {
+            RecvTimeoutError::Timeout => SnapshotError::TimedOut,
+            RecvTimeoutError::Disconnected => SnapshotError::Stopped,
+        })?
+    }
+
+    /// Writes a backup in the calling thread. The timeout limits only the wait for the leader.
+    pub(crate) fn backup(
+        &self,
+        to: impl Write,
+        timeout: Duration,
+    ) -> Result<BackupInfo, BackupError> {
+        self.call(Call::Barrier, timeout)
+            .ok_or(BackupError::Stopped)?
+            .map_err(|_| BackupError::TimedOut)?;
+        let snapshots = self.snapshots.lock().clone().ok_or(BackupError::Stopped)?;
+        let excerpt = |after| self.request(|reply| Request::Excerpt(after, reply));
+        let source = Source::running(self.pid, &snapshots, excerpt)?;
+        // A blocked writer must not keep the directory locked.
+        drop(snapshots);
+        source.write(to)
     }
 
     pub(crate) fn failure(&self) -> Option<&Failure> {
@@ -144,10 +214,16 @@ impl Shared {
     /// Stops the server, and ends all calls. The first failure counts, since it has caused the others.
     pub(super) fn stop(&self, result: Result<(), Failure>) {
         if let Err(failure) = result {
-            self.failure.get_or_init(|| failure);
+            self.failure.get_or_init(|| {
+                #[cfg(feature = "tracing")]
+                super::trace::failure(&failure);
+                failure
+            });
         }
         self.has_stopped.store(true, Ordering::Release);
         self.engine.notify();
+        *self.snapshots.lock() = None;
+        self.stop_signals.lock().clear();
         self.reads.close();
         self.commands.close();
         self.events.close();

@@ -144,6 +144,10 @@ pub(crate) struct SnapshotWorker<F: Files> {
 }
 
 impl<F: Files> SnapshotWorker<F> {
+    pub(crate) fn files(&self) -> &Snapshots<F> {
+        &self.snapshots
+    }
+
     /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
     pub(crate) fn run(
         &mut self,

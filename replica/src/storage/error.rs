@@ -17,7 +17,7 @@ pub(crate) enum OpenError {
         "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {path}"
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
-    #[error("{0}, and no other server has a copy. `raft_replica::salvage` reads what is left")]
+    #[error("{0}, and no other server has a copy. `raftctl backup` saves what is left")]
     OnlyCopy(Damage),
     #[error(
         "{path} has format {version}, which this version of the library cannot read; use the version that wrote it"
@@ -27,6 +27,8 @@ pub(crate) enum OpenError {
     ForeignFile(PathBuf),
     #[error("{0} has no data of a server")]
     Empty(PathBuf),
+    #[error("the data directory is not empty: it has {0}")]
+    NotEmpty(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -17,7 +17,7 @@ use crate::id::MemberId;
 
 pub(super) const IDENTITY: &str = "identity";
 const MAGIC: &[u8] = b"RAFTREPL";
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {

@@ -96,6 +96,7 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     let identity = Identity { pid: owner.pid, member, is_join_only, former: all };
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
+    files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
     let found = Found { damage, ..Found::read(&files)? };
     Ok(resume(files, &identity, owner, found)?)
 }
@@ -136,7 +137,10 @@ fn cluster_name(files: &MemberFiles<impl Files>) -> io::Result<Option<String>> {
 }
 
 /// Creates all files of a member before it gets the directory. From then on, a missing file is damage.
-fn create_member(files: &MemberFiles<impl Files>, identity: &Identity) -> io::Result<()> {
+pub(super) fn create_member(
+    files: &MemberFiles<impl Files>,
+    identity: &Identity,
+) -> io::Result<()> {
     if identity.former.contains(&identity.member) {
         return Err(io::Error::other("the random id of the new member is not new"));
     }
@@ -146,12 +150,11 @@ fn create_member(files: &MemberFiles<impl Files>, identity: &Identity) -> io::Re
     let checksum = Header::default().encode(files.member, &[], &mut batch);
     notes::create(files, Note { checksum, ..Note::default() })?;
     // This also syncs the name of the notes.
-    Segment::create(files, 1)?.file.write_and_sync(&batch, 0)?;
-    files.directory.rename(&Name::NewIdentity.of(files.member), IDENTITY)
+    Segment::create(files, 1)?.file.write_and_sync(&batch, 0)
 }
 
 /// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished goes last.
-fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<()> {
+pub(super) fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<()> {
     files.remove_if(|name| name != Name::NewIdentity)?;
     files.directory.sync()?;
     files.remove(Name::NewIdentity)
@@ -181,7 +184,7 @@ fn resume<F: Files>(
     Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), recovered })
 }
 
-fn write_cluster_name(files: &MemberFiles<impl Files>, owner: &Owner) -> io::Result<()> {
+pub(super) fn write_cluster_name(files: &MemberFiles<impl Files>, owner: &Owner) -> io::Result<()> {
     let (Some(name), None) = (&owner.cluster_name, cluster_name(files)?) else { return Ok(()) };
     files.create(Name::Cluster)?.write_and_sync(&record::to_vec(name, 0), 0)?;
     files.directory.sync()

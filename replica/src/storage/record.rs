@@ -6,6 +6,8 @@
 //! | 8 | 8 | the size of the value |
 //! | 16 | | the [encoded](crate::encoding) value |
 
+use std::io::{self, Read};
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +18,7 @@ use crate::encoding;
 const PREFIX: usize = 16;
 
 /// Appends a record to a buffer. Returns its checksum.
-pub(super) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) -> u64 {
+pub(crate) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) -> u64 {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; PREFIX]);
     encoding::encode(value, buffer);
@@ -35,7 +37,7 @@ pub(super) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
 
 /// Returns the value and the checksum of the record at the front, and advances past it.
 /// Returns `None` if the record is not intact.
-pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<(T, u64)> {
+pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<(T, u64)> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (size, rest) = rest.split_first_chunk()?;
     let (value, rest) = rest.split_at_checked(u64::from_le_bytes(*size).try_into().ok()?)?;
@@ -51,4 +53,11 @@ pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
 /// Returns the value of the record at the front, if the record is intact.
 pub(super) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
     take(&mut bytes, seed).map(|(value, _)| value)
+}
+
+/// Appends the next record of a stream to a buffer, unverified. Cuts its value off after `max_bytes`.
+pub(crate) fn fetch(from: &mut impl Read, max_bytes: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
+    from.take(PREFIX as u64).read_to_end(buffer)?;
+    let size = buffer.last_chunk().map_or(0, |size| u64::from_le_bytes(*size));
+    from.take(size.min(max_bytes)).read_to_end(buffer).map(drop)
 }

@@ -38,6 +38,16 @@ impl<F: Files> Snapshots<F> {
         SnapshotReader::open(&self.files, Name::Snapshot(last), last)
     }
 
+    /// Returns the latest snapshot that the directory has now.
+    pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
+        for name in self.files.list()?.into_iter().rev() {
+            if let Name::Snapshot(last) = name {
+                return Ok(Some(SnapshotId { last, size: self.files.open(name)?.size()? }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
     pub(crate) fn read_chunk(&self, id: SnapshotId, offset: u64, length: u64) -> io::Result<Bytes> {
         let file = self.files.open(Name::Snapshot(id.last))?;

@@ -1,6 +1,8 @@
 //! A cluster in virtual time.
 
 mod acts;
+#[cfg(test)]
+mod backups;
 mod links;
 #[cfg(test)]
 mod probes;

@@ -12,7 +12,7 @@ use raft_cluster::Pid;
 
 use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
 use crate::engine::packet::Packet;
-use crate::engine::{Call, CallId, Link, Setup, Stop};
+use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
 use crate::entry::{EncodedCommand, Timestamp};
 use crate::id::MemberId;
 use crate::machine::{MachineError, Outcome, SharedMachine, StateMachine};
@@ -71,6 +71,8 @@ pub(super) struct Process {
     /// The tickets of the commands without an outcome.
     pub commands: VecDeque<u64>,
     pub calls: BTreeMap<CallId, u64>,
+    /// The answers to the inquiries, by their ids.
+    pub answers: BTreeMap<u64, Answer>,
     /// The numbers that the engine has given to the waiting reads, and their tickets.
     reads: VecDeque<(u64, u64)>,
     /// The reads up to this ticket may run.
@@ -135,6 +137,7 @@ impl Process {
             inputs: Vec::new(),
             commands: VecDeque::new(),
             calls: BTreeMap::new(),
+            answers: BTreeMap::new(),
             reads: VecDeque::new(),
             ready_reads: 0,
             applied: 0,
@@ -175,6 +178,7 @@ impl Process {
         let mut output = engine.poll_output();
         self.last_turn = now;
         self.next_turn = now + engine.poll_timeout().max(Duration::from_micros(1));
+        self.answers.extend(output.answers.drain(..));
         self.log_jobs.append(&mut output.log);
         self.apply_jobs.extend(output.apply.drain(..));
         self.snapshot_jobs.extend(output.snapshots.drain(..));

@@ -49,17 +49,6 @@ fn assert_rejoins(restart: impl FnOnce(&Cluster) -> Replica<Sum>) {
 }
 
 #[test]
-fn the_state_of_a_lost_cluster_can_be_read() {
-    let cluster = Cluster::new(1);
-    let server = cluster.start(1).unwrap();
-    assert_eq!(server.propose(vec![7]).unwrap(), 7);
-    drop(server);
-    let salvaged = raft_replica::salvage(Pid::new(1), cluster.data(1), Sum::default()).unwrap();
-    assert_eq!(salvaged.machine.0, 7);
-    assert!(raft_replica::salvage(Pid::new(1), cluster.data(2), Sum::default()).is_err());
-}
-
-#[test]
 fn a_directory_of_another_cluster_is_recognized() {
     let (one, other) = (Cluster::new(3), Cluster::new(3));
     one.start_all()[0].propose(vec![1]).unwrap();

@@ -1,8 +1,9 @@
 //! The keys in the log reach the transport.
 
 use raft_cluster::ServerEntry;
-use raft_replica::prometheus::prometheus_client::{encoding, registry::Registry};
-use raft_replica::{Config, Pid, ReconfigureError, Replica, SecretKey, StartError};
+use raft_replica::{
+    Config, Fault, PeerFault, Pid, ReconfigureError, Replica, SecretKey, StartError,
+};
 
 use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status};
 
@@ -45,17 +46,13 @@ fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
     drop((one, two, three));
     let one = start(&cluster, &before, 1, a);
     assert_eq!(one.status().config_mismatches, [THREE]);
-    let mut registry = Registry::default();
-    raft_replica::prometheus::register(&mut registry, &one);
     let thief = start(&cluster, &before, 3, old);
-    wait_for_status(&one, |_| has_rejected_a_key(&registry));
-    assert_eq!(thief.status().leader, None);
-}
+    wait_for_status(&one, |status| status.faults.contains(&Fault::UnlistedKey));
+    wait_for_status(&one, |status| {
+        status.faults.contains(&Fault::Peer(THREE, PeerFault::Handshake))
+    });
 
-fn has_rejected_a_key(registry: &Registry) -> bool {
-    let mut metrics = String::new();
-    encoding::text::encode(&mut metrics, registry).unwrap();
-    metrics.lines().any(|line| line.contains(r#"reason="stranger""#) && !line.ends_with(" 0"))
+    assert_eq!(thief.status().leader, None);
 }
 
 #[test]

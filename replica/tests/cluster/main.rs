@@ -1,5 +1,7 @@
 //! Real servers with threads, sockets and disks work together. Everything else is shown in the simulation.
 
+mod admin;
+mod backups;
 mod commands;
 mod directories;
 mod harness;

@@ -1,6 +1,7 @@
 //! Servers join, leave and move.
 
-use raft_replica::{Config, Pid, ProposeError};
+use raft_cluster::ServerEntry;
+use raft_replica::{Config, Pid, ProposeError, StartError};
 
 use crate::harness::{Cluster, config, wait_for_stop};
 
@@ -55,4 +56,21 @@ fn a_removed_server_can_be_added_again() {
     let two = cluster.start(2).unwrap();
     one.reconfigure(&cluster.config).unwrap();
     assert_eq!(two.propose(vec![1]).unwrap(), 3);
+}
+
+#[test]
+fn the_configuration_demotes_and_promotes() {
+    let cluster = Cluster::new(2);
+    let entry = |pid| ServerEntry::new(Pid::new(pid), cluster.config.url(Pid::new(pid)).unwrap());
+    let with_learner = Config::builder().entry(entry(1).learner());
+    let no_voter = with_learner.clone().build().unwrap();
+    assert!(matches!(cluster.start_with(&no_voter, 1), Err(StartError::NoVoters)));
+    let servers = cluster.start_all();
+    for (config, is_voter) in
+        [(&with_learner.entry(entry(2)).build().unwrap(), false), (&cluster.config, true)]
+    {
+        servers[0].reconfigure(config).unwrap();
+        servers[0].propose(vec![1]).unwrap();
+        assert_eq!(servers[0].status().members[0].voter, is_voter);
+    }
 }

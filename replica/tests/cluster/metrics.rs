@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use raft_replica::Pid;
 use raft_replica::prometheus::{self, prometheus_client};
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, config, wait_for_status};
 
 /// Returns the names of the metrics in a text. A histogram has three series with one name.
 fn metrics(text: &str) -> BTreeSet<&str> {
@@ -24,8 +25,7 @@ fn the_metrics_are_documented_and_on_the_dashboard() {
     std::fs::write(unfinished, [0; 42]).unwrap();
     let mut registry = prometheus_client::registry::Registry::default();
     prometheus::register(&mut registry, &server);
-    let mut exported = String::new();
-    prometheus_client::encoding::prometheus_text::encode(&mut exported, &registry).unwrap();
+    let exported = export(&registry);
     for line in [
         "raft_replica_role{role=\"leader\"} 1",
         "raft_replica_problem 0",
@@ -40,4 +40,29 @@ fn the_metrics_are_documented_and_on_the_dashboard() {
     let documentation = include_str!("../../../docs/operating-a-replica.md");
     assert_eq!(metrics(documentation), metrics(&exported));
     assert_eq!(metrics(include_str!("../../../docs/grafana.json")), metrics(&exported));
+}
+
+#[test]
+fn the_metrics_tell_leader_0_from_no_leader_and_have_the_failure_tolerance() {
+    let cluster = Cluster::new(3);
+    let config = config(cluster.directory.path(), 0..3);
+    let server = cluster.start_with(&config, 0).unwrap();
+    let mut registry = prometheus_client::registry::Registry::default();
+    prometheus::register(&mut registry, &server);
+    let exports = |line| export(&registry).contains(line);
+    assert!(
+        exports("raft_replica_leader -1") && exports("raft_replica_failure_tolerance 0"),
+        "{}",
+        export(&registry)
+    );
+    let _others = [1, 2].map(|pid| cluster.start_with(&config, pid).unwrap());
+    wait_for_status(&server, |_| exports("raft_replica_failure_tolerance 1"));
+    server.transfer_leadership(Pid::new(0)).unwrap();
+    assert!(exports("raft_replica_leader 0"));
+}
+
+fn export(registry: &prometheus_client::registry::Registry) -> String {
+    let mut text = String::new();
+    prometheus_client::encoding::prometheus_text::encode(&mut text, registry).unwrap();
+    text
 }

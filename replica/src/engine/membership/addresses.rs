@@ -73,7 +73,7 @@ impl AddressBook {
         book
     }
 
-    pub(super) fn file(&self) -> &Servers {
+    pub(in crate::engine) fn file(&self) -> &Servers {
         &self.file
     }
 
@@ -133,7 +133,14 @@ impl AddressBook {
             return None;
         }
         let address = |(pid, url, keys): (Pid, &String, &[Key])| {
-            (pid, Address { url: url.clone(), keys: keys.iter().cloned().collect() })
+            (
+                pid,
+                Address {
+                    url: url.clone(),
+                    keys: keys.iter().cloned().collect(),
+                    ..Address::default()
+                },
+            )
         };
         let peers: Servers = self.listed().map(address).collect();
         let before = self.published.replace(peers.clone()).into_iter().flat_map(Servers::into_keys);

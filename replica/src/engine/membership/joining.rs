@@ -10,7 +10,7 @@ use crate::engine::packet::{JoinRequest, JoinResponse, PeerIdentity};
 use crate::engine::settings::{Settings, Setup};
 use crate::engine::timer::Timer;
 use crate::id::MemberId;
-use crate::membership::{Member, Suffrage};
+use crate::membership::{Member, Suffrage, listed_voters};
 use crate::status::Problem;
 
 #[derive(Debug)]
@@ -20,8 +20,10 @@ pub(in crate::engine) struct Joining {
     version: u32,
     /// The versions of the programs that would bootstrap a cluster with this one.
     versions: BTreeMap<Pid, u32>,
-    /// The pids in the configuration file, in order.
+    /// The pids in the configuration file: first the voters, then the permanent learners. So servers with the same
+    /// list agree on who bootstraps.
     listed: Vec<Pid>,
+    voters: Vec<Pid>,
     state: State,
     /// The last message from each listed server, since this one had a leader.
     heard: BTreeMap<Pid, Heard>,
@@ -31,7 +33,7 @@ pub(in crate::engine) struct Joining {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// The server has never belonged to a cluster. If that holds for all listed servers, and they have the same
-    /// list, the one with the lowest pid bootstraps a cluster.
+    /// list, the voter with the lowest pid bootstraps a cluster.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -48,12 +50,15 @@ enum Heard {
 
 impl Joining {
     pub(super) fn new(setup: &Setup, me: PeerIdentity) -> Self {
+        let voters: Vec<Pid> = listed_voters(&setup.listed).collect();
+        let learners = setup.listed.keys().filter(|pid| !voters.contains(pid));
         Self {
             settings: setup.settings.clone(),
             me,
             version: setup.version,
             versions: BTreeMap::new(),
-            listed: setup.listed.keys().copied().collect(),
+            listed: voters.iter().chain(learners).copied().collect(),
+            voters,
             state: if setup.is_join_only { State::JoinOnly } else { State::MayBootstrap },
             heard: BTreeMap::new(),
             timer: Timer::default(),
@@ -123,12 +128,14 @@ impl Joining {
         {
             return None;
         }
-        let voter = |&pid: &Pid| {
+        let member = |&pid: &Pid| {
             let id =
                 if pid == self.me.pid { self.me.member } else { applicants.verified(pid)?.member };
-            Some((id, Member { pid, suffrage: Suffrage::Voter }))
+            let suffrage =
+                if self.voters.contains(&pid) { Suffrage::Voter } else { Suffrage::Learner };
+            Some((id, Member { pid, suffrage }))
         };
-        self.listed.iter().map(voter).collect()
+        self.listed.iter().map(member).collect()
     }
 
     /// Returns the version of a new cluster.
@@ -155,7 +162,7 @@ impl Joining {
     }
 
     fn leads_bootstrap(&self) -> bool {
-        self.state == State::MayBootstrap && self.listed.first() == Some(&self.me.pid)
+        self.state == State::MayBootstrap && self.voters.first() == Some(&self.me.pid)
     }
 
     fn request(&self, challenge: Option<u64>) -> JoinRequest {

@@ -26,25 +26,29 @@ pub(super) struct Survey {
 ///
 /// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted. Then the
 /// other unlisted servers are removed, the leader last. Each step leaves a quorum of fit voters.
+/// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
 pub(super) fn next_step(
     current: &Membership,
     survey: &Survey,
 ) -> Result<Option<Membership>, Waiting> {
-    let mut unlisted: Vec<MemberId> = unlisted(current).collect();
-    unlisted.sort_by_key(|id| (*id == survey.leader, survey.fit.contains(id)));
+    let mut surplus: Vec<MemberId> = unlisted(current).chain(to_demote(current)).collect();
+    surplus.sort_by_key(|id| (*id == survey.leader, survey.fit.contains(id)));
     let is_useless = |id: &&MemberId| survey.unfit.contains(id) || !current.is_voter(**id);
-    let next = if let Some(id) = survey.lost.iter().chain(unlisted.iter().filter(is_useless)).next()
-    {
+    let next = if let Some(id) = survey.lost.first() {
         without(current, *id)
+    } else if let Some(id) = surplus.iter().find(is_useless) {
+        demote_or_remove(current, *id)
     } else if let Some((pid, id)) =
         missing(current).find_map(|pid| survey.applicants.get_key_value(&pid))
     {
         with(current, *id, Member { pid: *pid, suffrage: Suffrage::Learner })
-    } else if let Some(id) = learners(current).find(|id| survey.fit.contains(id)) {
+    } else if let Some(id) = to_promote(current).find(|id| survey.fit.contains(id)) {
         with(current, id, Member { suffrage: Suffrage::Voter, ..current.members[&id] })
     } else {
-        match (waiting(current), unlisted.first()) {
-            (Some(Waiting::ToLeave(_)), Some(id)) => without(current, *id),
+        match (waiting(current), surplus.first()) {
+            (Some(Waiting::ForDemotion(_) | Waiting::ToLeave(_)), Some(id)) => {
+                demote_or_remove(current, *id)
+            }
             (Some(Waiting::ToLeave(_)) | None, _) => return Ok(None),
             (Some(waiting), _) => return Err(waiting),
         }
@@ -61,7 +65,8 @@ pub(super) fn next_step(
 pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
     let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
     (any(missing(current).collect()).map(Waiting::ToJoin))
-        .or_else(|| any(current.pids(learners(current))).map(Waiting::ToCatchUp))
+        .or_else(|| any(current.pids(to_promote(current))).map(Waiting::ToCatchUp))
+        .or_else(|| any(current.pids(to_demote(current))).map(Waiting::ForDemotion))
         .or_else(|| any(current.leaving.keys().copied().collect()).map(Waiting::ToLeave))
 }
 
@@ -71,17 +76,32 @@ fn missing(current: &Membership) -> impl Iterator<Item = Pid> {
 }
 
 /// Returns the servers of the target that need a promotion.
-fn learners(current: &Membership) -> impl Iterator<Item = MemberId> {
-    current
-        .target
-        .keys()
-        .filter_map(|pid| current.member_at(*pid))
-        .filter(|id| !current.is_voter(*id))
+fn to_promote(current: &Membership) -> impl Iterator<Item = MemberId> {
+    in_other_role(current).filter(|id| !current.is_voter(*id))
+}
+
+/// Returns the voters that the target lists as permanent learners.
+fn to_demote(current: &Membership) -> impl Iterator<Item = MemberId> {
+    in_other_role(current).filter(|id| current.is_voter(*id))
+}
+
+fn in_other_role(current: &Membership) -> impl Iterator<Item = MemberId> {
+    let listed = current.target.keys().filter_map(|pid| current.member_at(*pid));
+    listed.filter(|id| !current.has_listed_role(*id))
 }
 
 /// Returns the members that the target does not have.
 fn unlisted(current: &Membership) -> impl Iterator<Item = MemberId> {
     current.leaving.keys().filter_map(|pid| current.member_at(*pid))
+}
+
+fn demote_or_remove(current: &Membership, id: MemberId) -> Membership {
+    let pid = current.members[&id].pid;
+    if current.target.contains_key(&pid) {
+        with(current, id, Member { pid, suffrage: Suffrage::Learner })
+    } else {
+        without(current, id)
+    }
 }
 
 fn with(current: &Membership, id: MemberId, member: Member) -> Membership {
@@ -170,6 +190,14 @@ mod tests {
         let learner = Member { pid: Pid::new(3), suffrage: Suffrage::Learner };
         let current = with(&three_towards(&[1, 2, 5]), MemberId(3), learner);
         assert_eq!(plan(current, survey(&[1, 2, 3], &[])).0, "12");
+    }
+
+    #[test]
+    fn a_fit_voter_is_demoted_after_the_promotions_and_an_unfit_one_before() {
+        let mut current = three_towards(&[1, 2, 3, 4]);
+        current.target.get_mut(&Pid::new(3)).unwrap().suffrage = Suffrage::Learner;
+        assert_eq!(plan(current.clone(), survey(&[1, 2, 3, 4], &[])).0, "123(4) 1234 12(3)4");
+        assert_eq!(plan(current, survey(&[1, 2, 4], &[3])).0, "12(3) 12(3)(4) 12(3)4");
     }
 
     #[test]

@@ -3,13 +3,15 @@
 use raft_cluster::Pid;
 
 use crate::machine::Sessions;
-use crate::membership::{Address, Key, Membership, Servers};
+use crate::membership::{Address, Key, Membership, Servers, listed_voters};
 
 /// Why a list of servers cannot become the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The new servers would know no member.
     NoMemberStays,
+    /// All servers are listed as permanent learners.
+    NoVoters,
     /// The list drops the key that this member uses.
     KeyInUse(Pid),
     /// A key of this server was revoked, or belongs to another server.
@@ -25,6 +27,7 @@ pub(in crate::engine) fn check(
     if !current.members.values().any(|member| servers.contains_key(&member.pid)) {
         return Err(Refusal::NoMemberStays);
     }
+    listed_voters(servers).next().ok_or(Refusal::NoVoters)?;
     for (&pid, address) in servers {
         if !address.keys.iter().all(|key| is_usable(current, pid, key)) {
             return Err(Refusal::KeyReused(pid));

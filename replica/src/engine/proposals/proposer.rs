@@ -16,6 +16,8 @@ use crate::machine::Sessions;
 pub(in crate::engine) struct Proposer {
     settings: Settings,
     session: SessionId,
+    /// The `VERSION` of the program.
+    version: u32,
     state: State,
     /// The sequence number of the last committed command.
     committed: u64,
@@ -49,6 +51,7 @@ impl Proposer {
         Self {
             settings,
             session: open.session,
+            version: open.version,
             state: State::Opening(open),
             committed: 0,
             pending: VecDeque::new(),
@@ -63,6 +66,10 @@ impl Proposer {
 
     pub(in crate::engine) fn session(&self) -> SessionId {
         self.session
+    }
+
+    pub(in crate::engine) fn version(&self) -> u32 {
+        self.version
     }
 
     pub(in crate::engine) fn has_ended(&self) -> bool {

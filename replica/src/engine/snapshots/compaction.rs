@@ -18,6 +18,8 @@ pub(in crate::engine) struct Compaction {
     latest: Option<SnapshotId>,
     /// That snapshot could not be read, so the server needs a new one.
     is_damaged: bool,
+    /// The next snapshot does not wait for more entries.
+    is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
     committed_bytes: usize,
 }
@@ -32,16 +34,29 @@ enum State {
 impl Compaction {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        Self { settings, state, latest, is_damaged: false, committed_bytes: 0 }
+        Self { settings, state, latest, is_damaged: false, is_requested: false, committed_bytes: 0 }
     }
 
     pub(in crate::engine) fn latest(&self) -> Option<SnapshotId> {
         self.latest
     }
 
+    /// Returns the index of the last entry that a snapshot includes, or 0.
+    pub(in crate::engine) fn latest_index(&self) -> u64 {
+        self.latest.map_or(0, |latest| latest.last.index)
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.state == State::Writing
+    }
+
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+
     /// Returns the latest snapshot, unless another one will soon replace it.
     pub(super) fn sendable(&self) -> Option<SnapshotId> {
-        self.latest.filter(|_| self.state != State::Writing && !self.is_damaged)
+        self.latest.filter(|_| !self.is_writing() && !self.is_damaged)
     }
 
     /// Returns whether a leader has no room for further commands.
@@ -83,9 +98,9 @@ impl Compaction {
             if lag_bytes > self.settings.trailing_bytes { self.snapshot_bytes() } else { 0 };
         let is_due = self.committed_bytes > self.interval_bytes().saturating_add(delay);
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
-        let begins = is_ready && (is_due || self.is_damaged);
+        let begins = is_ready && (is_due || self.is_damaged || self.is_requested);
         if begins {
-            self.state = State::Writing;
+            (self.state, self.is_requested) = (State::Writing, false);
         }
         begins
     }

@@ -136,8 +136,8 @@ fn the_directory_of_another_server_or_cluster_is_rejected() {
 fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
     let mut older = [&b"RAFTREPL\x02"[..], &[0; 23]].concat();
     older.extend(xxh3_64(&older).to_le_bytes());
-    let newer = [&b"RAFTREPL"[..], &record::to_vec(&4_u32, 0)].concat();
-    for (content, text) in [(older, "format 2"), (newer, "format 4"), (b"a key".into(), "move it")]
+    let newer = [&b"RAFTREPL"[..], &record::to_vec(&99_u32, 0)].concat();
+    for (content, text) in [(older, "format 2"), (newer, "format 99"), (b"a key".into(), "move it")]
     {
         let disk = SimulatedDisk::new(1024);
         disk.put("identity", &content);

@@ -9,7 +9,7 @@ use super::acts::Act;
 use super::requests::TIMEOUT;
 use super::{CallTicket, Cluster};
 use crate::consensus::Raft;
-use crate::engine::{Call, CallError};
+use crate::engine::{Answer, Call, CallError, Question};
 use crate::event::Event;
 use crate::machine::StateMachine;
 use crate::membership::{Key, Servers};
@@ -51,6 +51,20 @@ impl<M: StateMachine> Cluster<M> {
             cluster.result(call).is_some() || !cluster.can_answer(call.0)
         });
         self.result(call)
+    }
+
+    /// Begins an inquiry at a running server, and returns its id.
+    pub(in crate::testing) fn begin_inquiry(&mut self, pid: Pid, question: Question) -> u64 {
+        // A turn sets the time of the engine first.
+        self.wake(pid);
+        self.run(self.servers[&pid].turn_delay);
+        self.wake(pid);
+        self.server(pid).process.as_mut().unwrap().parts.engine.inquire(question, TIMEOUT)
+    }
+
+    pub(in crate::testing) fn wait_for_answer(&mut self, pid: Pid, inquiry: u64) -> Answer {
+        self.run_until(TIMEOUT, |it| it.process(pid).unwrap().answers.contains_key(&inquiry));
+        self.process(pid).unwrap().answers[&inquiry].clone()
     }
 
     /// Delivers any bytes, if the receiver accepts the pid and the key of the sender.

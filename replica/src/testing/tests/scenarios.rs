@@ -2,6 +2,7 @@
 
 mod addresses;
 mod availability;
+mod backups;
 mod bootstrap;
 mod damage;
 mod deadlines;
@@ -9,13 +10,16 @@ mod disks;
 mod fixture;
 mod identity;
 mod keys;
+mod learners;
 mod load;
 mod membership;
 mod packets;
 mod partitions;
 mod recorder;
+mod restores;
 mod sessions;
 mod snapshots;
+mod status;
 mod time;
 mod versions;
 

@@ -8,6 +8,7 @@
 //! | `SIMULATION_TRACE` | if it is 1, prints all packets and the actions of the operator |
 
 mod alarms;
+mod backups;
 mod durability;
 mod faults;
 mod history;
@@ -35,7 +36,7 @@ use super::{NameSeed, run_all, setting};
 use crate::consensus::Config;
 use crate::engine::Settings;
 use crate::event::Event;
-use crate::membership::Key;
+use crate::membership::{Key, listed_voters};
 use crate::testing::cluster::Cluster;
 use crate::testing::process::Exit;
 use crate::testing::server::file;
@@ -57,9 +58,27 @@ fn run(seed: u64) {
     let _name = NameSeed(seed);
     let mut random = Rng::with_seed(!seed);
     let record = Record::default();
-    let mut site = Site::new(random_cluster(&mut random, &record), Pid::new(random.u32(1..=4)));
-    let (mut faults, mut operator) = (Faults::new(seed), Operator::new(random.fork()));
-    let mut releases = Releases::new(&mut site.cluster, record, random.fork());
+    let cluster = random_cluster(&mut random, &record, "k");
+    let mut site = Site::new(cluster, Pid::new(random.u32(1..=4)));
+    let mut operator = Operator::new(random.fork());
+    exercise(&mut site, &mut operator, &record, seed, &mut random);
+    if let Some(backup) = backups::choose(&site, operator.backups(), &mut random) {
+        let cluster = random_cluster(&mut random, &record, "l");
+        let mut restored = backups::restore(&site, backup, cluster, &record, &mut random);
+        exercise(&mut restored, &mut operator.successor(), &record, !seed, &mut random);
+    }
+}
+
+/// Runs clients, faults and the operator for a while. Then the cluster must recover.
+fn exercise(
+    site: &mut Site,
+    operator: &mut Operator,
+    record: &Record,
+    seed: u64,
+    random: &mut Rng,
+) {
+    let mut faults = Faults::new(seed);
+    let mut releases = Releases::new(&mut site.cluster, record.clone(), random.fork());
     let has_alarms = random.u8(..3) == 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
@@ -68,30 +87,30 @@ fn run(seed: u64) {
             .run_until(Duration::from_secs(2), |cluster| cluster.committed(Pid::new(1)) > 0);
     }
     for _ in 0..if seed % 100 == 99 { 600 } else { 60 } {
-        operator.step(&mut site);
+        operator.step(site);
         releases.step(&mut site.cluster);
         if has_alarms && random.u8(..4) == 0 {
-            alarms::set(&mut site.cluster, &mut random);
+            alarms::set(&mut site.cluster, random);
         }
-        begin_operations(&mut site, max_padding, &mut random);
+        begin_operations(site, max_padding, random);
         faults.step(&mut site.cluster);
     }
     trace(&site.cluster, format_args!("operator: ends {faults:?}"));
     releases.end(&mut site.cluster);
     Faults::end(&mut site.cluster);
-    let victim = operator.is_idle().then(|| disable_a_server(&mut site, &mut random)).flatten();
-    await_recovery(&mut site, victim);
+    let victim = operator.is_idle().then(|| disable_a_server(site, random)).flatten();
+    await_recovery(site, victim);
     if has_alarms {
-        alarms::await_ring(&mut site, victim);
+        alarms::await_ring(site, victim);
     }
     if random.u8(..16) == 0 {
-        destroy_a_majority(&mut site, &mut random);
+        destroy_a_majority(site, random);
     }
-    check_reports(&site);
+    check_reports(site);
 }
 
 /// Starts a cluster with random limits. They are small, so that a few commands reach them.
-fn random_cluster(random: &mut Rng, record: &Record) -> Journals {
+fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journals {
     let settings = Settings {
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
@@ -106,7 +125,8 @@ fn random_cluster(random: &mut Rng, record: &Record) -> Journals {
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));
     if random.bool() {
-        file.iter_mut().for_each(|(pid, address)| address.keys = [Key(format!("k{pid}"))].into());
+        file.iter_mut()
+            .for_each(|(pid, address)| address.keys = [Key(format!("{key_prefix}{pid}"))].into());
     }
     let machine = Journal::factory(record);
     let mut cluster = Cluster::with_file(&file, random.u64(..), settings, machine);
@@ -137,7 +157,8 @@ fn begin_operations(site: &mut Site, max_padding: usize, random: &mut Rng) {
 
 /// Kills a server for good, or lets its disk or its state machine hang for good.
 fn disable_a_server(site: &mut Site, random: &mut Rng) -> Option<Pid> {
-    site.membership().filter(|membership| membership.voters().count() >= 3)?;
+    site.membership()
+        .filter(|membership| membership.voters().count() >= 3 && membership.has_reached_target())?;
     let (cluster, forever) = (&mut site.cluster, Duration::from_secs(100_000));
     let pid = cluster.leader().filter(|_| random.bool()).or(random.choice(cluster.pids()))?;
     match random.u8(..3) {
@@ -152,9 +173,9 @@ fn disable_a_server(site: &mut Site, random: &mut Rng) -> Option<Pid> {
 /// They must neither answer nor bootstrap another cluster.
 fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     let file = site.with_real_urls(site.membership().unwrap().target.clone());
-    let mut victims: Vec<Pid> = file.keys().copied().collect();
+    let mut victims: Vec<Pid> = listed_voters(&file).collect();
     random.shuffle(&mut victims);
-    victims.truncate(random.usize(file.len().div_ceil(2)..=file.len()));
+    victims.truncate(random.usize(victims.len().div_ceil(2)..=victims.len()));
     for &pid in &victims {
         let disk = site.cluster.disk(pid).copy();
         site.wipe(pid);
@@ -173,7 +194,7 @@ fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     cluster.run(cluster.settings.election_timeouts(8));
     let is_answered = tickets.iter().any(|ticket| cluster.outcome(*ticket).is_some());
     // A late change may have removed the victims just in time.
-    let is_unchanged = site.membership().unwrap().target.keys().eq(file.keys());
+    let is_unchanged = listed_voters(&site.membership().unwrap().target).eq(listed_voters(&file));
     assert!(!(is_answered && is_unchanged), "a minority has answered");
 }
 

@@ -208,3 +208,20 @@ fn a_deadline_and_a_command_of_the_same_entry_get_different_seeds() {
 fn a_deadline_between_two_microseconds_is_not_handled_early() {
     assert_eq!(count_seeds(1), Some(2));
 }
+
+#[test]
+fn deadlines_of_a_restored_cluster_wait_for_a_majority_of_the_listed_voters() {
+    let mut cluster = cluster(3);
+    set(&mut cluster, ONE, [1_000]);
+    let backup = cluster.backup(ONE).unwrap();
+    cluster.run(seconds(2));
+    cluster.rebuild(&file([ONE, TWO, THREE]), ONE, &backup);
+    cluster.start(ONE);
+    cluster.run(seconds(2));
+    let committed = cluster.committed(ONE);
+    cluster.run(seconds(2));
+    assert_eq!((calls(&cluster, &[ONE], FOREVER), cluster.committed(ONE)), (0, committed));
+    cluster.start(TWO);
+    cluster.run(seconds(2));
+    assert_eq!(calls(&cluster, &[ONE, TWO], FOREVER), 1);
+}

@@ -8,9 +8,17 @@ use bytes::Bytes;
 
 use super::*;
 use crate::id::MemberId;
-use crate::membership::Servers;
+use crate::membership::{Servers, Suffrage};
 use crate::testing::process::Input;
 use crate::testing::{Cluster, Ticket};
+
+/// Returns a configuration file with permanent learners.
+pub(super) fn roles(voters: &[Pid], learners: &[Pid]) -> Servers {
+    let mut servers = file(learners.iter().copied());
+    servers.values_mut().for_each(|address| address.suffrage = Suffrage::Learner);
+    servers.extend(file(voters.iter().copied()));
+    servers
+}
 
 #[derive(Debug)]
 pub(super) struct Scenario(pub Cluster<Recorder>);

@@ -8,8 +8,8 @@ use fastrand::Rng;
 
 use super::*;
 use crate::consensus::{Body, Message};
-use crate::engine::Call;
 use crate::engine::packet::{Content, Packet, PeerIdentity};
+use crate::engine::{Call, Question};
 use crate::entry::Timestamp;
 use crate::id::{ClusterId, LogId, MemberId};
 use crate::machine::encode_command;
@@ -76,6 +76,9 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
             _ => Input::Command(encode_command::<Recorder>(&Command::from(step).encode()).unwrap()),
         };
         processes.entry(TWO).and_modify(|process| process.inputs.push(request));
+        if let Some(process) = processes.get_mut(&TWO).filter(|_| step % 50 == 20) {
+            process.parts.engine.inquire(Question::CanStop, FOREVER);
+        }
         for from in cluster.pids() {
             let Some(mut process) = processes.remove(&from) else { continue };
             let Some(packets) = turn(&mut process, cluster.now() + millis(20 * step)) else {
@@ -131,7 +134,7 @@ fn samples() -> Vec<Vec<Packet>> {
         }
         vec![packet]
     });
-    assert!(groups.len() >= 19, "only {} kinds", groups.len());
+    assert!(groups.len() >= 21, "only {} kinds", groups.len());
     groups
 }
 

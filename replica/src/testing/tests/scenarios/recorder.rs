@@ -14,6 +14,8 @@ pub(super) struct Recorder {
     pub ids: Vec<u64>,
     /// The time of the last command that this process has applied.
     pub time: Option<SystemTime>,
+    /// The entries of the commands that this process has applied.
+    pub entries: Vec<Entry>,
     /// The id of a command that gets a wrong response.
     pub diverges_at: Option<u64>,
     pub fails_to_restore: bool,
@@ -57,6 +59,7 @@ impl StateMachine for Recorder {
         // Forged packets can carry anything.
         let command: Command = postcard::from_bytes(&command).unwrap_or_default();
         self.ids.push(command.id);
+        self.entries.push(entry.clone());
         self.time = Some(entry.time);
         if self.diverges_at == Some(command.id) { Bytes::new() } else { command.response() }
     }

@@ -243,3 +243,19 @@ fn an_unknown_command_or_field_stops_a_server_and_is_never_skipped() {
         );
     }
 }
+
+#[test]
+fn a_restored_cluster_has_the_version_of_its_backup() {
+    let mut cluster = cluster(&[ONE]);
+    cluster.deploy(ONE, New::default);
+    let before = cluster.backup(ONE).unwrap();
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+    let after = cluster.backup(ONE).unwrap();
+    for (backup, version, exit) in [(before, 1, None), (after, 2, Some(&TOO_OLD))] {
+        assert_eq!(crate::backup::verify(&backup[..]).unwrap().version, version);
+        cluster.rebuild(&file(ALL), ONE, &backup);
+        cluster.deploy(ONE, Old::default);
+        cluster.run(seconds(1));
+        assert_eq!(cluster.exit(ONE), exit);
+    }
+}

@@ -22,6 +22,8 @@ pub(super) struct History {
     journal: Vec<u64>,
     /// The greatest position that an ended operation has seen.
     seen: usize,
+    /// How many commands of the journal come from a backup.
+    inherited: usize,
 }
 
 #[derive(Debug)]
@@ -34,6 +36,20 @@ struct Command {
 }
 
 impl History {
+    pub(super) fn seen(&self) -> usize {
+        self.seen
+    }
+
+    pub(super) fn inherited(&self) -> &[u64] {
+        &self.journal[..self.inherited]
+    }
+
+    /// Continues in a new cluster, with the journal of a backup.
+    pub(super) fn rewind(&mut self, journal: Vec<u64>) {
+        let (commands, seen) = (std::mem::take(&mut self.commands), journal.len());
+        *self = Self { commands, journal, seen, inherited: seen, ..Self::default() };
+    }
+
     pub(super) fn propose(
         &mut self,
         cluster: &mut Journals,

@@ -10,7 +10,7 @@ use crate::consensus::{Body, Message, Raft};
 use crate::engine::packet::{Content, Eviction, Packet};
 use crate::engine::{CallError, Stop};
 use crate::id::{LogId, MemberId};
-use crate::membership::{Membership, Servers};
+use crate::membership::{Membership, Servers, listed_voters};
 use crate::testing::cluster::CallTicket;
 
 #[derive(Default)]
@@ -173,8 +173,8 @@ impl Change {
         let is_true = match result {
             Some(Ok(())) => during.any(|step| {
                 step.target == self.servers
-                    && step.members.len() == self.servers.len()
-                    && step.pids(step.voters()).iter().eq(self.servers.keys())
+                    && step.pids(step.members.keys().copied()).iter().eq(self.servers.keys())
+                    && step.pids(step.voters()).into_iter().eq(listed_voters(&self.servers))
             }),
             Some(Err(CallError::Superseded)) => {
                 during.skip(1).any(|step| step.target != self.servers)

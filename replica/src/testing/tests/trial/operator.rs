@@ -9,11 +9,11 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use super::durability::recover;
-use super::{Site, trace};
+use super::{Site, backups, trace};
 use crate::engine::packet::{Content, Eviction, Packet, PeerIdentity};
 use crate::entry::Timestamp;
 use crate::id::MemberId;
-use crate::membership::{Address, Key, Membership, Servers};
+use crate::membership::{Address, Key, Membership, Servers, Suffrage};
 use crate::storage::{Fault, SimulatedDisk};
 
 /// There are few pids, so they are often reused.
@@ -36,10 +36,12 @@ enum Action {
     Damage,
     RollBack,
     FailDisk,
+    PromoteOrDemote,
+    BackUp,
 }
 
 /// Each seed chooses some of these groups.
-const GROUPS: [&[Action]; 10] = {
+const GROUPS: [&[Action]; 13] = {
     use Action::*;
     [
         &[Add, Add, Remove, Replace],
@@ -52,6 +54,9 @@ const GROUPS: [&[Action]; 10] = {
         &[Damage, Damage],
         &[RollBack, RollBack],
         &[FailDisk, FailDisk],
+        &[PromoteOrDemote, PromoteOrDemote],
+        &[Add, PromoteOrDemote, BackUp],
+        &[BackUp],
     ]
 };
 
@@ -62,6 +67,7 @@ pub(super) struct Operator {
     share: f64,
     old_files: Vec<Servers>,
     old_directories: Vec<(Pid, MemberId, SimulatedDisk)>,
+    backups: Vec<Vec<u8>>,
     /// How many urls and keys were made.
     names: u32,
 }
@@ -77,8 +83,18 @@ impl Operator {
             share,
             old_files: Vec::new(),
             old_directories: Vec::new(),
+            backups: Vec::new(),
             names: 0,
         }
+    }
+
+    /// Returns the operator of a restored cluster. It makes no key a second time.
+    pub(super) fn successor(self) -> Self {
+        Self { names: self.names, ..Self::new(self.random) }
+    }
+
+    pub(super) fn backups(&self) -> &[Vec<u8>] {
+        &self.backups
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -111,6 +127,8 @@ impl Operator {
             Action::Damage if site.can_lose(pid) => self.damage(site, pid),
             Action::Wipe | Action::Damage => {}
             Action::RollBack => self.roll_back(site, pid),
+            Action::PromoteOrDemote => self.reconfigure(site, with_other_role(target, pid)),
+            Action::BackUp => self.backups.extend(backups::take(site, pid)),
             Action::FailDisk => self.fail_disk(site.cluster.disk(pid)),
         }
         // Otherwise the server starts later, and a fault may interrupt that.
@@ -140,7 +158,8 @@ impl Operator {
         let Some(pid) = self.random.choice(free.take(2).collect::<Vec<_>>()) else { return };
         let has_keys = site.cluster.servers.values().any(|server| server.key.is_some());
         let keys = has_keys.then(|| Key(self.name())).into_iter().collect();
-        let address = Address { url: url.unwrap_or_else(|| self.name()), keys };
+        let address =
+            Address { url: url.unwrap_or_else(|| self.name()), keys, ..Address::default() };
         if !site.cluster.servers.contains_key(&pid) {
             site.cluster.install(pid, Servers::from([(pid, address)]));
             site.wipe(pid);
@@ -159,22 +178,22 @@ impl Operator {
     /// Replaces a server. If it is destroyed first, the new one gets its url.
     fn replace(&mut self, site: &mut Site, pid: Pid, mut file: Servers) {
         file.remove(&pid);
-        let Address { url, keys } = site.address(pid);
+        let old = site.address(pid);
         let is_destroyed = self.random.bool() && site.can_lose(pid);
         if is_destroyed {
             site.wipe(pid);
-            site.set_address(pid, Address { url: self.name(), keys });
+            site.set_address(pid, Address { url: self.name(), ..old });
         }
-        self.add(site, file, is_destroyed.then_some(url));
+        self.add(site, file, is_destroyed.then_some(old.url));
     }
 
     /// Gives servers other urls. Each one gets a new url, or that of the server before it.
     fn relocate(&mut self, site: &mut Site, pids: &[Pid], file: Servers) {
         let (mut free, reuses_urls) = (self.name(), self.random.bool());
         for &pid in pids {
-            let Address { url, keys } = site.address(pid);
-            site.set_address(pid, Address { url: free, keys });
-            free = if reuses_urls { url } else { self.name() };
+            let old = site.address(pid);
+            site.set_address(pid, Address { url: free, ..old });
+            free = if reuses_urls { old.url } else { self.name() };
         }
         let file = site.with_real_urls(file);
         pids.iter().for_each(|pid| site.restart_with(*pid, &file));
@@ -268,6 +287,16 @@ impl Operator {
 
 fn select(file: Servers, keeps: impl Fn(Pid) -> bool) -> Servers {
     file.into_iter().filter(|(pid, _)| keeps(*pid)).collect()
+}
+
+fn with_other_role(mut file: Servers, pid: Pid) -> Servers {
+    file.entry(pid).and_modify(|address| {
+        address.suffrage = match address.suffrage {
+            Suffrage::Voter => Suffrage::Learner,
+            Suffrage::Learner => Suffrage::Voter,
+        };
+    });
+    file
 }
 
 /// Lets a thief try to evict a member with each key that the member knows as revoked, also through other servers.

@@ -73,7 +73,7 @@ fn knows_all(site: &Site, pid: Pid, file: &Servers) -> bool {
     let Some(process) = site.cluster.process(pid) else { return false };
     let in_log = process.parts.engine.raft().log().membership();
     file.keys().filter(|peer| **peer != pid).all(|&peer| {
-        let Address { url, keys } = site.address(peer);
+        let Address { url, keys, .. } = site.address(peer);
         let known = || process.file.get(&peer).into_iter().chain(in_log.address(peer));
         // The keys of the file count only until the server has caught up once.
         let has_key = process.accepts(peer, keys.first())

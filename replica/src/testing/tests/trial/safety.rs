@@ -28,6 +28,8 @@ pub(super) struct Safety {
     /// The greatest offset that each wall clock has had, and that a quorum has had.
     clock_offsets: BTreeMap<Pid, Duration>,
     quorum_offset: Duration,
+    /// How many entries come from a backup. They were checked in the old cluster.
+    inherited: u64,
 }
 
 struct Appended {
@@ -46,6 +48,20 @@ struct Checked {
 }
 
 impl Safety {
+    /// Begins with a log that has just been restored.
+    pub(super) fn restored(log: &Log) -> Self {
+        let (inherited, quorum_offset) = (log.last().index - 1, log.last_time().since_epoch());
+        let committed = vec![Default::default(); inherited as usize];
+        Self { committed, quorum_offset, inherited, ..Self::default() }
+    }
+
+    /// Returns the entries of this cluster up to an entry, if that is committed.
+    pub(super) fn committed_up_to(&self, last: LogId) -> Option<impl Iterator<Item = &LogEntry>> {
+        let committed = self.committed.get(self.inherited as usize..last.index as usize)?;
+        (committed.last()?.0 == last)
+            .then(|| committed.iter().map(|(id, _)| &self.entries[id].entry))
+    }
+
     pub(super) fn memberships(&self) -> &[Arc<Membership>] {
         &self.memberships
     }
@@ -87,7 +103,7 @@ impl Safety {
             );
         }
         let unchanged = if contains(log, before.last) { before.last.index } else { 0 };
-        for entry in log.entries_from(unchanged.max(log.start().index) + 1) {
+        for entry in log.entries_from(unchanged.max(log.start().index).max(self.inherited) + 1) {
             self.check_entry(entry, log, cluster.now());
         }
         assert!(before.commit <= now.commit, "the commit index of server {pid} goes back");
@@ -108,6 +124,11 @@ impl Safety {
                 "a second cluster"
             );
         }
+        let is_command = matches!(entry.payload, Payload::Command(_));
+        assert!(
+            !(is_command && log.membership_at(entry.id.index).awaits_voters),
+            "a command is early"
+        );
         let appended = Appended { entry: entry.clone(), previous, at: now };
         self.check_time(&appended, log.membership_at(previous.index));
         self.entries.insert(entry.id, appended);
@@ -129,7 +150,7 @@ impl Safety {
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: u64) {
-        for index in checked.max(raft.log().start().index).max(1)..=raft.commit() {
+        for index in checked.max(raft.log().start().index).max(self.inherited + 1)..=raft.commit() {
             let id = id_at(raft.log(), index);
             if index > self.committed.len() as u64 {
                 self.committed.push((id, raft.term()));
@@ -148,7 +169,7 @@ impl Safety {
         let packet = settings.raft.max_append_bytes + MAX_PADDING;
         let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet);
         if log.size() > limit {
-            let entries = log.entries_from(log.start().index + 1);
+            let entries = log.entries_from(log.start().index.max(self.inherited) + 1);
             let commands = entries.filter(|entry| matches!(entry.payload, Payload::Command(_)));
             assert!(commands.map(LogEntry::size).sum::<usize>() <= limit, "a log is unbounded");
         }

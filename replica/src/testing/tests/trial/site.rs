@@ -74,7 +74,7 @@ impl Site {
         safety.possible_memberships().all(|membership| {
             let pid_of = |id: &MemberId| membership.members[id].pid;
             let is_lost = |id: &MemberId| members.is_lost(*id) || pid_of(id) == pid;
-            let stays = |id: &MemberId| !is_lost(id) && membership.target.contains_key(&pid_of(id));
+            let stays = |id: &MemberId| !is_lost(id) && membership.has_listed_role(*id);
             membership.voters().filter(stays).count()
                 > membership.members.keys().copied().filter(is_lost).count()
         })
@@ -115,7 +115,7 @@ impl Site {
     /// Returns the url and the key that a server really has.
     pub(super) fn address(&self, pid: Pid) -> Address {
         let server = &self.cluster.servers[&pid];
-        Address { url: server.file[&pid].url.clone(), keys: server.key.iter().cloned().collect() }
+        Address { keys: server.key.iter().cloned().collect(), ..server.file[&pid].clone() }
     }
 
     /// Stops a server, and changes its url and its key.

@@ -15,18 +15,18 @@ use raft_cluster::{Pid, PublicKey, SecretKey};
 use thiserror::Error;
 
 use super::file::ConfigFile;
-use super::{Saved, edit, file_of};
+use super::{Saved, edit};
 
 /// Why the key of a server cannot be replaced.
 #[derive(Debug, Error)]
 enum RotationError {
     #[error("server {pid} is not listed in {path}, which lists {listed}", path = .path.display())]
     NotListed { pid: Pid, path: PathBuf, listed: String },
-    #[error("{path} has no keys; `node keygen --all` gives every server one", path = .0.display())]
+    #[error("{path} has no keys; `keygen --all` gives every server one", path = .0.display())]
     NoKeys(PathBuf),
     #[error(
         "server {pid} has an old and a new key in {path} already: finish that replacement first; \
-         once server {pid} uses the new key, `node keygen --pid {pid} --retire` takes the old one \
+         once server {pid} uses the new key, `keygen --pid {pid} --retire` takes the old one \
          out",
         path = .path.display()
     )]
@@ -38,8 +38,12 @@ enum RotationError {
     OneKey { pid: Pid, path: PathBuf },
 }
 
-/// Generates a second key for a server. After an error, this removes the file with the new key.
-pub(super) fn replace(path: &Path, folder: &Path, pid: Pid) -> Result<String, Box<dyn Error>> {
+/// Generates a second key for a server, and returns its file. After an error, this removes the file.
+pub(super) fn replace(
+    path: &Path,
+    folder: &Path,
+    pid: Pid,
+) -> Result<PathBuf, Box<dyn Error + Send + Sync>> {
     let file = ConfigFile::read(path)?;
     let &[old] = listed(&file, pid)? else {
         return Err(RotationError::TwoKeys { pid, path: path.to_owned() }.into());
@@ -52,19 +56,11 @@ pub(super) fn replace(path: &Path, folder: &Path, pid: Pid) -> Result<String, Bo
     keys.insert(pid, vec![old, new]);
     file.replace(edit::with_new_key(file.text(), pid, &new), &keys)?;
     saved.keep();
-
-    let (place, former) = (place.display(), file_of(folder, pid));
-    Ok(format!(
-        "{place}\n{}\nnext: have all servers read the new configuration; then move {place} over \
-         {} and have server {pid} read it; then `node keygen --pid {pid} --retire`: see \
-         docs/changing.md\n",
-        path.display(),
-        former.display(),
-    ))
+    Ok(place)
 }
 
 /// Removes the old one of a server's two keys.
-pub(super) fn retire(path: &Path, pid: Pid) -> Result<String, Box<dyn Error>> {
+pub(super) fn retire(path: &Path, pid: Pid) -> Result<(), Box<dyn Error + Send + Sync>> {
     let file = ConfigFile::read(path)?;
     let &[_, new] = listed(&file, pid)? else {
         return Err(RotationError::OneKey { pid, path: path.to_owned() }.into());
@@ -72,10 +68,7 @@ pub(super) fn retire(path: &Path, pid: Pid) -> Result<String, Box<dyn Error>> {
     let mut keys = file.keys();
     keys.insert(pid, vec![new]);
     file.replace(edit::without_old_key(file.text(), pid), &keys)?;
-    Ok(format!(
-        "{}\nnext: have all servers read the new configuration, which refuses the old key\n",
-        path.display()
-    ))
+    Ok(())
 }
 
 /// Returns the one or two keys of a server.

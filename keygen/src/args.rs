@@ -1,0 +1,73 @@
+//! The arguments of the command.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use raft_cluster::Pid;
+
+/// Generates keys for one server, or for a whole cluster.
+///
+/// A secret key is written to a file that only its owner can read. The public key belongs in the configuration
+/// of every server, as the `public_key` of the server that has the secret key.
+#[derive(Debug, Args)]
+pub struct Keygen {
+    #[command(flatten)]
+    which: WhichKeys,
+
+    /// The server for `--replace` or `--retire`.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    #[arg(conflicts_with_all = ["out", "all"])]
+    pid: Option<u32>,
+
+    /// The configuration to write the public keys to.
+    #[arg(long, value_name = "FILE", default_value = "./config.json", conflicts_with = "out")]
+    pub(crate) config: PathBuf,
+
+    /// The folder for the secret keys of `--all` (`server-1.key` and so on) and `--replace`
+    /// (`server-1.new.key`).
+    #[arg(long, value_name = "DIR", default_value = ".", conflicts_with_all = ["out", "retire"])]
+    pub(crate) out_dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct WhichKeys {
+    /// Write a secret key to this new file, and print its public key.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+
+    /// Generate a key for every server of the configuration.
+    #[arg(long)]
+    all: bool,
+
+    /// Generate a new key for one server. The configuration then has both its old and its new key.
+    #[arg(long, requires = "pid")]
+    replace: bool,
+
+    /// Remove the old key of one server from the configuration, once the server uses the new one.
+    #[arg(long, requires = "pid")]
+    retire: bool,
+}
+
+/// What the command does.
+pub(crate) enum Task<'a> {
+    /// Generates a key in this file.
+    One(&'a Path),
+    /// Generates a key for each server.
+    All,
+    /// Generates a second key for this server.
+    Replace(Pid),
+    /// Removes the old one of this server's two keys.
+    Retire(Pid),
+}
+
+impl Keygen {
+    pub(crate) fn task(&self) -> Task<'_> {
+        match (&self.which.out, self.pid.map(Pid::new)) {
+            (Some(path), _) => Task::One(path),
+            (None, None) => Task::All,
+            (None, Some(pid)) if self.which.retire => Task::Retire(pid),
+            (None, Some(pid)) => Task::Replace(pid),
+        }
+    }
+}

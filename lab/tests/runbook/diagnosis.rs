@@ -1,0 +1,77 @@
+//! Breaks clusters, and checks that `raftctl status` alone names the cause.
+
+use lab::waits::poll;
+
+use crate::load::{Load, fill};
+use crate::site::Site;
+
+#[test]
+fn status_names_the_server_that_a_first_start_lacks() {
+    Site::with(|site| {
+        site.run(
+            "for pid in 1 2; do set_up_machine $pid; ssh kv-$pid systemctl start raft-kv; done",
+        );
+        await_diagnosis(site, "no answer from server 3; a new cluster needs all");
+    });
+}
+
+#[test]
+fn status_names_a_lost_majority() {
+    Site::with(|site| {
+        site.follow("First start");
+        site.lose_disk(2);
+        site.lose_disk(3);
+        await_diagnosis(site, "no connection with server 2, server 3");
+        site.run("for pid in 2 3; do ssh kv-$pid systemctl start raft-kv; done");
+        await_diagnosis(site, "server 3 has lost its data");
+    });
+}
+
+#[test]
+fn status_names_a_rejected_key() {
+    Site::with(|site| {
+        site.follow("First start");
+        site.follow("Keys");
+        // The operator replaces a key, and forgets `reconfigure`.
+        site.run(
+            r#"edit_servers ".[2].public_key = \"$(new_key 3)\""
+            ssh kv-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
+        );
+        await_diagnosis(site, "the key of a peer is rejected");
+    });
+}
+
+#[test]
+fn status_names_a_full_disk() {
+    Site::with(|site| {
+        site.run("ssh kv-3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
+        site.follow("First start");
+        site.run("ssh kv-3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
+        // The log has preallocated some space.
+        fill(48 << 20);
+        let _load = Load::start();
+        await_diagnosis(site, "On server 3: cannot write the log");
+    });
+}
+
+#[test]
+fn status_names_a_cloned_server() {
+    Site::with(|site| {
+        site.follow("First start");
+        site.run(
+            r#"set_up_machine 4
+            ssh kv-3 systemctl stop raft-kv
+            ssh kv-3 tar -c /etc/raft-kv /var/lib/raft-kv | ssh kv-4 tar -x
+            ssh kv-4 sed -i s/10.0.0.3/10.0.0.4/g $config
+            for pid in 3 4; do ssh kv-$pid systemctl start raft-kv; done"#,
+        );
+        await_diagnosis(site, "server 3 is cloned");
+    });
+}
+
+/// Waits until server 1 names the cause.
+fn await_diagnosis(site: &Site, cause: &str) {
+    // The server may not have opened its socket yet.
+    let status = || site.run("ctl 1 status 2>&1 || true");
+    println!("{}", poll(cause, status, |status| status.contains(cause)));
+}

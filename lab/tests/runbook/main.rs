@@ -1,0 +1,99 @@
+//! Runs the shell blocks of `docs/operating-a-replica.md` against `raft-kv`, while clients write.
+//!
+//! The tests build `raft-kv` and `raftctl`, unless `PROGRAMS` is a directory that has them.
+
+mod diagnosis;
+mod large_backup;
+mod load;
+mod site;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use load::{Client, Load};
+use site::Site;
+
+#[test]
+fn only_a_restore_loses_answered_writes() {
+    Site::with(|site| {
+        let followed = BTreeSet::from(["Prepare"]);
+        let mut trial = Trial { site, load: Load::start(), answered: Vec::new(), followed };
+        for heading in ["First start", "Rolling restart", "Upgrade your program", "Grow"] {
+            trial.follow_and_check(heading);
+        }
+        assert_eq!(voters(site), [1, 2, 3, 4]);
+        trial.follow_and_check("Shrink");
+        assert_eq!(voters(site), [1, 2, 3]);
+
+        site.lose_disk(3);
+        for heading in ["Lost disk", "New addresses", "Keys", "Rotate a key", "Diagnose"] {
+            trial.follow_and_check(heading);
+        }
+        // No command of raft-kv panics, so this only has the same effect: all servers are down.
+        (1..=3).for_each(|pid| site.crash(pid));
+        trial.follow_and_check("A command panics");
+
+        trial.return_to_a_backup();
+        trial.lose_the_majority();
+        assert_eq!(voters(site), [1, 2, 3]);
+        assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
+    });
+}
+
+struct Trial<'a> {
+    site: &'a Site,
+    load: Arc<Load>,
+    /// The keys of the writes that must survive.
+    answered: Vec<u64>,
+    followed: BTreeSet<&'static str>,
+}
+
+impl Trial<'_> {
+    fn return_to_a_backup(&mut self) {
+        self.follow("Back up");
+        let _maybe_in_backup = self.load.take_answered();
+        assert_eq!(Client::connect(1).unwrap().request(&["FLUSHALL"]).unwrap(), "+OK");
+        self.restore();
+    }
+
+    /// The last check has read from server 2, so that server has all writes in `answered`.
+    fn lose_the_majority(&mut self) {
+        self.site.lose_disk(1);
+        self.site.lose_disk(3);
+        self.follow("After the loss of a majority");
+        self.restore();
+    }
+
+    fn restore(&mut self) {
+        self.follow("Restore");
+        let _maybe_lost = self.load.take_answered();
+        self.check();
+    }
+
+    fn follow_and_check(&mut self, heading: &'static str) {
+        self.follow(heading);
+        self.check();
+    }
+
+    fn follow(&mut self, heading: &'static str) {
+        self.site.follow(heading);
+        self.followed.insert(heading);
+    }
+
+    fn check(&mut self) {
+        self.answered.extend(self.load.take_answered());
+        for pid in 1..=3 {
+            Client::connect(pid).unwrap().assert_applied_once(&self.answered);
+        }
+        println!("all servers have the {} answered writes", self.answered.len());
+    }
+}
+
+fn voters(site: &Site) -> Vec<u64> {
+    let status = site.status(1);
+    let members = status["members"].as_array().unwrap().iter();
+    let voters = members.filter(|member| member["voter"] == true);
+    let mut pids: Vec<_> = voters.map(|member| member["pid"].as_u64().unwrap()).collect();
+    pids.sort_unstable();
+    pids
+}

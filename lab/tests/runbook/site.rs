@@ -1,0 +1,136 @@
+//! Four machines, and the working directory of their operator.
+//!
+//! Each machine is a container with systemd, and all share one network namespace. The scripts in `bin/` start a
+//! container, and stand in for `ssh` and `scp`.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::{env, fs, thread};
+
+use lab::netns::{add_address, in_own_network};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const RUNBOOK: &str = include_str!("../../../docs/operating-a-replica.md");
+const LAB: &str = env!("CARGO_MANIFEST_DIR");
+const SCRIPT_TIMEOUT: &str = "180s";
+
+/// Dropping this kills all servers.
+pub struct Site {
+    directory: TempDir,
+    machines: [Child; 4],
+}
+
+impl Site {
+    /// Runs a test with machines on which nothing is installed.
+    pub fn with(test: impl FnOnce(&Self) + Send) {
+        let programs = env::var_os("PROGRAMS").map_or_else(build, PathBuf::from);
+        let result = in_own_network(|| {
+            // On the loopback interface, this adds every address of the subnet.
+            add_address("10.0.0.254/23")?;
+            test(&Self::new(&programs));
+            Ok(())
+        });
+        result.unwrap();
+    }
+
+    fn new(programs: &Path) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["raft-kv", "raftctl"] {
+            fs::copy(programs.join(name), directory.path().join(name)).unwrap();
+        }
+        let machines = [1, 2, 3, 4].map(|pid| {
+            let mut boot = Command::new(format!("{LAB}/tests/runbook/bin/boot"));
+            boot.arg(directory.path().join(format!("kv-{pid}")));
+            boot.stdin(Stdio::piped()).spawn().unwrap()
+        });
+        let site = Self { directory, machines };
+        site.run(
+            r#"cp "$LAB"/../kv/deploy/{config.json,raft-kv.service} .
+            for machine in kv-{1..4}; do
+                until ssh $machine systemctl is-system-running --wait; do sleep 0.2; done
+            done"#,
+        );
+        site
+    }
+
+    /// Kills a server, and keeps systemd from restarting it.
+    pub fn crash(&self, pid: u32) {
+        self.run(&format!(
+            "ssh kv-{pid} 'systemctl kill -s KILL raft-kv && systemctl stop raft-kv'"
+        ));
+    }
+
+    pub fn lose_disk(&self, pid: u32) {
+        self.crash(pid);
+        self.run(&format!("ssh kv-{pid} rm -r $data"));
+    }
+
+    /// Runs the commands below a heading of the runbook.
+    pub fn follow(&self, heading: &str) {
+        println!("== {heading}");
+        print!("{}", self.run(&procedure(heading)));
+    }
+
+    /// Runs a script with the functions of the runbook, and returns its output. The script must succeed.
+    pub fn run(&self, script: &str) -> String {
+        let Output { status, stdout, stderr } = self.execute(script);
+        let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        assert!(status.success(), "{script}\n{status}\n{stdout}\n{stderr}");
+        stdout
+    }
+
+    pub fn status(&self, pid: u32) -> Value {
+        serde_json::from_str(&self.run(&format!("ctl {pid} status --json"))).unwrap()
+    }
+
+    fn execute(&self, script: &str) -> Output {
+        Command::new("timeout")
+            .args([SCRIPT_TIMEOUT, "bash", "-c", &(procedure("Prepare") + script)])
+            .current_dir(&self.directory)
+            .env("LAB", LAB)
+            .env("MACHINES", self.directory.path())
+            .env("PATH", format!("{LAB}/tests/runbook/bin:/usr/local/bin:/usr/sbin:/usr/bin"))
+            .output()
+            .unwrap()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let script = "set +e; cat kv-?/boot.log
+                for pid in $(pids); do ssh kv-$pid journalctl -n 15; ctl $pid status; done";
+            println!("{}", String::from_utf8_lossy(&self.execute(script).stdout));
+        }
+        for machine in &mut self.machines {
+            // This closes the standard input, which ends the container.
+            machine.wait().unwrap();
+        }
+    }
+}
+
+/// Returns each heading of the runbook that has shell blocks, with these blocks as one script.
+pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
+    RUNBOOK.split("\n##").filter_map(|section| {
+        let heading = section.lines().next()?.trim_start_matches(['#', ' ']);
+        let blocks = section.split("```sh\n").skip(1);
+        let script: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
+        (!script.is_empty()).then_some((heading, script))
+    })
+}
+
+fn procedure(heading: &str) -> String {
+    let found = procedures().find(|(name, _)| *name == heading);
+    found.unwrap_or_else(|| panic!("the runbook has no commands for {heading:?}")).1
+}
+
+/// Builds `raft-kv` and `raftctl`, and returns their directory.
+fn build() -> PathBuf {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--profile", "test", "-p", "raft-kv", "-p", "raftctl", "--target-dir"]);
+    cargo.arg(target).current_dir(format!("{LAB}/.."));
+    assert!(cargo.status().unwrap().success(), "cannot build the programs");
+    target.join("debug")
+}

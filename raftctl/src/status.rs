@@ -1,0 +1,166 @@
+//! `status`: the table of the servers, and the problems in words.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use console::style;
+use raft_replica::admin::{AdminError, Client};
+use raft_replica::{ClusterStatus, Pid, Role, ServerStatus, Status};
+use serde_json::{Value, json};
+
+use crate::output::{Outcome, cell, table};
+
+const HEADER: [&str; 9] =
+    ["PID", "ROLE", "HEALTH", "URL", "VERSION", "TERM", "APPLIED", "LAG", "LAST CONTACT"];
+
+pub fn describe(cluster: &ClusterStatus) -> Outcome {
+    let mut rows = vec![HEADER.map(|title| style(title).bold().to_string())];
+    rows.extend(cluster.servers.iter().map(|server| row(server, cluster.pid)));
+    let mut lines = vec![table(&rows), String::new(), summary(cluster)];
+    lines.extend(waiting(cluster).map(|waiting| format!("The membership change {waiting}.")));
+    for (text, servers) in findings(cluster) {
+        lines.push(format!("{} {text}", style(format!("On {}:", list(&servers))).yellow()));
+    }
+    Outcome::new(lines.join("\n"), to_json(cluster))
+}
+
+/// Adds to an error what the server waits for, if it can still say that.
+pub fn explain(error: AdminError, client: &Client) -> anyhow::Error {
+    match matches!(error, AdminError::Failed(_)).then(|| client.status()) {
+        Some(Ok(Status { role: Role::Stopped, .. })) => error.into(),
+        Some(Ok(Status { problem: Some(problem), .. })) => anyhow!("{error}; {problem}"),
+        Some(Ok(Status { waiting: Some(waiting), .. })) => {
+            anyhow!("{error}; a membership change continues, and {waiting}")
+        }
+        _ => error.into(),
+    }
+}
+
+fn row(server: &ServerStatus, asked: Pid) -> [String; HEADER.len()] {
+    let report = server.report.as_ref();
+    let (role, health) = match report {
+        Some(report) if server.healthy => (report.role.to_string(), style("healthy").green()),
+        Some(report) if report.problem.is_some() => {
+            (report.role.to_string(), style("blocked").red())
+        }
+        Some(report) => (report.role.to_string(), style("behind").yellow()),
+        None if server.voter => ("voter".to_owned(), style("no answer").red()),
+        None if server.member => ("learner".to_owned(), style("no answer").red()),
+        None => ("listed".to_owned(), style("unknown").yellow()),
+    };
+    let contact = match report {
+        _ if server.pid == asked => "this server".to_owned(),
+        Some(_) => "now".to_owned(),
+        None => cell(server.since_last_contact.map(ago)),
+    };
+    [
+        server.pid.to_string(),
+        role,
+        health.to_string(),
+        server.url.clone(),
+        cell(server.version),
+        cell(report.map(|report| report.term)),
+        cell(report.map(|report| report.applied)),
+        cell(server.lag),
+        contact,
+    ]
+}
+
+fn ago(time: Duration) -> String {
+    format!("{} ago", humantime::format_duration(Duration::from_secs(time.as_secs())))
+}
+
+fn summary(cluster: &ClusterStatus) -> String {
+    let leader = cluster
+        .local
+        .leader
+        .map_or("This server knows no leader.".to_owned(), |pid| format!("Server {pid} leads."));
+    let tolerance = match cluster.failure_tolerance {
+        None => style("No majority is known to be healthy.".to_owned()).red(),
+        Some(0) => style("No more voters may fail.".to_owned()).yellow(),
+        Some(1) => style("1 more voter may fail.".to_owned()).green(),
+        Some(count) => style(format!("{count} more voters may fail.")).green(),
+    };
+    format!("{leader} {tolerance}")
+}
+
+/// Returns what a membership change waits for. Only the leader knows whether it lacks a quorum.
+pub fn waiting(cluster: &ClusterStatus) -> Option<String> {
+    let leader = cluster.servers.iter().find(|server| Some(server.pid) == cluster.local.leader);
+    let of_leader = leader.and_then(|leader| leader.report.as_ref()?.waiting.clone());
+    of_leader.or_else(|| cluster.local.waiting.as_ref().map(ToString::to_string))
+}
+
+/// Returns each problem once, with the servers that report it.
+fn findings(cluster: &ClusterStatus) -> Vec<(String, Vec<Pid>)> {
+    let mut findings: Vec<(String, Vec<Pid>)> = Vec::new();
+    let mut add = |pid, text| match findings.iter_mut().find(|(known, _)| *known == text) {
+        Some((_, servers)) => servers.push(pid),
+        None => findings.push((text, vec![pid])),
+    };
+    for server in &cluster.servers {
+        let Some(report) = &server.report else { continue };
+        let faults = report.faults.iter().map(ToString::to_string);
+        report.problem.iter().cloned().chain(faults).for_each(|text| add(server.pid, text));
+    }
+    let Status { diverged, config_mismatches, .. } = &cluster.local;
+    if !diverged.is_empty() {
+        add(
+            cluster.pid,
+            format!("`apply` is not deterministic: other responses at {}", list(diverged)),
+        );
+    }
+    if !config_mismatches.is_empty() {
+        let servers = list(config_mismatches);
+        add(
+            cluster.pid,
+            format!("the configuration file at the start differs from the cluster's for {servers}"),
+        );
+    }
+    findings
+}
+
+fn list(pids: &[Pid]) -> String {
+    let numbers: Vec<String> = pids.iter().map(Pid::to_string).collect();
+    format!("{} {}", if pids.len() == 1 { "server" } else { "servers" }, numbers.join(", "))
+}
+
+fn to_json(cluster: &ClusterStatus) -> Value {
+    let (local, servers) = (&cluster.local, cluster.servers.iter());
+    json!({
+        "pid": cluster.pid,
+        "role": local.role.to_string(),
+        "leader": local.leader,
+        "term": local.term,
+        "committed": local.committed,
+        "applied": local.applied,
+        "snapshot": local.snapshot,
+        "healthy_majority": cluster.failure_tolerance.is_some(),
+        "failure_tolerance": cluster.failure_tolerance.unwrap_or(0),
+        "members": servers.filter(|server| server.member).map(member_to_json).collect::<Value>(),
+        "target": local.target,
+        "waiting": waiting(cluster),
+        "problem": local.problem.as_ref().map(ToString::to_string),
+        "faults": local.faults.iter().map(ToString::to_string).collect::<Value>(),
+        "diverged": local.diverged,
+        "config_mismatches": local.config_mismatches,
+    })
+}
+
+fn member_to_json(server: &ServerStatus) -> Value {
+    let report = server.report.as_ref();
+    json!({
+        "pid": server.pid,
+        "voter": server.voter,
+        "healthy": server.healthy,
+        "url": server.url,
+        "version": server.version,
+        "lag": server.lag,
+        "last_contact_seconds": server.since_last_contact.map(|time| time.as_secs_f64()),
+        "role": report.map(|report| report.role.to_string()),
+        "term": report.map(|report| report.term),
+        "applied": report.map(|report| report.applied),
+        "problem": report.and_then(|report| report.problem.as_ref()),
+        "faults": report.map(|report| report.faults.iter().map(ToString::to_string).collect::<Value>()),
+    })
+}

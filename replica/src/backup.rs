@@ -1,0 +1,116 @@
+//! Backups, and new clusters that continue from them.
+//!
+//! A backup is one checksummed stream with a snapshot and the entries after it. So these functions need none of your
+//! types. [`Replica::backup`](crate::Replica::backup) writes the backup of a running server.
+//!
+//! After the loss of a majority, continue from a remaining data directory:
+//!
+//! ```no_run
+//! use std::fs::File;
+//! use std::path::Path;
+//!
+//! use raft_replica::{Config, Pid, backup};
+//!
+//! let info = backup::from_directory(Path::new("old/3"), File::create_new("orders.backup")?)?;
+//! println!("the backup reaches entry {} of term {}", info.index, info.term);
+//!
+//! let config = Config::load("config.json")?;
+//! backup::restore(File::open("orders.backup")?, Path::new("data/1"), &config, Pid::new(1))?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod error;
+mod format;
+mod info;
+mod new_cluster;
+mod source;
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use raft_cluster::{Config, Pid};
+
+pub use self::error::BackupError;
+pub(crate) use self::format::Reader;
+pub use self::info::{BackupInfo, BackupMember};
+pub(crate) use self::new_cluster::NewCluster;
+pub(crate) use self::source::{Excerpt, Source};
+use crate::entry::Timestamp;
+use crate::id::{ClusterId, MemberId};
+use crate::membership::servers_of;
+use crate::storage::{Directory, Owner};
+
+/// Writes a backup of a server that does not run. Its directory may be read-only or damaged, and stays unchanged.
+///
+/// The backup has all readable commands, even those that were never answered. It lacks answered commands that this
+/// server had not received. Of several directories, take the one with the greatest [`term`](BackupInfo::term), and then
+/// with the greatest [`index`](BackupInfo::index).
+///
+/// The snapshot is streamed. The entries after it are held in memory, as the server holds them.
+///
+/// # Errors
+///
+/// If the directory is in use or has nothing readable, or if a write fails. Discard the output then.
+pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
+    Source::stopped(Directory::open_read_only(directory)?)?.require_data()?.write(to)
+}
+
+/// Verifies the directory of a server that does not run, and describes the backup that it would give.
+///
+/// # Errors
+///
+/// If the directory is in use, is empty or cannot be read. [Damage](BackupInfo::damage) is no error.
+pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
+    Source::stopped(Directory::open_read_only(directory)?)?.write(io::sink())
+}
+
+/// Reads a backup to its end, and verifies all checksums.
+///
+/// # Errors
+///
+/// If the backup is damaged or incomplete, or cannot be read.
+pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
+    Reader::new(from)?.finish()
+}
+
+/// Fills an empty or missing directory for server `pid`, the first one of a new cluster. Describes the backup.
+///
+/// Restore on one server only. Start the others with empty directories, and they join. Commands and deadlines wait until
+/// a majority of the listed voters are voters. Stop the old cluster first: if it has a leader, an empty server can join it.
+///
+/// Give the new cluster another [name](Config::cluster) if a pid moves to another machine. Otherwise the old machine may
+/// return as a second process with that pid, and the others hear only the one that has started last.
+///
+/// With correct clocks, [`Entry::index`](crate::Entry::index) and [`time`](crate::Entry::time) continue above all that
+/// the old cluster has handed out. That also holds if one backup is restored twice. The version of the cluster and its
+/// revoked keys stay.
+///
+/// # Errors
+///
+/// See [`BackupError`]. Nothing is changed then. After a crash, the directory is complete or still counts as empty.
+pub fn restore(
+    from: impl Read,
+    directory: &Path,
+    config: &Config,
+    pid: Pid,
+) -> Result<BackupInfo, BackupError> {
+    let random = || getrandom::u64().map_err(|error| BackupError::Random(error.into()));
+    let cluster = NewCluster {
+        id: ClusterId(random()?),
+        first: Owner {
+            pid,
+            cluster_name: config.cluster().map(str::to_owned),
+            new_member: MemberId(random()?),
+            listed_servers: config.pids().len(),
+        },
+        target: servers_of(config),
+        wall_clock: Timestamp::wall_clock(),
+    };
+    let backup = Reader::new(from)?;
+    let created: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();
+    cluster.restore(backup, Directory::open(directory)?).inspect_err(|_| {
+        // An empty directory that stays does no harm, and the first error says more.
+        let _ = created.iter().try_for_each(fs::remove_dir);
+    })
+}

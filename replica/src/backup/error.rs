@@ -1,0 +1,74 @@
+//! The errors of backups.
+
+use std::io;
+use std::path::PathBuf;
+
+use raft_cluster::Pid;
+
+use crate::storage::OpenError;
+
+/// Why a backup was not written, verified or restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The backup cannot be read.
+    #[error("cannot read the backup: {0}")]
+    Read(io::Error),
+    /// The backup cannot be written.
+    #[error("cannot write the backup: {0}")]
+    Write(io::Error),
+    /// The data does not begin like a backup.
+    #[error("the file is not a backup, or its beginning is damaged")]
+    NotABackup,
+    /// Another version of the library has written the backup, in this format.
+    #[error(
+        "the backup has format {0}, which this version of the library cannot read; use the version that wrote it"
+    )]
+    UnknownFormat(u32),
+    /// The backup is damaged or truncated after this many bytes.
+    #[error("the backup is damaged or truncated after byte {0}; use another copy")]
+    Damaged(u64),
+    /// Another process uses this data directory.
+    #[error("the data directory {0} is in use; stop its server first")]
+    InUse(PathBuf),
+    /// The directory for a restore has this file.
+    #[error(
+        "the data directory is not empty: it has {0}; move the directory aside, or choose another one"
+    )]
+    NotEmpty(PathBuf),
+    /// The data directory cannot be read or written, for example because its disk is full.
+    #[error("cannot use the data directory: {0}")]
+    Directory(io::Error),
+    /// The data directory has no readable snapshot or entry, for this reason.
+    #[error("there is nothing to back up: {0}; try another server")]
+    NoData(String),
+    /// The first server of a new cluster must be a voter.
+    #[error("the configuration does not list server {0} as a voter; restore on a voter")]
+    NotAVoter(Pid),
+    /// The old cluster has revoked a key of this server.
+    #[error("the old cluster has revoked a key of server {0}; generate a new one")]
+    KeyRevoked(Pid),
+    /// The operating system has refused a random number.
+    #[error("cannot choose the id of the new cluster: {0}")]
+    Random(io::Error),
+    /// No leader has confirmed in time that this server has every answered command.
+    #[error(
+        "no leader has confirmed that this server is up to date; if the majority is lost, stop the server and back up \
+         its data directory"
+    )]
+    TimedOut,
+    /// The server has stopped.
+    #[error("the server has stopped; back up its data directory")]
+    Stopped,
+}
+
+impl From<OpenError> for BackupError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::InUse(path) => Self::InUse(path),
+            OpenError::NotEmpty(path) => Self::NotEmpty(path),
+            OpenError::Io(error) => Self::Directory(error),
+            error => Self::Directory(io::Error::other(error)),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The stream of a backup: `RAFTBKUP`, and then these [records](record). Each checksum seeds the next one.
+//!
+//! 1. The version of the format.
+//! 2. The [`Manifest`].
+//! 3. If there is a snapshot: the blocks of its content, and an empty block.
+//! 4. Each entry after the snapshot, up to the last one that the manifest names.
+
+use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_cluster::Pid;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{BackupError, BackupInfo};
+use crate::encoding::Slice;
+use crate::entry::{LogEntry, Timestamp};
+use crate::id::{LogId, MemberId};
+use crate::membership::Membership;
+use crate::storage::record;
+
+const MAGIC: &[u8] = b"RAFTBKUP";
+const VERSION: u32 = 1;
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// More than the largest command. A damaged size cannot take more memory than this.
+const MAX_RECORD_BYTES: u64 = 16 << 20;
+
+/// Says where a backup comes from, and what holds after its last entry.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub pid: Option<Pid>,
+    pub member: MemberId,
+    pub snapshot: Option<LogId>,
+    pub last: LogId,
+    pub time: Timestamp,
+    pub membership: Arc<Membership>,
+    pub version: u32,
+    pub damage: Option<String>,
+}
+
+/// Writes a backup. `snapshot` is the content of the one that the manifest names.
+pub(super) fn write(
+    manifest: Manifest,
+    snapshot: Option<impl Read>,
+    entries: Vec<LogEntry>,
+    to: impl Write,
+) -> Result<BackupInfo, BackupError> {
+    let mut records = Records::new(BufWriter::with_capacity(BLOCK_BYTES, to));
+    records.stream.write_all(MAGIC).map_err(BackupError::Write)?;
+    records.write(&VERSION)?;
+    records.write(&manifest)?;
+    if let Some(content) = snapshot {
+        records.write_blocks(content)?;
+    }
+    entries.into_iter().try_for_each(|entry| records.write(&entry))?;
+    records.stream.flush().map_err(BackupError::Write)?;
+    Ok(BackupInfo::new(manifest, records.offset))
+}
+
+/// Reads a backup: first the blocks, then the entries. It returns only verified data.
+pub(crate) struct Reader<R> {
+    records: Records<BufReader<R>>,
+    manifest: Manifest,
+    has_blocks: bool,
+    /// The index before the next entry.
+    index: u64,
+}
+
+impl<R: Read> Reader<R> {
+    pub(crate) fn new(from: R) -> Result<Self, BackupError> {
+        let (mut stream, mut magic) = (BufReader::with_capacity(BLOCK_BYTES, from), Vec::new());
+        stream
+            .by_ref()
+            .take(MAGIC.len() as u64)
+            .read_to_end(&mut magic)
+            .map_err(BackupError::Read)?;
+        if magic != MAGIC {
+            return Err(BackupError::NotABackup);
+        }
+        let mut records = Records::new(stream);
+        let manifest: Manifest = match records.read()? {
+            VERSION => records.read()?,
+            version => return Err(BackupError::UnknownFormat(version)),
+        };
+        let index = manifest.snapshot.map_or(0, |last| last.index);
+        Ok(Self { records, has_blocks: manifest.snapshot.is_some(), index, manifest })
+    }
+
+    pub(super) fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    pub(super) fn next_block(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if !self.has_blocks {
+            return Ok(None);
+        }
+        let Slice(block) = self.records.read()?;
+        self.has_blocks = !block.is_empty();
+        Ok(self.has_blocks.then_some(block))
+    }
+
+    pub(super) fn next_entry(&mut self) -> Result<Option<LogEntry>, BackupError> {
+        if self.index >= self.manifest.last.index {
+            return Ok(None);
+        }
+        self.index += 1;
+        self.records.read().map(Some)
+    }
+
+    /// Verifies the rest of the backup, and that nothing follows it.
+    pub(super) fn finish(mut self) -> Result<BackupInfo, BackupError> {
+        while self.next_block()?.is_some() {}
+        while self.next_entry()?.is_some() {}
+        match self.records.stream.fill_buf().map_err(BackupError::Read)? {
+            [] => Ok(BackupInfo::new(self.manifest, self.records.offset)),
+            _ => Err(BackupError::Damaged(self.records.offset)),
+        }
+    }
+}
+
+/// The chain of records in a stream.
+struct Records<S> {
+    stream: S,
+    /// The end of the last record, and its checksum.
+    offset: u64,
+    checksum: u64,
+    buffer: Vec<u8>,
+}
+
+impl<S> Records<S> {
+    fn new(stream: S) -> Self {
+        Self { stream, offset: MAGIC.len() as u64, checksum: 0, buffer: Vec::new() }
+    }
+}
+
+impl<W: Write> Records<W> {
+    fn write(&mut self, value: &impl Serialize) -> Result<(), BackupError> {
+        self.buffer.clear();
+        self.checksum = record::append(value, self.checksum, &mut self.buffer);
+        self.offset += self.buffer.len() as u64;
+        self.stream.write_all(&self.buffer).map_err(BackupError::Write)
+    }
+
+    fn write_blocks(&mut self, mut content: impl Read) -> Result<(), BackupError> {
+        loop {
+            let mut block = vec![0; BLOCK_BYTES];
+            let length = content.read(&mut block).map_err(BackupError::Directory)?;
+            block.truncate(length);
+            self.write(&Slice(block.into()))?;
+            if length == 0 {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl<R: Read> Records<R> {
+    fn read<T: DeserializeOwned>(&mut self) -> Result<T, BackupError> {
+        self.buffer.clear();
+        record::fetch(&mut self.stream, MAX_RECORD_BYTES, &mut self.buffer)
+            .map_err(BackupError::Read)?;
+        let (value, checksum) = record::take(&mut &self.buffer[..], self.checksum)
+            .ok_or(BackupError::Damaged(self.offset))?;
+        self.checksum = checksum;
+        self.offset += self.buffer.len() as u64;
+        Ok(value)
+    }
+}

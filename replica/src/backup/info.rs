@@ -1,0 +1,75 @@
+//! The description of a backup.
+
+use std::time::SystemTime;
+
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::format::Manifest;
+use crate::id::MemberId;
+use crate::membership::Member;
+
+/// Describes a backup, or the readable part of a data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupInfo {
+    /// The server that had the data, unless its identity is unreadable.
+    pub pid: Option<Pid>,
+    /// The random id of its data directory.
+    pub member_id: String,
+    /// The random id of its cluster, or `None` if no entry is readable.
+    pub cluster_id: Option<String>,
+    /// The members at the last entry, in the order of their pids.
+    pub members: Vec<BackupMember>,
+    /// The snapshot includes all entries up to this index. It is 0 without a snapshot.
+    pub snapshot: u64,
+    /// The index of the last entry in the log.
+    pub index: u64,
+    /// The term of the last entry.
+    pub term: u64,
+    /// The time of the last entry.
+    pub time: SystemTime,
+    /// The [version of the cluster](crate::Entry::version). Older programs refuse the data.
+    pub version: u32,
+    /// The size of the backup in bytes.
+    pub size: u64,
+    /// The first damage in the data directory. The server may have had entries after `index`.
+    pub damage: Option<String>,
+}
+
+/// A member of the cluster that a backup comes from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupMember {
+    /// The server.
+    pub pid: Pid,
+    /// Whether it counts for a majority.
+    pub voter: bool,
+    /// Its url in the log.
+    pub url: String,
+}
+
+impl BackupInfo {
+    pub(super) fn new(manifest: Manifest, size: u64) -> Self {
+        let Manifest { pid, member, snapshot, last, time, membership, version, damage } = manifest;
+        let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {
+            let url = membership.address(pid)?.url.clone();
+            Some(BackupMember { pid, voter: membership.is_voter(id), url })
+        };
+        let mut members: Vec<_> = membership.members.iter().filter_map(describe).collect();
+        members.sort_by_key(|member| member.pid);
+        Self {
+            pid,
+            member_id: member.to_string(),
+            cluster_id: (last.index > 0).then(|| format!("{:016x}", membership.cluster.0)),
+            members,
+            snapshot: snapshot.map_or(0, |last| last.index),
+            index: last.index,
+            term: last.term,
+            time: time.to_system_time(),
+            version,
+            size,
+            damage,
+        }
+    }
+}

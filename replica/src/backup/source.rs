@@ -1,0 +1,129 @@
+//! Collects the content of a backup, from a running or a stopped server.
+
+use std::io::{self, ErrorKind, Write};
+
+use raft_cluster::Pid;
+
+use super::format::{self, Manifest};
+use super::{BackupError, BackupInfo};
+use crate::consensus::Raft;
+use crate::entry::LogEntry;
+use crate::id::MemberId;
+use crate::machine::{Header, StoredSnapshot};
+use crate::storage::{self, Files, Inspection, Recovered, Snapshots};
+
+/// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
+const MAX_EXCERPT: usize = 16_384;
+
+/// Consecutive committed entries of a running server. They share their commands with its log.
+#[derive(Debug)]
+pub(crate) struct Excerpt {
+    member: MemberId,
+    /// The disk has a snapshot that reaches at least this index.
+    snapshot: u64,
+    entries: Vec<LogEntry>,
+}
+
+impl Excerpt {
+    /// Returns the first entries that follow both the snapshot and an index.
+    pub(crate) fn new(raft: &Raft, snapshot: u64, after: u64) -> Self {
+        let entries = raft.log().entries_from(snapshot.max(after) + 1).take(MAX_EXCERPT);
+        let committed = entries.take_while(|entry| entry.id.index <= raft.commit());
+        Self { member: raft.id(), snapshot, entries: committed.cloned().collect() }
+    }
+}
+
+/// An open snapshot, and the entries after it. It needs neither the server nor the lock of its directory.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pid: Option<Pid>,
+    member: MemberId,
+    snapshot: Option<StoredSnapshot>,
+    entries: Vec<LogEntry>,
+    damage: Option<String>,
+}
+
+impl Source {
+    /// Collects all that a server has committed. `excerpt` asks it for the entries after an index.
+    ///
+    /// The snapshot is opened last. So it includes the entries that the server compacts meanwhile.
+    pub(crate) fn running(
+        pid: Pid,
+        snapshots: &Snapshots<impl Files>,
+        mut excerpt: impl FnMut(u64) -> Option<Excerpt>,
+    ) -> Result<Self, BackupError> {
+        let mut entries: Vec<LogEntry> = Vec::new();
+        let (member, compacted) = loop {
+            let after = entries.last().map_or(0, |last| last.id.index);
+            let next = excerpt(after).ok_or(BackupError::Stopped)?;
+            let is_last = next.entries.len() < MAX_EXCERPT;
+            entries.extend(next.entries);
+            if is_last {
+                break (next.member, next.snapshot);
+            }
+        };
+        let snapshot = open_latest(snapshots).map_err(BackupError::Directory)?;
+        let start = snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
+        if start < compacted {
+            let text = "its snapshot is missing; take a new one, and try again";
+            return Err(BackupError::Directory(io::Error::new(ErrorKind::NotFound, text)));
+        }
+        entries.retain(|entry| entry.id.index > start);
+        Ok(Self { pid: Some(pid), member, snapshot, entries, damage: None })
+    }
+
+    /// Collects all that is readable in a directory.
+    pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
+        let Inspection { pid, recovered, snapshots } = storage::inspect(directory)?;
+        let Recovered { member, snapshot, entries, damage, .. } = recovered;
+        let snapshot = snapshot.map(|id| StoredSnapshot::open(&snapshots, id));
+        let snapshot = snapshot.transpose().map_err(BackupError::Directory)?;
+        Ok(Self { pid, member, snapshot, entries, damage: damage.map(|damage| damage.to_string()) })
+    }
+
+    /// Refuses a backup that would restore an empty state.
+    pub(crate) fn require_data(self) -> Result<Self, BackupError> {
+        if self.snapshot.is_some() || !self.entries.is_empty() {
+            return Ok(self);
+        }
+        Err(BackupError::NoData(
+            self.damage.unwrap_or_else(|| "the server has not joined a cluster".into()),
+        ))
+    }
+
+    pub(crate) fn write(self, to: impl Write) -> Result<BackupInfo, BackupError> {
+        format::write(
+            self.manifest(),
+            self.snapshot.map(StoredSnapshot::into_content),
+            self.entries,
+            to,
+        )
+    }
+
+    fn manifest(&self) -> Manifest {
+        let snapshot = self.snapshot.as_ref();
+        let mut end = snapshot.map_or_else(Header::default, |snapshot| snapshot.header.clone());
+        for entry in &self.entries {
+            end.apply(entry);
+        }
+        Manifest {
+            pid: self.pid,
+            member: self.member,
+            snapshot: snapshot.map(|snapshot| snapshot.id.last),
+            last: end.last,
+            time: end.time,
+            membership: end.membership,
+            version: end.sessions.version(),
+            damage: self.damage.clone(),
+        }
+    }
+}
+
+fn open_latest(snapshots: &Snapshots<impl Files>) -> io::Result<Option<StoredSnapshot>> {
+    let open = || snapshots.latest()?.map(|id| StoredSnapshot::open(snapshots, id)).transpose();
+    match open() {
+        // A newer snapshot has just replaced the file.
+        Err(error) if error.kind() == ErrorKind::NotFound => open(),
+        result => result,
+    }
+}

@@ -1,0 +1,119 @@
+//! Remembers why this server cannot talk to others, for as long as the cause lasts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_cluster::Pid;
+
+use super::context::Context;
+use super::membership::Link;
+use super::packet::{PROTOCOL_VERSION, Packet};
+use super::settings::Settings;
+use crate::status::{Fault, PeerFault};
+
+/// A rejected peer connects again after about a second, whatever the election timeout is.
+const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct Diagnosis {
+    now: Duration,
+    peers: BTreeMap<Pid, Peer>,
+    /// When the transport has last reported each rejection.
+    rejections: BTreeMap<Fault, Duration>,
+    rejection_lifetime: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    link: Link,
+    /// Why the last attempt to connect has failed, since the link was up.
+    connection: Option<PeerFault>,
+    /// What was wrong with the last packet, since the link was down.
+    packet: Option<PeerFault>,
+    last_contact: Option<Duration>,
+}
+
+/// Something that went wrong in the transport.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Incident {
+    ConnectionFailed(Pid, PeerFault),
+    Rejected(Fault),
+}
+
+impl Diagnosis {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            now: Duration::ZERO,
+            peers: BTreeMap::new(),
+            rejections: BTreeMap::new(),
+            rejection_lifetime: settings.peer_timeout().max(MIN_REJECTION_LIFETIME),
+        }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.now += elapsed;
+        self.rejections.retain(|_, at| self.now - *at < self.rejection_lifetime);
+    }
+
+    pub(super) fn handle_link(&mut self, pid: Pid, link: Link) {
+        let peer = self.peers.entry(pid).or_default();
+        peer.link = link;
+        match link {
+            Link::Up => peer.connection = None,
+            Link::Down => peer.packet = None,
+            Link::OneWay => {}
+        }
+    }
+
+    pub(super) fn handle_incident(&mut self, incident: Incident) {
+        match incident {
+            Incident::Rejected(fault) => _ = self.rejections.insert(fault, self.now),
+            Incident::ConnectionFailed(pid, fault) => {
+                let peer = self.peers.entry(pid).or_default();
+                // The failure may be older than the connection.
+                peer.connection = (peer.link != Link::Up).then_some(fault);
+            }
+        }
+    }
+
+    /// Decodes a packet that a peer has delivered, and notes what it shows. A malformed packet counts as lost.
+    pub(super) fn decode(&mut self, pid: Pid, bytes: &Bytes, cx: &Context) -> Option<Packet> {
+        if let Some(&peer) = bytes.first().filter(|version| **version != PROTOCOL_VERSION) {
+            let fault = PeerFault::ProtocolVersion { own: PROTOCOL_VERSION, peer };
+            self.peers.entry(pid).or_default().packet = Some(fault);
+        }
+        Packet::decode(bytes).ok().inspect(|packet| self.handle_packet(packet, cx))
+    }
+
+    fn handle_packet(&mut self, Packet { cluster, from, .. }: &Packet, cx: &Context) {
+        let Some(peer) = self.peers.get_mut(&from.pid) else { return };
+        peer.last_contact = Some(self.now);
+        peer.packet = match (cx.router.cluster(), *cluster) {
+            (Some(own), Some(other)) => (own != other).then_some(PeerFault::ForeignCluster),
+            _ => {
+                let member = cx.raft.log().membership().member_at(from.pid);
+                member.is_some_and(|id| id != from.member).then_some(PeerFault::LostData)
+            }
+        };
+    }
+
+    /// Returns the time since the last packet of each peer.
+    pub(super) fn contacts(&self) -> BTreeMap<Pid, Duration> {
+        let peers = self.peers.iter();
+        peers.filter_map(|(pid, peer)| Some((*pid, self.now - peer.last_contact?))).collect()
+    }
+
+    /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.
+    pub(super) fn faults(&self, cx: &Context) -> Vec<Fault> {
+        let membership = cx.raft.log().membership();
+        let is_listed = |pid| membership.target.is_empty() || membership.address(pid).is_some();
+        let of_peers =
+            self.peers.iter().filter(|(pid, _)| is_listed(**pid)).filter_map(|(pid, peer)| {
+                let one_way = (peer.link == Link::OneWay).then_some(PeerFault::OneWay);
+                Some(Fault::Peer(*pid, peer.packet.or(peer.connection).or(one_way)?))
+            });
+        let is_settled = |fault: &Fault| matches!(*fault, Fault::Peer(pid, PeerFault::NotListed) if membership.address(pid).is_some());
+        self.rejections.keys().copied().filter(|fault| !is_settled(fault)).chain(of_peers).collect()
+    }
+}

@@ -1,0 +1,67 @@
+//! Runs the planner on a copy of the membership.
+
+use std::collections::BTreeSet;
+
+use super::plan::{Survey, next_step};
+use super::target::{self, Refusal};
+use crate::engine::context::Context;
+use crate::id::MemberId;
+use crate::membership::{Membership, Servers};
+use crate::status::{ClusterStatus, Plan, ServerStatus, Step};
+
+/// Returns the steps towards a target, if all new servers start and the members stay as healthy as they are.
+pub(in crate::engine) fn dry_run(
+    servers: Servers,
+    status: &ClusterStatus,
+    cx: &Context,
+) -> Result<Plan, Refusal> {
+    let committed = cx.raft.committed_membership();
+    target::check(committed, cx.applying.sessions(), &servers)?;
+    let mut steps = address_steps(committed, &servers);
+    let mut current = target::with_target(committed, servers);
+    let survey = survey(&current, status, cx.raft.leader().unwrap_or(cx.raft.id()));
+    loop {
+        match next_step(&current, &survey) {
+            Ok(Some(next)) => {
+                steps.extend(member_step(&current, &next));
+                current = next;
+            }
+            end => return Ok(Plan { steps, waiting: end.err() }),
+        }
+    }
+}
+
+fn survey(current: &Membership, status: &ClusterStatus, leader: MemberId) -> Survey {
+    // No server is healthy while a restored cluster waits for its voters, but the members can change.
+    let works =
+        |server: &ServerStatus| server.healthy || current.awaits_voters && server.report.is_some();
+    let is_fit = |pid| status.servers.iter().any(|server| server.pid == pid && works(server));
+    let (fit, unfit) = current.members.keys().partition(|id| is_fit(current.members[id].pid));
+    let unused_ids = (0..).map(MemberId).filter(|id| !current.members.contains_key(id));
+    let applicants = current.target.keys().copied().zip(unused_ids).collect();
+    let mut survey = Survey { leader, fit, unfit, lost: BTreeSet::new(), applicants };
+    survey.fit.extend(survey.applicants.values());
+    survey
+}
+
+fn address_steps(current: &Membership, servers: &Servers) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for (&pid, new) in servers {
+        let Some(old) = current.address(pid) else { continue };
+        steps.extend((old.url != new.url).then(|| Step::SetUrl(pid, new.url.clone())));
+        steps.extend(new.keys.difference(&old.keys).map(|key| Step::AddKey(pid, key.0.clone())));
+        steps.extend(old.keys.difference(&new.keys).map(|key| Step::RevokeKey(pid, key.0.clone())));
+    }
+    steps
+}
+
+fn member_step(current: &Membership, next: &Membership) -> Option<Step> {
+    let mut ids = current.members.keys().chain(next.members.keys());
+    ids.find_map(|id| match (current.members.get(id), next.members.get(id)) {
+        (before, after) if before == after => None,
+        (before, None) => Some(Step::Remove(before?.pid)),
+        (None, Some(member)) => Some(Step::Add(member.pid)),
+        (Some(_), Some(member)) if next.is_voter(*id) => Some(Step::Promote(member.pid)),
+        (Some(_), Some(member)) => Some(Step::Demote(member.pid)),
+    })
+}

@@ -1,0 +1,99 @@
+//! Describes the engine to its operator, and to the other members.
+
+use std::time::Duration;
+
+use super::lifecycle::Lifecycle;
+use super::membership::dry_run;
+use super::packet::{Baseline, Content, Goal, PeerIdentity, StatusRequest, StatusResponse};
+use super::{Engine, Incident, Question, Refusal};
+use crate::entry::Payload;
+use crate::membership::Servers;
+use crate::status::{ClusterStatus, Plan, ServerReport, Status};
+
+impl Engine {
+    pub(crate) fn status(&self) -> Status {
+        let Self { cx, members, health, .. } = self;
+        let membership = cx.raft.log().membership();
+        let problem = health.own_problem(cx).or_else(|| members.problem());
+        let faults = self.diagnosis.faults(cx);
+        Status {
+            snapshot: self.snapshots.compaction().latest_index(),
+            pending: self.proposer.pending(),
+            waiting: members.waiting(&cx.raft),
+            config_mismatches: members.addresses().mismatches(),
+            diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
+            problem: problem.or_else(|| health.cluster_problem(cx, &faults)),
+            faults,
+            ..cx.status()
+        }
+    }
+
+    /// Begins an inquiry. Returns its id in the answers of the output.
+    pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> u64 {
+        self.inquiries.begin(question, timeout)
+    }
+
+    /// Returns the steps towards a target, without taking any.
+    pub(crate) fn plan(&self, servers: Servers, status: &ClusterStatus) -> Result<Plan, Refusal> {
+        dry_run(servers, status, &self.cx)
+    }
+
+    pub(crate) fn handle_incident(&mut self, incident: Incident) {
+        self.diagnosis.handle_incident(incident);
+    }
+
+    pub(super) fn handle_status_request(&mut self, from: PeerIdentity, request: StatusRequest) {
+        let response = self.status_response(request);
+        self.cx.router.respond(from, Content::StatusResponse(response.into()));
+    }
+
+    pub(super) fn poll_inquiries(&mut self) {
+        if self.inquiries.is_empty() {
+            return;
+        }
+        for request in self.inquiries.poll_requests(&mut self.cx) {
+            let response = self.status_response(request);
+            self.inquiries.handle_response(self.cx.raft.id(), response);
+        }
+        self.inquiries.poll_answers(&self.status(), self.members.addresses().file(), &mut self.cx);
+    }
+
+    fn status_response(&mut self, request: StatusRequest) -> StatusResponse {
+        let Status { role, term, problem, waiting, faults, .. } = self.status();
+        let has_session = self.cx.applying.sessions().get(self.session()).is_some();
+        StatusResponse {
+            request,
+            baseline: request.goal.and_then(|goal| self.baseline(goal)),
+            version: self.proposer.version(),
+            is_serving: has_session && self.lifecycle == Lifecycle::Running,
+            contacts: self.diagnosis.contacts(),
+            report: ServerReport {
+                role,
+                term,
+                committed: self.raft().commit(),
+                durable: self.raft().durable(),
+                applied: self.cx.applying.applied(),
+                problem: problem.map(|problem| problem.to_string()),
+                waiting: waiting.map(|waiting| waiting.to_string()),
+                faults,
+            },
+        }
+    }
+
+    /// Returns a baseline if this server leads.
+    fn baseline(&mut self, goal: Goal) -> Option<Baseline> {
+        let index = match goal {
+            Goal::Committed if self.raft().is_leader() && self.raft().is_caught_up() => {
+                self.raft().commit()
+            }
+            Goal::Probe if self.accepts_proposals() => {
+                let now = self.cx.entry_time();
+                self.cx.raft.propose(Payload::Noop, now)
+            }
+            Goal::Committed | Goal::Probe => return None,
+        };
+        let membership = self.raft().log().membership();
+        let voters = membership.voters().map(|id| (membership.members[&id].pid, id)).collect();
+        Some(Baseline { term: self.raft().term(), index, voters })
+    }
+}

@@ -1,0 +1,164 @@
+//! The client of the admin socket.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+use serde::de::DeserializeOwned;
+
+use super::protocol::{Frame, Operation, Request, send};
+use super::socket::connect;
+use crate::backup::BackupInfo;
+use crate::status::{ClusterStatus, Plan, Status};
+
+/// How much longer the client waits than the server, whose error says more.
+const GRACE: Duration = Duration::from_secs(3);
+const MAX_LINE_BYTES: u64 = 16 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Operates the server that runs in a data directory. Each call makes a connection of its own.
+///
+/// The methods work like those of [`Replica`](crate::Replica). [`AdminError`] lists the errors of all of them.
+#[derive(Clone, Debug)]
+pub struct Client {
+    directory: PathBuf,
+    timeout: Duration,
+}
+
+/// Why a call of a [`Client`] has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// No server listens in this directory.
+    #[error("no server runs in {}", .0.display())]
+    NotRunning(PathBuf),
+    /// This user may not connect to the server in this directory.
+    #[error("permission denied for the server in {}; run this as the user of the server", .0.display())]
+    PermissionDenied(PathBuf),
+    /// The server has sent nothing in time. The operation may still take effect.
+    #[error("the server does not answer; its process may be suspended, or its disk may hang")]
+    TimedOut,
+    /// The connection has failed. The operation may still take effect.
+    #[error("the connection with the server has failed")]
+    Connection(#[source] io::Error),
+    /// The server has answered with "no", or with this error.
+    #[error("{0}")]
+    Failed(String),
+    /// The writer of a backup has failed.
+    #[error("cannot write the backup")]
+    Write(#[source] io::Error),
+}
+
+#[expect(clippy::missing_errors_doc, reason = "the type documents the errors of all methods")]
+impl Client {
+    /// Returns a client for the server in a data directory, without connecting.
+    pub fn new(directory: impl Into<PathBuf>) -> Self {
+        Self { directory: directory.into(), timeout: Duration::from_secs(10) }
+    }
+
+    /// Sets how long the server waits for the cluster. The default is 10 s, and the server allows at most one hour.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Returns the state of the server.
+    pub fn status(&self) -> Result<Status, AdminError> {
+        self.call(Operation::Status, io::sink())
+    }
+
+    /// Returns the state of all servers.
+    pub fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
+        self.call(Operation::ClusterStatus, io::sink())
+    }
+
+    /// Checks that the server has caught up in its listed role.
+    pub fn ready(&self) -> Result<(), AdminError> {
+        self.call(Operation::Ready, io::sink())
+    }
+
+    /// Checks that the others keep a majority without the server.
+    pub fn can_stop(&self) -> Result<(), AdminError> {
+        self.call(Operation::CanStop, io::sink())
+    }
+
+    /// Makes a server the leader.
+    pub fn transfer_leadership(&self, to: Pid) -> Result<(), AdminError> {
+        self.call(Operation::TransferLeadership(to), io::sink())
+    }
+
+    /// Returns the steps that [`reconfigure`](Self::reconfigure) would take.
+    pub fn plan(&self, config: &str) -> Result<Plan, AdminError> {
+        self.call(Operation::Plan(config.to_owned()), io::sink())
+    }
+
+    /// Makes the cluster consist of the servers in this text of a configuration file.
+    pub fn reconfigure(&self, config: &str) -> Result<(), AdminError> {
+        self.call(Operation::Reconfigure(config.to_owned()), io::sink())
+    }
+
+    /// Makes the server write a snapshot. Returns the index of its last entry.
+    pub fn snapshot(&self) -> Result<u64, AdminError> {
+        self.call(Operation::Snapshot, io::sink())
+    }
+
+    /// Writes a backup with every command that was answered before this call.
+    pub fn backup(&self, mut to: impl Write) -> Result<BackupInfo, AdminError> {
+        let info = self.call(Operation::Backup, &mut to)?;
+        to.flush().map_err(AdminError::Write)?;
+        Ok(info)
+    }
+
+    fn call<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        mut data: impl Write,
+    ) -> Result<T, AdminError> {
+        let stream = connect(&self.directory, self.timeout.saturating_add(GRACE));
+        let stream = stream.map_err(|error| match error.kind() {
+            ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+                AdminError::NotRunning(self.directory.clone())
+            }
+            ErrorKind::PermissionDenied => AdminError::PermissionDenied(self.directory.clone()),
+            _ => connection_error(error),
+        })?;
+        send(&stream, &Request { operation, timeout: self.timeout }).map_err(connection_error)?;
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, stream);
+        loop {
+            match receive(&mut reader).map_err(connection_error)? {
+                Frame::Data(length) => copy(reader.by_ref().take(length), &mut data)?,
+                Frame::Done(result) => return Ok(result),
+                Frame::Failed(reason) => return Err(AdminError::Failed(reason)),
+            }
+        }
+    }
+}
+
+fn receive<T: DeserializeOwned>(from: impl BufRead) -> io::Result<Frame<T>> {
+    let mut line = Vec::new();
+    if from.take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
+        return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed it"));
+    }
+    Ok(serde_json::from_slice(&line)?)
+}
+
+/// Works like [`io::copy`], but tells the errors of the two sides apart.
+fn copy(mut from: impl BufRead, mut to: impl Write) -> Result<(), AdminError> {
+    loop {
+        let length = match from.fill_buf() {
+            Ok([]) => return Ok(()),
+            Ok(bytes) => to.write_all(bytes).map(|()| bytes.len()).map_err(AdminError::Write)?,
+            Err(error) if error.kind() == ErrorKind::Interrupted => 0,
+            Err(error) => return Err(connection_error(error)),
+        };
+        from.consume(length);
+    }
+}
+
+fn connection_error(error: io::Error) -> AdminError {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => AdminError::TimedOut,
+        _ => AdminError::Connection(error),
+    }
+}

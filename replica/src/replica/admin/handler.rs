@@ -1,0 +1,82 @@
+//! Runs one request of the admin socket.
+
+use std::error::Error;
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use raft_cluster::Config;
+use serde::Serialize;
+
+use super::protocol::{Frame, Operation, Request, send};
+use crate::engine::Question;
+use crate::replica::operator::Operator;
+use crate::runtime::Shared;
+
+/// How long an operation waits for the cluster at most, since its client may be gone.
+const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// For how long a client may take no bytes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn handle(client: &UnixStream, request: Request, shared: &Shared, config: &Config) {
+    let operator = Operator { shared, config, timeout: request.timeout.min(MAX_TIMEOUT) };
+    if let Err(error) = run(client, request.operation, operator) {
+        let causes = std::iter::successors(Some(&*error), |&error| error.source());
+        let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
+        // The client cannot ask a stopped server for the reason.
+        let failure = shared.failure().map(ToString::to_string);
+        texts.extend(failure.filter(|failure| !error.to_string().contains(failure)));
+        send_failure(client, texts.join(": "));
+    }
+}
+
+pub(super) fn send_failure(client: &UnixStream, reason: String) {
+    // A client that is gone or stuck needs no reason.
+    let _ = send(client, &Frame::<()>::Failed(reason));
+}
+
+fn run(
+    client: &UnixStream,
+    operation: Operation,
+    operator: Operator,
+) -> Result<(), Box<dyn Error>> {
+    client.set_nonblocking(false)?;
+    client.set_write_timeout(Some(WRITE_TIMEOUT))?;
+    let Operator { shared, timeout, .. } = operator;
+    match operation {
+        Operation::Status => Ok(send(client, &Frame::Done(shared.status()))?),
+        Operation::ClusterStatus => {
+            respond(client, operator.cluster_status().ok_or("the server has stopped"))
+        }
+        Operation::Ready => respond(client, operator.check(Question::Ready)),
+        Operation::CanStop => respond(client, operator.check(Question::CanStop)),
+        Operation::TransferLeadership(to) => respond(client, operator.transfer_leadership(to)),
+        Operation::Plan(config) => respond(client, operator.plan(&config.parse()?)),
+        Operation::Reconfigure(config) => respond(client, operator.reconfigure(&config.parse()?)),
+        Operation::Snapshot => respond(client, shared.snapshot(timeout)),
+        Operation::Backup => respond(client, shared.backup(DataFrames(client), timeout)),
+    }
+}
+
+fn respond(
+    client: &UnixStream,
+    result: Result<impl Serialize, impl Into<Box<dyn Error>>>,
+) -> Result<(), Box<dyn Error>> {
+    Ok(send(client, &Frame::Done(result.map_err(Into::into)?))?)
+}
+
+/// Sends each write as a frame.
+struct DataFrames<'a>(&'a UnixStream);
+
+impl Write for DataFrames<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        send(self.0, &Frame::<()>::Data(bytes.len() as u64))?;
+        self.0.write_all(bytes)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! The operations that both the handle and the admin socket offer.
+
+use std::time::Duration;
+
+use raft_cluster::{Config, Pid};
+
+use super::{ReconfigureError, TransferError};
+use crate::engine::{Call, CallError, Question};
+use crate::membership::{Servers, servers_of};
+use crate::runtime::Shared;
+use crate::status::{CheckError, ClusterStatus, Plan};
+
+/// Operates a server without knowing its state machine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Operator<'a> {
+    pub shared: &'a Shared,
+    /// The configuration with which the server has started.
+    pub config: &'a Config,
+    pub timeout: Duration,
+}
+
+impl Operator<'_> {
+    pub(super) fn cluster_status(self) -> Option<ClusterStatus> {
+        Some(self.shared.inquire(Question::Status, self.timeout)?.status)
+    }
+
+    pub(super) fn check(self, question: Question) -> Result<(), CheckError> {
+        let answer = self.shared.inquire(question, self.timeout);
+        answer.ok_or_else(|| CheckError::Problem(self.shared.why_stopped()))?.verdict
+    }
+
+    pub(super) fn transfer_leadership(self, to: Pid) -> Result<(), TransferError> {
+        let result = self.shared.call(Call::TransferLeadership(to), self.timeout);
+        result.ok_or(TransferError::Stopped)?.map_err(|_| TransferError::TimedOut { to })
+    }
+
+    pub(super) fn reconfigure(self, config: &Config) -> Result<(), ReconfigureError> {
+        let result = self.shared.call(Call::Reconfigure(self.target(config)?), self.timeout);
+        Ok(result.ok_or(ReconfigureError::Stopped)??)
+    }
+
+    pub(super) fn plan(self, config: &Config) -> Result<Plan, ReconfigureError> {
+        let target = self.target(config)?;
+        self.shared.call(Call::Barrier, self.timeout).ok_or(ReconfigureError::Stopped)??;
+        let plan = self.cluster_status().and_then(|status| self.shared.plan(target, status));
+        Ok(plan.ok_or(ReconfigureError::Stopped)?.map_err(CallError::Refused)?)
+    }
+
+    fn target(self, config: &Config) -> Result<Servers, ReconfigureError> {
+        let has_keys =
+            |config: &Config| config.pids().iter().any(|&pid| config.public_key(pid).is_some());
+        if config.cluster() != self.config.cluster() || has_keys(config) != has_keys(self.config) {
+            return Err(ReconfigureError::OtherCluster);
+        }
+        Ok(servers_of(config))
+    }
+}

@@ -1,0 +1,86 @@
+//! Finds the failed connections and the rejections of the transport.
+
+use std::mem::discriminant;
+
+use raft_cluster::{ConnectionFailures, Rejection, Rejections, Stats};
+
+use crate::engine::Incident;
+use crate::status::{Fault, PeerFault};
+
+/// Compares successive statistics. Only events have the details of a rejection, but they get up to a minute apart.
+/// So the counters show whether it continues.
+#[derive(Debug, Default)]
+pub(super) struct Incidents {
+    stats: Stats,
+    /// The latest rejection of each kind.
+    rejections: Vec<Rejection>,
+}
+
+impl Incidents {
+    pub(super) fn handle_rejection(&mut self, rejection: Rejection) {
+        self.rejections.retain(|known| discriminant(known) != discriminant(&rejection));
+        self.rejections.push(rejection);
+    }
+
+    /// Returns the incidents since the last call.
+    pub(super) fn poll(&mut self, stats: Stats) -> Vec<Incident> {
+        let before = std::mem::replace(&mut self.stats, stats);
+        let rejected = self.rejections.iter().filter_map(|&rejection| {
+            let (fault, count) = rejected(rejection, &self.stats.rejections)?;
+            (count > rejected(rejection, &before.rejections)?.1)
+                .then_some(Incident::Rejected(fault))
+        });
+        let failed = self.stats.peers.iter().filter_map(|peer| {
+            let before =
+                before.peer(peer.pid).map(|peer| peer.connection_failures).unwrap_or_default();
+            let mut pairs = failed(peer.connection_failures).into_iter().zip(failed(before));
+            let ((fault, _), _) = pairs.find(|(now, before)| now.1 > before.1)?;
+            Some(Incident::ConnectionFailed(peer.pid, fault))
+        });
+        rejected.chain(failed).collect()
+    }
+}
+
+/// Returns the fault and its counter. Other rejections are no sign of a peer: any port scanner causes them.
+fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(Fault, u64)> {
+    Some(match rejection {
+        Rejection::Stranger => (Fault::UnlistedKey, counts.stranger),
+        Rejection::WrongServerKey => (Fault::OwnKeyRejected, counts.wrong_server_key),
+        Rejection::OtherSecurity => (Fault::MissingKey, counts.other_security),
+        Rejection::OtherCluster => (Fault::ClusterName, counts.other_cluster),
+        Rejection::Version(version) => (Fault::TransportVersion(version), counts.version),
+        Rejection::Conflict(pid) => (Fault::Peer(pid, PeerFault::Cloned), counts.conflict),
+        Rejection::UnknownSender(pid) => {
+            (Fault::Peer(pid, PeerFault::NotListed), counts.unknown_sender)
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the faults and their counters. A process that ends may break a handshake, so refusals come first.
+fn failed(counts: ConnectionFailures) -> [(PeerFault, u64); 4] {
+    [
+        (PeerFault::UnknownHost, counts.name),
+        (PeerFault::Refused, counts.refused),
+        (PeerFault::Handshake, counts.handshake),
+        (PeerFault::Unreachable, counts.unanswered + counts.unreachable + counts.silent),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_is_an_incident_while_its_counter_rises() {
+        let mut incidents = Incidents::default();
+        incidents.handle_rejection(Rejection::Version(9));
+        let polls = [1, 2, 2].map(|count| {
+            let mut stats = Stats::default();
+            stats.rejections.version = count;
+            incidents.poll(stats).pop()
+        });
+        let incident = Some(Incident::Rejected(Fault::TransportVersion(9)));
+        assert_eq!(polls, [incident, incident, None]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Logs with the crate `tracing`. The span of each thread has the pid.
+
+use tracing::{error, info, warn};
+
+use super::shared::Failure;
+use crate::event::Event;
+use crate::status::{Problem, Role, Status};
+
+pub(super) const TARGET: &str = "raft_replica";
+
+/// Logs each change of the status once.
+#[derive(Debug)]
+pub(super) struct StatusLog(Status);
+
+impl StatusLog {
+    pub(super) fn new() -> Self {
+        Self(Status::new(Role::Stopped))
+    }
+
+    pub(super) fn update(&mut self, status: Status) {
+        let (before, now) = (std::mem::replace(&mut self.0, status), &self.0);
+        if (now.role, now.term) != (before.role, before.term) {
+            info!(target: TARGET, term = now.term, "the role of this server is {}", now.role);
+        }
+        if now.members != before.members {
+            let pids = |voter| {
+                now.members
+                    .iter()
+                    .filter(move |member| member.voter == voter)
+                    .map(|member| member.pid.as_u32())
+            };
+            let [voters, learners] = [true, false].map(|voter| pids(voter).collect::<Vec<_>>());
+            info!(target: TARGET, ?voters, ?learners, "a membership is committed");
+        }
+        match &now.waiting {
+            waiting if *waiting == before.waiting => {}
+            Some(waiting) => info!(target: TARGET, "the membership change {waiting}"),
+            None => info!(target: TARGET, "the membership change is complete"),
+        }
+        match &now.problem {
+            problem if *problem == before.problem => {}
+            Some(problem @ (Problem::Joining | Problem::Restoring)) => {
+                info!(target: TARGET, "{problem}");
+            }
+            Some(problem) => warn!(target: TARGET, "{problem}"),
+            None => info!(target: TARGET, "the server makes progress"),
+        }
+        for fault in now.faults.iter().filter(|fault| !before.faults.contains(fault)) {
+            warn!(target: TARGET, "{fault}");
+        }
+    }
+}
+
+pub(super) fn event(event: &Event) {
+    match event {
+        // The status has the learners too.
+        Event::Members(_) => {}
+        Event::Leader(_) | Event::Snapshot(_) | Event::SnapshotReceived(_) => {
+            info!(target: TARGET, "{event}");
+        }
+        Event::Damaged(_) | Event::Divergence { .. } => error!(target: TARGET, "{event}"),
+        _ => warn!(target: TARGET, "{event}"),
+    }
+}
+
+pub(super) fn failure(failure: &Failure) {
+    error!(target: TARGET, "the server stops: {failure}");
+}

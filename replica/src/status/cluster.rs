@@ -1,0 +1,94 @@
+//! The state of all servers of a cluster.
+
+use std::time::Duration;
+
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::{Fault, Problem, Role, Status, list};
+
+/// The state of all servers. [`Replica::cluster_status`](crate::Replica::cluster_status) returns it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The server that has asked the others.
+    pub pid: Pid,
+    /// The status of that server.
+    pub local: Status,
+    /// The members and the servers that shall join, in the order of their pids.
+    pub servers: Vec<ServerStatus>,
+    /// How many more voters may fail, or `None` if no majority is known to be [healthy](ServerStatus::healthy).
+    pub failure_tolerance: Option<usize>,
+}
+
+/// One server in a [`ClusterStatus`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ServerStatus {
+    /// The server.
+    pub pid: Pid,
+    /// Its url in the cluster's log. Before the asking server has a log, it is that in the configuration.
+    pub url: String,
+    /// Whether it is a member, as a voter or as a learner.
+    pub member: bool,
+    /// Whether it counts for a majority.
+    pub voter: bool,
+    /// It has answered, has no problem, and has written and applied all that was committed before the call.
+    pub healthy: bool,
+    /// The [`VERSION`](crate::StateMachine::VERSION) of its program. Without a report, it is the last one in the log.
+    pub version: Option<u32>,
+    /// How many committed entries it has not applied, if it has answered.
+    pub lag: Option<u64>,
+    /// The time since any answering server has got a packet from it, or `None` if none has since its own start.
+    pub since_last_contact: Option<Duration>,
+    /// Its answer to this call. It is never an older one.
+    pub report: Option<ServerReport>,
+}
+
+/// A server's own description of its state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ServerReport {
+    /// Its role.
+    pub role: Role,
+    /// Its current term.
+    pub term: u64,
+    /// The index of the last committed entry that it knows.
+    pub committed: u64,
+    /// The index of the last entry on its disk.
+    pub durable: u64,
+    /// The index of its last applied entry.
+    pub applied: u64,
+    /// Why it makes no progress, in words.
+    pub problem: Option<String>,
+    /// What a membership change waits for, in words. The leader knows that best.
+    pub waiting: Option<String>,
+    /// Why it cannot talk to other servers.
+    pub faults: Vec<Fault>,
+}
+
+/// Why a server is not [ready](crate::Replica::ready), or [cannot stop](crate::Replica::can_stop).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckError {
+    /// This server makes no progress.
+    #[error("{0}")]
+    Problem(Problem),
+    /// No leader with a majority has answered in time.
+    #[error("no leader with a majority has answered in time")]
+    Unconfirmed,
+    /// This server has not caught up with the leader.
+    #[error("this server has not caught up with the leader")]
+    Behind,
+    /// This server waits for its promotion, demotion or removal.
+    #[error("this server waits for its promotion, demotion or removal")]
+    OtherRole,
+    /// A majority needs this server, since these voters are not healthy.
+    #[error("the others are no majority without this server; down or behind: {}", list(.0))]
+    Unhealthy(Vec<Pid>),
+    /// A majority needs all voters, since there are fewer than three.
+    #[error(
+        "the others are no majority without this server, since there are fewer than three voters"
+    )]
+    TooFewVoters,
+}

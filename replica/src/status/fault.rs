@@ -1,0 +1,101 @@
+//! Why servers cannot talk to each other.
+
+use std::fmt;
+
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+/// Why a server cannot talk to another one. The cluster may work despite it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The fault concerns this peer.
+    Peer(Pid, PeerFault),
+    /// The server rejects connections with a key that it does not list.
+    UnlistedKey,
+    /// A peer rejects the key of the server.
+    OwnKeyRejected,
+    /// The server rejects connections without keys.
+    MissingKey,
+    /// The server rejects a peer whose configuration has another cluster name.
+    ClusterName,
+    /// The server rejects a peer with this version of the transport's protocol.
+    TransportVersion(u8),
+}
+
+/// Why a server cannot talk to a certain peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PeerFault {
+    /// The peer has said goodbye, and has not connected since.
+    Left,
+    /// The peer's host name has no address.
+    UnknownHost,
+    /// No process listens at the peer's url.
+    Refused,
+    /// The peer's url cannot be reached, or does not answer.
+    Unreachable,
+    /// The peer is heard, but does not hear the server.
+    OneWay,
+    /// The handshake fails, mostly because one side rejects the key of the other.
+    Handshake,
+    /// The peer speaks another version of this library's protocol.
+    ProtocolVersion {
+        /// The version of the server.
+        own: u8,
+        /// The version of the peer.
+        peer: u8,
+    },
+    /// Two processes run with the peer's pid.
+    Cloned,
+    /// The peer's data directory belongs to another cluster.
+    ForeignCluster,
+    /// The peer runs without the data of the member at its pid.
+    LostData,
+    /// The peer connects, but the server does not list it.
+    NotListed,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Peer(pid, fault) => return write!(f, "server {pid} {fault}"),
+            Self::TransportVersion(version) => {
+                return write!(
+                    f,
+                    "a peer speaks another protocol version of the transport, {version}"
+                );
+            }
+            Self::UnlistedKey => {
+                "the key of a peer is rejected, since it is not listed or was revoked"
+            }
+            Self::OwnKeyRejected => {
+                "this server's key is rejected by a peer that lists another one for it"
+            }
+            Self::MissingKey => "a peer is rejected, since its configuration has no keys",
+            Self::ClusterName => {
+                "a peer is rejected, since its configuration has another cluster name"
+            }
+        })
+    }
+}
+
+impl fmt::Display for PeerFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::ProtocolVersion { own, peer } => {
+                return write!(f, "speaks protocol version {peer} instead of {own}: run compatible releases");
+            }
+            Self::Left => "has shut down or removed this server, and has not connected since",
+            Self::UnknownHost => "has a host name without an address: check its url and the DNS",
+            Self::Refused => "refuses connections: it does not run, or listens at another url",
+            Self::Unreachable => "cannot be reached: check its machine and the network",
+            Self::OneWay => "is heard, but hears nothing: check its url, the firewall, and that no pid runs twice",
+            Self::Handshake => "fails the handshake: a key is rejected, or another program listens at its url",
+            Self::Cloned => "is cloned: two processes run with its pid, so stop one of them",
+            Self::ForeignCluster => "runs with the data directory of another cluster",
+            Self::LostData => "has lost its data, and rejoins once the other voters have a leader",
+            Self::NotListed => "connects, but is not listed: add it with `reconfigure`, or stop it",
+        })
+    }
+}

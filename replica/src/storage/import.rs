@@ -1,0 +1,83 @@
+//! Fills an empty data directory in one atomic step.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::error::{OpenError, if_found};
+use super::files::Files;
+use super::identity::{IDENTITY, Identity};
+use super::names::{self, MemberFiles, Name};
+use super::notes;
+use super::open::{Owner, create_member, remove_unfinished, write_cluster_name};
+use super::recovery::Found;
+use super::snapshots::Snapshots;
+use super::wal::Wal;
+use crate::id::MemberId;
+
+/// A new volume has this directory.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// The files of a member that does not own its directory yet. After a crash, the directory still counts as empty.
+#[derive(Debug)]
+pub(crate) struct Import<F: Files> {
+    pub wal: Wal<F>,
+    pub snapshots: Snapshots<F>,
+    files: Unfinished<F>,
+}
+
+/// Removes the files of a member when it is dropped, unless the member has got the directory.
+#[derive(Debug)]
+struct Unfinished<F: Files>(MemberFiles<F>);
+
+impl<F: Files> Import<F> {
+    pub(crate) fn begin(directory: F, owner: &Owner) -> Result<Self, OpenError> {
+        let unfinished = unfinished_members(&directory)?;
+        let is_ignored = |name: &str| {
+            name == LOST_AND_FOUND
+                || Name::parse(name).is_some_and(|(id, _)| unfinished.contains(&id))
+        };
+        if let Some(name) = directory.list()?.iter().find(|name| !is_ignored(name)) {
+            return Err(OpenError::NotEmpty(directory.path(name)));
+        }
+        for member in unfinished {
+            remove_unfinished(&MemberFiles::new(&directory, member))?;
+        }
+        let Owner { pid, new_member: member, .. } = *owner;
+        let files = Unfinished(MemberFiles { directory, member });
+        create_member(
+            &files.0,
+            &Identity { pid, member, is_join_only: true, former: BTreeSet::new() },
+        )?;
+        write_cluster_name(&files.0, owner)?;
+        let wal = Wal::open(files.0.clone(), &Found::read(&files.0)?)?;
+        Ok(Self { wal, snapshots: Snapshots::new(files.0.clone()), files })
+    }
+
+    /// Gives the directory to the member.
+    pub(crate) fn commit(self) -> io::Result<()> {
+        let files @ MemberFiles { directory, member } = &self.files.0;
+        // Without the note, the loss of the last batch would look like a torn write.
+        let note = self.wal.shared().progress.lock().note;
+        notes::create(files, note)?;
+        let new = Name::NewIdentity.of(*member);
+        directory.rename(&new, IDENTITY).or_else(|error| {
+            // Perhaps only the sync has failed.
+            if_found(directory.rename(IDENTITY, &new))?;
+            Err(error)
+        })
+    }
+}
+
+impl<F: Files> Drop for Unfinished<F> {
+    fn drop(&mut self) {
+        // If this fails, the next start or import removes the files.
+        if self.0.open(Name::NewIdentity).is_ok() {
+            let _ = remove_unfinished(&self.0);
+        }
+    }
+}
+
+fn unfinished_members(directory: &impl Files) -> io::Result<Vec<MemberId>> {
+    let names = names::list(directory)?.into_iter();
+    Ok(names.filter_map(|(id, name)| (name == Name::NewIdentity).then_some(id)).collect())
+}

@@ -1,0 +1,65 @@
+//! Backs up and restores simulated servers.
+
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::Cluster;
+use crate::backup::{BackupError, BackupInfo, NewCluster, Reader, Source};
+use crate::engine::Call;
+use crate::id::{ClusterId, MemberId};
+use crate::machine::StateMachine;
+use crate::membership::Servers;
+use crate::storage::Owner;
+
+impl<M: StateMachine> Cluster<M> {
+    /// Backs up a server. If it does not run, reads its directory.
+    pub(in crate::testing) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
+        let source = match self.process(pid) {
+            Some(_) => self.running_source(pid)?,
+            None => Source::stopped(self.disk(pid).start_process())?.require_data()?,
+        };
+        let mut backup = Vec::new();
+        source.write(&mut backup)?;
+        Ok(backup)
+    }
+
+    fn running_source(&mut self, pid: Pid) -> Result<Source, BackupError> {
+        let barrier = self.call(pid, Call::Barrier, Duration::from_secs(1));
+        self.wait_for_result(barrier)
+            .ok_or(BackupError::Stopped)?
+            .map_err(|_| BackupError::TimedOut)?;
+        let snapshots =
+            self.process(pid).ok_or(BackupError::Stopped)?.parts.snapshots.files().clone();
+        Source::running(pid, &snapshots, |after| {
+            let excerpt = self.process(pid)?.parts.engine.excerpt(after);
+            // The server may replace its snapshot before the caller continues.
+            self.run(Duration::from_millis(10));
+            Some(excerpt)
+        })
+    }
+
+    /// Restores a backup on a server that does not run, with its configuration file.
+    pub(in crate::testing) fn restore(
+        &mut self,
+        pid: Pid,
+        backup: &[u8],
+    ) -> Result<BackupInfo, BackupError> {
+        let (id, new_member) = (ClusterId(self.random.u64(..)), MemberId(self.random.u64(..)));
+        let server = &self.servers[&pid];
+        let first =
+            Owner { pid, cluster_name: None, new_member, listed_servers: server.file.len() };
+        let (target, wall_clock) = (server.file.clone(), server.wall_clock(self.now()));
+        NewCluster { id, first, target, wall_clock }
+            .restore(Reader::new(backup)?, server.disk.start_process())
+    }
+
+    /// Replaces all machines by those of a file, and restores a backup on one. Starts none of them.
+    pub(in crate::testing) fn rebuild(&mut self, file: &Servers, first: Pid, backup: &[u8]) {
+        self.pids().into_iter().for_each(|pid| self.kill(pid));
+        for &pid in file.keys() {
+            self.install(pid, file.clone());
+        }
+        self.restore(first, backup).unwrap();
+    }
+}

@@ -1,0 +1,134 @@
+//! A backup has all that its server can give, and a restore writes all of it or nothing.
+
+use super::*;
+use crate::backup::{BackupError, Source, verify};
+use crate::storage::Fault;
+
+/// Returns a wiped server, and its backup. That has the commands 0 to 4, in a snapshot and in entries.
+fn wiped() -> (Scenario, Vec<u8>) {
+    let mut cluster = Scenario::new(1);
+    cluster.write(ONE, 0..3);
+    take_snapshot(&mut cluster);
+    cluster.write(ONE, 3..5);
+    let backup = cluster.backup(ONE).unwrap();
+    let info = verify(&backup[..]).unwrap();
+    assert!((1..info.index).contains(&info.snapshot));
+    cluster.wipe(ONE);
+    (cluster, backup)
+}
+
+fn take_snapshot(cluster: &mut Scenario) {
+    let index = cluster.server(ONE).process.as_mut().unwrap().parts.engine.snapshot().unwrap();
+    cluster.run(millis(200));
+    assert_eq!(cluster.events(ONE).last(), Some(&Event::Snapshot(index)));
+}
+
+#[track_caller]
+fn assert_restores(backup: &[u8], count: u64) {
+    let mut cluster = Scenario::starting(1, 2);
+    cluster.rebuild(&file([ONE]), ONE, backup);
+    cluster.start(ONE);
+    cluster.assert_reads(ONE, 0..count);
+}
+
+#[test]
+fn a_follower_backs_up_every_answered_command_although_its_state_machine_hangs() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(THREE).apply_delay = FOREVER;
+    cluster.isolate(THREE);
+    cluster.write(ONE, 0..20_000);
+    assert!(matches!(cluster.backup(THREE), Err(BackupError::TimedOut)));
+    cluster.repair();
+    assert_restores(&cluster.backup(THREE).unwrap(), 20_000);
+}
+
+#[test]
+fn snapshots_during_a_backup_leave_no_gap() {
+    let mut cluster = Scenario::with_small_log(1);
+    cluster.write(ONE, 0..10);
+    let snapshots = cluster.process(ONE).unwrap().parts.snapshots.files().clone();
+    let source = Source::running(ONE, &snapshots, |after| {
+        let excerpt = cluster.process(ONE)?.parts.engine.excerpt(after);
+        cluster.write(ONE, 10..20);
+        take_snapshot(&mut cluster);
+        Some(excerpt)
+    });
+    cluster.write(ONE, 20..300);
+    let mut backup = Vec::new();
+    source.unwrap().write(&mut backup).unwrap();
+    assert_restores(&backup, 20);
+}
+
+#[test]
+fn a_damaged_or_missing_snapshot_fails_the_backup_until_a_new_one_is_taken() {
+    let mut cluster = Scenario::new(1);
+    cluster.write(ONE, 0..3);
+    take_snapshot(&mut cluster);
+    let name = cluster.files(ONE, ".snapshot").remove(0);
+    cluster.disk(ONE).damage(&name, |content| content[20] ^= 1);
+    assert!(matches!(cluster.backup(ONE), Err(BackupError::Directory(_))));
+    cluster.disk(ONE).remove(&name);
+    assert!(matches!(cluster.backup(ONE), Err(BackupError::Directory(_))));
+    take_snapshot(&mut cluster);
+    assert_restores(&cluster.backup(ONE).unwrap(), 3);
+}
+
+#[test]
+fn a_damaged_directory_gives_its_readable_entries_and_never_an_empty_backup() {
+    let mut cluster = Scenario::new(1);
+    cluster.write(ONE, 0..3);
+    cluster.write(ONE, [Command::sized(3, 100)]);
+    cluster.run(seconds(1));
+    cluster.kill(ONE);
+    let name = cluster.files(ONE, ".log").remove(0);
+    cluster.disk(ONE).damage(&name, |log| {
+        log.truncate(log.windows(100).position(|bytes| bytes == [b' '; 100]).unwrap());
+    });
+    let backup = cluster.backup(ONE).unwrap();
+    assert!(verify(&backup[..]).unwrap().damage.unwrap().contains(&name));
+    assert_restores(&backup, 3);
+    cluster.disk(ONE).remove(&name);
+    assert!(matches!(cluster.backup(ONE), Err(BackupError::NoData(_))));
+}
+
+#[test]
+fn each_changed_missing_or_surplus_byte_is_refused_and_leaves_no_file() {
+    let (mut cluster, backup) = wiped();
+    let flip = |at: usize| [&backup[..at], &[backup[at] ^ 0x40], &backup[at + 1..]].concat();
+    let copies = (0..backup.len()).flat_map(|at| [flip(at), backup[..at].to_vec()]);
+    for copy in copies.chain([[&backup[..], &[0]].concat()]) {
+        for result in [verify(&copy[..]), cluster.restore(ONE, &copy)] {
+            assert!(matches!(result, Err(BackupError::Damaged(_) | BackupError::NotABackup)));
+        }
+        assert!(cluster.disk(ONE).names().is_empty());
+    }
+}
+
+#[test]
+fn a_restore_is_all_or_nothing_after_a_fault_at_any_operation() {
+    let (mut cluster, backup) = wiped();
+    cluster.restore(ONE, &backup).unwrap();
+    for change in 0..cluster.disk(ONE).changes() {
+        for fault in [Fault::Full, Fault::Error].into_iter().chain([Fault::Crash; 8]) {
+            cluster.wipe(ONE);
+            cluster.disk(ONE).inject(change, fault);
+            assert!(matches!(cluster.restore(ONE, &backup), Err(BackupError::Directory(_))));
+            assert!(fault == Fault::Crash || cluster.disk(ONE).names().is_empty(), "{change}");
+            cluster.cut_power(ONE);
+            if cluster.files(ONE, "identity").is_empty() {
+                cluster.restore(ONE, &backup).unwrap();
+                cluster.cut_power(ONE);
+            }
+            cluster.start(ONE);
+            cluster.assert_reads(ONE, 0..5);
+        }
+    }
+}
+
+#[test]
+fn a_restored_directory_that_loses_its_end_is_damaged() {
+    let (mut cluster, backup) = wiped();
+    cluster.restore(ONE, &backup).unwrap();
+    cluster.disk(ONE).damage(&cluster.files(ONE, ".log")[0], |log| log[150..].fill(0));
+    assert!(verify(&cluster.backup(ONE).unwrap()[..]).unwrap().damage.is_some());
+}

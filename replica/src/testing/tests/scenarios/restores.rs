@@ -1,0 +1,151 @@
+//! A new cluster continues from the backup of an old one.
+
+use super::fixture::roles;
+use super::*;
+use crate::backup::BackupError;
+use crate::engine::tests::keyed;
+use crate::machine::Entry;
+
+const ALL: [Pid; 3] = [ONE, TWO, THREE];
+
+/// Returns a cluster with the commands 0 to 9, and its backup.
+fn backed_up(mut cluster: Scenario) -> (Scenario, Vec<u8>) {
+    cluster.write(ONE, 0..10);
+    let backup = cluster.backup(ONE).unwrap();
+    (cluster, backup)
+}
+
+fn entries(cluster: &mut Scenario) -> Vec<Entry> {
+    cluster.read(ONE, |recorder| recorder.entries.clone()).unwrap()
+}
+
+#[test]
+fn old_entries_stay_the_same_and_new_ones_continue_above_all_earlier_clusters() {
+    let (mut cluster, backup) = backed_up(Scenario::new(3));
+    cluster.write(ONE, 10..300);
+    for _ in 0..2 {
+        let old = entries(&mut cluster);
+        cluster.rebuild(&file(ALL), ONE, &backup);
+        cluster.restart(&ALL);
+        cluster.write(THREE, 10..300);
+        let new = entries(&mut cluster);
+        assert_eq!(new[..10], old[..10]);
+        assert!(new[10].index > old[299].index && new[10].time > old[299].time);
+    }
+}
+
+#[test]
+fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
+    let mut cluster = Scenario::new(1);
+    for id in 0..3 {
+        cluster.write(ONE, [2 * id]);
+        let (old, backup) = (entries(&mut cluster).pop().unwrap(), cluster.backup(ONE).unwrap());
+        cluster.wipe(ONE);
+        cluster.server(ONE).clock_offset = Duration::ZERO;
+        cluster.restore(ONE, &backup).unwrap();
+        cluster.start(ONE);
+        cluster.write(ONE, [2 * id + 1]);
+        let new = entries(&mut cluster).pop().unwrap();
+        assert!(new.index > old.index && new.time > old.time);
+    }
+    cluster.assert_reads(ONE, 0..6);
+}
+
+#[test]
+fn commands_wait_once_for_a_majority_of_the_listed_voters() {
+    let (mut cluster, backup) = backed_up(Scenario::new(1));
+    cluster.rebuild(&roles(&[ONE, TWO, THREE, FOUR], &[FIVE]), ONE, &backup);
+    cluster.restart(&[ONE, TWO, FIVE]);
+    cluster.assert_reads(FIVE, 0..10);
+    cluster.restart(&[ONE]);
+    let ticket = cluster.submit(TWO, 10);
+    assert_eq!(cluster.wait(ticket), None);
+    for server in [ONE, TWO, FIVE] {
+        assert_eq!(cluster.problem(server), Some(Problem::AwaitingVoters(vec![THREE, FOUR])));
+    }
+    cluster.start(THREE);
+    cluster.expect_response(ticket, 10);
+    cluster.reconfigure(ONE, (1..=9).map(Pid::new));
+    cluster.run(seconds(5));
+    cluster.write(ONE, [11]);
+}
+
+#[test]
+fn a_smaller_target_ends_the_wait() {
+    let (mut cluster, backup) = backed_up(Scenario::new(3));
+    cluster.rebuild(&file(ALL), TWO, &backup);
+    cluster.start(TWO);
+    cluster.change(TWO, &[TWO]);
+    cluster.write(TWO, [10]);
+}
+
+#[test]
+fn empty_servers_wait_for_the_restored_one_and_never_see_the_old_members() {
+    let (mut cluster, backup) = backed_up(Scenario::new(5));
+    cluster.rebuild(&file(ALL), THREE, &backup);
+    cluster.settings.raft.max_append_bytes = 1;
+    cluster.server(THREE).snapshot_delay = seconds(5);
+    cluster.restart(&[ONE, TWO]);
+    cluster.run(seconds(10));
+    cluster.start(THREE);
+    let knows_old = cluster.run_until(seconds(10), |it| {
+        it.rafts().any(|(_, raft)| raft.committed_membership().member_at(FIVE).is_some())
+    });
+    assert!(!knows_old);
+    cluster.kill(THREE);
+    cluster.assert_reads(ONE, 0..10);
+}
+
+#[test]
+fn survivors_disturb_nothing_and_keep_their_data() {
+    let (mut cluster, backup) = backed_up(Scenario::new(5));
+    ALL.into_iter().for_each(|pid| cluster.wipe(pid));
+    cluster.restore(TWO, &backup).unwrap();
+    cluster.restart(&ALL);
+    cluster.write(ONE, 10..20);
+    let term = cluster.term(TWO);
+    cluster.restart(&[FOUR]);
+    cluster.assert_available(&ALL, seconds(5), millis(50));
+    assert_eq!((cluster.term(TWO), cluster.problem(TWO), cluster.count(FIVE)), (term, None, 10));
+    assert_eq!(cluster.problem(FOUR), Some(Problem::ForeignCluster(ALL.into())));
+}
+
+#[test]
+fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
+    let (mut cluster, backup) = backed_up(Scenario::new(3));
+    [TWO, THREE, TWO, THREE].into_iter().for_each(|pid| cluster.elect(pid));
+    cluster.wipe(ONE);
+    cluster.restore(ONE, &backup).unwrap();
+    cluster.start(ONE);
+    cluster.load(&[THREE], seconds(10));
+    assert!(cluster.term(ONE) < cluster.term(THREE));
+    cluster.assert_reads(ONE, 0..10);
+}
+
+#[test]
+fn a_damaged_survivor_joins_and_keeps_the_files_of_the_old_cluster() {
+    let (mut cluster, backup) = backed_up(Scenario::new(2));
+    let former = cluster.id(TWO).to_string();
+    cluster.wipe(ONE);
+    cluster.disk(TWO).remove("identity");
+    cluster.restore(ONE, &backup).unwrap();
+    cluster.restart(&[ONE, TWO]);
+    cluster.write(TWO, [10]);
+    cluster.run(seconds(5));
+    assert!(!cluster.files(TWO, &former).is_empty());
+}
+
+#[test]
+fn the_new_cluster_may_have_other_keys_or_none_but_no_revoked_one() {
+    let mut cluster = Scenario::with_file(&keyed(&["a", "b", "cr"]));
+    cluster.try_change(ONE, &keyed(&["a", "b", "c"])).unwrap();
+    let (mut cluster, mut backup) = backed_up(cluster);
+    for keys in [["b", "c", "x"], ["", "", ""]] {
+        cluster.rebuild(&keyed(&keys), ONE, &backup);
+        cluster.restart(&ALL);
+        cluster.assert_reads(THREE, 0..10);
+        backup = cluster.backup(THREE).unwrap();
+    }
+    cluster.install(ONE, keyed(&["a", "r"]));
+    assert!(matches!(cluster.restore(ONE, &backup), Err(BackupError::KeyRevoked(TWO))));
+}

@@ -1,0 +1,263 @@
+//! The answers to an operator's questions.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::engine::packet::PROTOCOL_VERSION;
+use crate::engine::{Answer, Incident, Question};
+use crate::membership::{Servers, Suffrage};
+use crate::status::{CheckError, ClusterStatus, Fault, PeerFault, Plan, Role, Step};
+
+impl Scenario {
+    fn ask(&mut self, server: Pid, question: Question) -> Answer {
+        let inquiry = self.begin_inquiry(server, question);
+        self.wait_for_answer(server, inquiry)
+    }
+
+    fn cluster_status(&mut self, server: Pid) -> ClusterStatus {
+        self.ask(server, Question::Status).status
+    }
+
+    fn ready(&mut self, server: Pid) -> Result<(), CheckError> {
+        self.ask(server, Question::Ready).verdict
+    }
+
+    fn can_stop(&mut self, server: Pid) -> Result<(), CheckError> {
+        self.ask(server, Question::CanStop).verdict
+    }
+
+    fn plan(&mut self, target: Servers) -> Result<Plan, Refusal> {
+        let status = self.cluster_status(TWO);
+        self.process(TWO).unwrap().parts.engine.plan(target, &status)
+    }
+
+    fn faults(&self, server: Pid) -> Vec<Fault> {
+        self.status(server).unwrap().faults
+    }
+}
+
+fn with_learner(mut file: Servers, learner: Pid) -> Servers {
+    file.get_mut(&learner).unwrap().suffrage = Suffrage::Learner;
+    file
+}
+
+#[test]
+fn a_follower_describes_all_members_within_one_round_trip_and_writes_nothing() {
+    let mut cluster = Scenario::new(3);
+    let (start, committed) = (cluster.now(), cluster.committed(ONE));
+    let status = cluster.cluster_status(THREE);
+    assert_eq!(cluster.ready(THREE), Ok(()));
+    assert!(cluster.now() - start < millis(5));
+    assert_eq!(cluster.raft(ONE).unwrap().log().last().index, committed);
+    let roles = status.servers.iter().map(|server| server.report.as_ref().unwrap().role);
+    assert!(roles.eq([Role::Leader, Role::Follower, Role::Follower]));
+    assert!(status.servers.iter().all(|server| server.healthy && server.lag == Some(0)));
+}
+
+#[test]
+fn the_failure_tolerance_falls_with_each_kill_before_the_transport_notices_it() {
+    let mut cluster = Scenario::new(5);
+    assert_eq!(cluster.cluster_status(TWO).failure_tolerance, Some(2));
+    for (victim, tolerance) in [(FIVE, Some(1)), (FOUR, Some(0)), (THREE, None)] {
+        cluster.kill(victim);
+        assert_eq!(cluster.cluster_status(TWO).failure_tolerance, tolerance);
+    }
+}
+
+#[test]
+fn without_a_leader_the_status_has_the_survivors_and_the_last_contact_with_the_others() {
+    let mut cluster = Scenario::new(5);
+    cluster.kill_all(&[THREE, FOUR, FIVE]);
+    cluster.run(seconds(10));
+    let status = cluster.cluster_status(TWO);
+    let [survivor, _, dead, ..] = &status.servers[..] else { panic!("{status:?}") };
+    assert!(survivor.report.as_ref().unwrap().problem.as_ref().unwrap().contains("no leader"));
+    assert_eq!((&dead.report, dead.lag, dead.version), (&None, None, Some(0)));
+    assert_eq!(dead.since_last_contact.unwrap().as_secs(), 10);
+    let problem = Err(CheckError::Problem(Problem::Unreachable(vec![THREE, FOUR, FIVE])));
+    assert_eq!([cluster.ready(TWO), cluster.can_stop(TWO)], [problem.clone(), problem]);
+}
+
+#[test]
+fn a_server_that_restarts_alone_knows_its_voters() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill_all(&[ONE, TWO, THREE]);
+    cluster.start(TWO);
+    assert!(cluster.cluster_status(TWO).servers.iter().map(|server| server.voter).eq([true; 3]));
+}
+
+#[test]
+fn no_server_can_stop_right_after_another_one_has_failed() {
+    let faults: [fn(&mut Scenario, Pid); 7] = [
+        |cluster, pid| cluster.kill(pid),
+        |cluster, pid| cluster.shutdown(pid),
+        |cluster, pid| cluster.suspend(pid, FOREVER),
+        |cluster, pid| cluster.isolate(pid),
+        |cluster, pid| cluster.server(pid).disk_delay = FOREVER,
+        |cluster, pid| cluster.server(pid).apply_delay = FOREVER,
+        |cluster, pid| {
+            cluster.server(pid).apply_delay = seconds(60);
+            cluster.restart(&[pid]);
+        },
+    ];
+    for (number, fault) in faults.iter().enumerate() {
+        for (asked, victim) in [(ONE, THREE), (TWO, THREE), (TWO, ONE)] {
+            let mut cluster = Scenario::new(3);
+            assert_eq!(cluster.can_stop(asked), Ok(()));
+            fault(&mut cluster, victim);
+            assert!(cluster.can_stop(asked).is_err(), "fault {number} of server {victim}");
+            cluster.run(seconds(5));
+            assert_eq!(cluster.can_stop(asked), Err(CheckError::Unhealthy(vec![victim])));
+        }
+    }
+}
+
+#[test]
+fn a_server_that_is_behind_can_stop_and_is_ready_only_after_it_has_caught_up() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(THREE).apply_delay = seconds(10);
+    let applied = cluster.committed(ONE);
+    cluster.write(ONE, 0..7);
+    assert!(cluster.ready(THREE).is_err());
+    assert_eq!(cluster.cluster_status(TWO).servers[2].lag, Some(cluster.committed(ONE) - applied));
+    assert_eq!(cluster.can_stop(THREE), Ok(()));
+    cluster.server(THREE).apply_delay = millis(1);
+    cluster.run(seconds(60));
+    assert_eq!((cluster.ready(THREE), cluster.can_stop(TWO)), (Ok(()), Ok(())));
+}
+
+#[test]
+fn a_server_that_was_just_cut_off_is_not_ready_even_if_it_reaches_the_old_leader() {
+    for server in [ONE, TWO] {
+        let mut cluster = Scenario::new(5);
+        assert_eq!(cluster.ready(server), Ok(()));
+        cluster.separate(&[ONE, TWO], &[THREE, FOUR, FIVE]);
+        assert!(cluster.ready(server).is_err());
+    }
+}
+
+#[test]
+fn responses_to_an_earlier_inquiry_are_no_evidence() {
+    let mut cluster = Scenario::new(3);
+    cluster.begin_inquiry(ONE, Question::Status);
+    let responses = cluster.capture(THREE, ONE, millis(10));
+    cluster.suspend(THREE, FOREVER);
+    let inquiry = cluster.begin_inquiry(ONE, Question::Status);
+    responses.into_iter().for_each(|bytes| cluster.inject(THREE, ONE, bytes));
+    assert_eq!(cluster.wait_for_answer(ONE, inquiry).status.failure_tolerance, Some(0));
+}
+
+#[test]
+fn responses_from_before_a_pause_of_the_process_are_no_evidence() {
+    let mut cluster = Scenario::new(3);
+    cluster.network.delay = millis(10);
+    let inquiry = cluster.begin_inquiry(TWO, Question::Ready);
+    cluster.run(millis(1));
+    cluster.suspend(TWO, seconds(10));
+    assert!(cluster.wait_for_answer(TWO, inquiry).verdict.is_err());
+}
+
+#[test]
+fn distant_members_under_load_are_healthy_also_through_a_relay() {
+    let mut cluster = Scenario::new(3);
+    cluster.network.delay = millis(50);
+    cluster.separate(&[TWO], &[THREE]);
+    cluster.load(&[ONE], seconds(3));
+    let inquiry = cluster.begin_inquiry(TWO, Question::CanStop);
+    cluster.load(&[ONE], seconds(3));
+    assert_eq!(cluster.wait_for_answer(TWO, inquiry).verdict, Ok(()));
+}
+
+#[test]
+fn a_permanent_learner_is_ready_and_counts_for_no_majority() {
+    let mut cluster = Scenario::new(3);
+    assert_eq!(cluster.try_change(THREE, &with_learner(file([ONE, TWO, THREE]), THREE)), Ok(()));
+    assert_eq!((cluster.ready(THREE), cluster.can_stop(THREE)), (Ok(()), Ok(())));
+    assert_eq!(cluster.can_stop(TWO), Err(CheckError::TooFewVoters));
+    assert_eq!(cluster.cluster_status(THREE).failure_tolerance, Some(0));
+}
+
+#[test]
+fn a_follower_knows_what_the_leader_waits_for_and_is_not_ready_before_its_removal() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    cluster.reconfigure(ONE, [ONE, THREE]);
+    cluster.run(seconds(3));
+    let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
+    assert_eq!(leader.waiting, Some(Waiting::ForQuorum(vec![THREE]).to_string()));
+    assert_eq!(cluster.ready(TWO), Err(CheckError::OtherRole));
+}
+
+#[test]
+fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
+    use Step::{Add, Demote, Promote, Remove, SetUrl};
+    let mut cluster = Scenario::new(3);
+    let (committed, replacement) = (cluster.committed(ONE), || file([ONE, TWO, FOUR]));
+    assert_eq!(
+        cluster.plan(replacement()).unwrap().steps,
+        [Add(FOUR), Promote(FOUR), Remove(THREE)]
+    );
+    let mut moved = with_learner(file([ONE, TWO, THREE]), TWO);
+    moved.get_mut(&TWO).unwrap().url = "far".into();
+    assert_eq!(cluster.plan(moved).unwrap().steps, [SetUrl(TWO, "far".into()), Demote(TWO)]);
+    cluster.kill(THREE);
+    assert_eq!(
+        cluster.plan(replacement()).unwrap().steps,
+        [Remove(THREE), Add(FOUR), Promote(FOUR)]
+    );
+    let blocked = Plan { steps: Vec::new(), waiting: Some(Waiting::ForQuorum(vec![THREE])) };
+    assert_eq!(cluster.plan(file([ONE, THREE])), Ok(blocked));
+    assert_eq!(cluster.plan(file([FOUR])), Err(Refusal::NoMemberStays));
+    assert_eq!(cluster.committed(ONE), committed);
+}
+
+#[test]
+fn another_protocol_version_is_named_until_the_peer_speaks_this_one() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    cluster.run(seconds(1));
+    cluster.inject(THREE, ONE, Bytes::from_static(&[99, 1, 2]));
+    let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
+    let fault = PeerFault::ProtocolVersion { own: PROTOCOL_VERSION, peer: 99 };
+    assert_eq!(leader.faults, [Fault::Peer(THREE, fault)]);
+    cluster.start(THREE);
+    cluster.run(seconds(1));
+    assert_eq!(cluster.faults(ONE), []);
+}
+
+#[test]
+fn a_rejection_expires_and_a_failed_connection_stays_until_the_link_is_up() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    cluster.run(seconds(1));
+    let engine = &mut cluster.server(ONE).process.as_mut().unwrap().parts.engine;
+    engine.handle_incident(Incident::Rejected(Fault::UnlistedKey));
+    for peer in [TWO, THREE] {
+        engine.handle_incident(Incident::ConnectionFailed(peer, PeerFault::Handshake));
+    }
+    let handshake = Fault::Peer(THREE, PeerFault::Handshake);
+    cluster.run(seconds(2));
+    assert_eq!(cluster.faults(ONE), [Fault::UnlistedKey, handshake]);
+    cluster.run(seconds(2));
+    assert_eq!(cluster.faults(ONE), [handshake]);
+    cluster.start(THREE);
+    cluster.run(seconds(1));
+    assert_eq!(cluster.faults(ONE), []);
+}
+
+#[test]
+fn a_survivor_names_the_servers_that_have_lost_their_data() {
+    let mut cluster = Scenario::new(3);
+    for server in [TWO, THREE] {
+        cluster.wipe(server);
+        cluster.start(server);
+    }
+    cluster.run(seconds(5));
+    assert_eq!(cluster.faults(ONE), [TWO, THREE].map(|pid| Fault::Peer(pid, PeerFault::LostData)));
+    assert_eq!(
+        cluster.ready(ONE),
+        Err(CheckError::Problem(Problem::MajorityLost(vec![TWO, THREE])))
+    );
+    assert_eq!(cluster.ready(TWO), Err(CheckError::Problem(Problem::NoLeaderToJoin)));
+    assert_eq!(cluster.cluster_status(TWO).servers.len(), 3);
+}

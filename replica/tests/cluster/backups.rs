@@ -1,0 +1,83 @@
+//! Backups, restores and snapshots on demand.
+
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+use std::{fs, thread};
+
+use raft_replica::{BackupError, Pid, Problem, SnapshotError, backup};
+
+use crate::directories::contents;
+use crate::harness::{Cluster, wait_for_status};
+
+#[test]
+fn a_cluster_continues_from_its_last_directory() {
+    let cluster = Cluster::new(3);
+    assert_eq!(cluster.start_all()[2].propose(vec![7]).unwrap(), 7);
+    let (before, mut file) = (contents(cluster.data(3)), Vec::new());
+    let info = backup::from_directory(&cluster.data(3), &mut file).unwrap();
+    assert_eq!(backup::inspect_directory(&cluster.data(3)).unwrap(), info);
+    assert_eq!(
+        (info.pid, info.members.len(), info.size),
+        (Some(Pid::new(3)), 3, file.len() as u64)
+    );
+    assert!(contents(cluster.data(3)) == before);
+
+    for pid in [1, 2] {
+        fs::remove_dir_all(cluster.data(pid)).unwrap();
+    }
+    fs::create_dir_all(cluster.data(2).join("lost+found")).unwrap();
+    backup::restore(&file[..], &cluster.data(2), &cluster.config, Pid::new(2)).unwrap();
+    let servers = cluster.start_all();
+    wait_for_status(&servers[2], |status| {
+        matches!(status.problem, Some(Problem::ForeignCluster(_)))
+    });
+    assert_eq!(servers[0].propose(vec![1]).unwrap(), 8);
+}
+
+#[test]
+fn a_blocked_backup_delays_neither_commands_nor_snapshots_nor_a_restart() {
+    let (old, new) = (Cluster::new(1), Cluster::new(1));
+    let server = old.start(1).unwrap();
+    server.propose(vec![1]).unwrap();
+    let snapshot = server.snapshot().unwrap();
+    server.propose(vec![2; 2 << 20]).unwrap();
+    thread::scope(|scope| {
+        let ((writer, mut reader), mut first) = (UnixStream::pair().unwrap(), [0]);
+        scope.spawn(|| server.backup(writer).unwrap());
+        reader.read_exact(&mut first).unwrap();
+        server.propose(vec![4]).unwrap();
+        assert!(server.snapshot().unwrap() > snapshot);
+        assert_eq!(server.shutdown().failure, None);
+        assert_eq!(old.start(1).unwrap().read(|sum| sum.0), Ok(7));
+        let info = backup::restore(first.chain(reader), &new.data(1), &new.config, Pid::new(1));
+        assert_eq!(info.unwrap().snapshot, snapshot);
+    });
+    assert_eq!(new.start(1).unwrap().propose(vec![8]).unwrap(), 11);
+    assert_eq!(server.snapshot(), Err(SnapshotError::Stopped));
+    assert!(matches!(server.backup(io::sink()), Err(BackupError::Stopped)));
+}
+
+#[test]
+fn a_failed_backup_or_restore_says_why_and_changes_nothing() {
+    let (cluster, mut file) = (Cluster::new(1), Vec::new());
+    let server = cluster.start(1).unwrap();
+    assert!(matches!(server.backup(&mut [0; 50][..]), Err(BackupError::Write(_))));
+    server.backup(&mut file).unwrap();
+    let (used, missing) = (cluster.data(1), cluster.data(2).join("nested"));
+    let error = |file: &[u8], path, pid| {
+        backup::restore(file, path, &cluster.config, Pid::new(pid)).unwrap_err()
+    };
+    assert!(matches!(error(&file, &used, 1), BackupError::InUse(_)));
+    drop(server);
+    let before = contents(&used);
+    assert!(matches!(error(&file, &used, 1), BackupError::NotEmpty(_)));
+    assert!(matches!(error(&file, &missing, 2), BackupError::NotAVoter(_)));
+    assert!(matches!(error(&file[..file.len() - 1], &missing, 1), BackupError::Damaged(_)));
+    assert!(backup::inspect_directory(&missing).is_err());
+    assert!(contents(&used) == before && !cluster.data(2).exists());
+}
+
+#[test]
+fn a_server_without_a_cluster_takes_no_snapshot() {
+    assert_eq!(Cluster::new(2).start(1).unwrap().snapshot(), Err(SnapshotError::NoState));
+}
