@@ -161,7 +161,9 @@ impl Raft {
         }
         match body {
             Body::RequestVote { kind, last } => self.handle_request_vote(from, term, kind, last),
-            Body::RequestVoteResponse { kind, term, is_granted } if term == self.term() => {
+            Body::RequestVoteResponse { kind, term, last, is_granted }
+                if (term, last) == (self.term(), self.log().last()) =>
+            {
                 if is_granted {
                     self.handle_vote(from, kind);
                 } else {

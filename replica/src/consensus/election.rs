@@ -79,7 +79,7 @@ impl Raft {
         kind: VoteKind,
         last: LogId,
     ) {
-        let response = |is_granted| Body::RequestVoteResponse { kind, term, is_granted };
+        let response = |is_granted| Body::RequestVoteResponse { kind, term, last, is_granted };
         if term < self.term() || (self.hears_leader() && kind != VoteKind::Transfer) {
             return self.node.send(from, response(false));
         }
@@ -92,7 +92,8 @@ impl Raft {
         }
         match self.node.state.vote {
             // The election restriction (Ongaro's thesis, §3.6.1).
-            None if last >= self.log().last() => {
+            _ if last < self.log().last() => self.node.send(from, response(false)),
+            None => {
                 self.become_follower(term);
                 self.node.state.vote = Some(from);
                 self.node.send_after_write(from, response(true));

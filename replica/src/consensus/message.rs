@@ -29,6 +29,8 @@ pub(crate) enum Body {
         kind: VoteKind,
         /// The term of the request.
         term: u64,
+        /// The last entry in the request. A late vote must not count for a candidate that has lost that entry.
+        last: LogId,
         is_granted: bool,
     },
     /// Appends entries after `previous`. Without entries, it probes whether the follower has `previous`.

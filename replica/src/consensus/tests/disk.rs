@@ -50,7 +50,7 @@ impl Disk {
     /// Returns whether the disk has the vote or the entry that a message reports.
     pub(super) fn backs(&self, to: MemberId, message: &Message) -> bool {
         match message.body {
-            Body::RequestVoteResponse { kind, term, is_granted: true }
+            Body::RequestVoteResponse { kind, term, is_granted: true, .. }
                 if kind != VoteKind::PreVote =>
             {
                 self.state.term > term || self.state == HardState { term, vote: Some(to) }

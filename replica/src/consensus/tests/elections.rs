@@ -4,6 +4,7 @@ use super::SECOND;
 use super::cluster::{Cluster, id};
 use crate::consensus::Raft;
 use crate::consensus::message::{Body, VoteKind};
+use crate::id::LogId;
 
 #[test]
 fn a_short_new_log_beats_a_long_old_one() {
@@ -85,6 +86,25 @@ fn a_candidate_that_forgets_entries_does_not_keep_the_votes_for_them() {
     cluster.start(3);
     cluster.elect(3);
     assert!(!cluster.at(3).is_leader());
+}
+
+/// Before a rollback of its disk, the candidate had begun the same term with a longer log.
+#[test]
+fn a_late_vote_for_another_log_does_not_count() {
+    let mut cluster = Cluster::new(3);
+    cluster.isolate(&[3]);
+    cluster.elect(3);
+    let last = cluster.at(3).log().last();
+    let vote = |last| Body::RequestVoteResponse {
+        kind: VoteKind::Transfer,
+        term: 2,
+        last,
+        is_granted: true,
+    };
+    cluster.inject(2, 3, 2, vote(LogId { index: last.index + 1, ..last }));
+    assert!(cluster.at(3).is_candidate());
+    cluster.inject(2, 3, 2, vote(last));
+    assert!(cluster.at(3).is_leader());
 }
 
 #[test]

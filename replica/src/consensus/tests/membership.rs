@@ -131,7 +131,9 @@ fn the_vote_of_an_empty_disk_does_not_count() {
     cluster.isolate(&[3]);
     cluster.elect(3);
     // Server 2 has lost its disk, and answers with a new id.
-    let vote = Body::RequestVoteResponse { kind: VoteKind::Transfer, term: 2, is_granted: true };
+    let last = cluster.at(3).log().last();
+    let vote =
+        Body::RequestVoteResponse { kind: VoteKind::Transfer, term: 2, last, is_granted: true };
     cluster.inject(22, 3, 2, vote.clone());
     assert!(cluster.at(3).is_candidate());
     cluster.inject(2, 3, 2, vote);

@@ -103,7 +103,7 @@ fn random_message(random: &mut Rng, to: &Raft) -> Message {
     let read = ReadId { nonce: 0, number: count };
     let body = match random.u8(..16) {
         0 => Body::RequestVote { kind, last: entry },
-        1 => Body::RequestVoteResponse { kind, term, is_granted: random.bool() },
+        1 => Body::RequestVoteResponse { kind, term, last: entry, is_granted: random.bool() },
         2 => Body::AppendEntriesResponse { received: near(random, index), durable: entry },
         3 => Body::AppendEntriesRejected { attempt: count, hint: entry },
         4 => Body::Heartbeat { round: count, matched: entry, commit },

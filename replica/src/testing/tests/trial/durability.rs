@@ -46,7 +46,7 @@ impl Durability {
         for (_, packet) in packets.iter().filter(|(_, packet)| packet.from.member == raft.id()) {
             let Content::Raft(Message { term, ref body }) = packet.content else { continue };
             match *body {
-                Body::RequestVoteResponse { kind, term, is_granted: true }
+                Body::RequestVoteResponse { kind, term, is_granted: true, .. }
                     if kind != VoteKind::PreVote =>
                 {
                     synced.check_vote(raft, HardState { term, vote: packet.to_member });
