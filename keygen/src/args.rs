@@ -23,7 +23,7 @@ pub struct Keygen {
     #[arg(long, value_name = "FILE", default_value = "./config.json", conflicts_with = "out")]
     pub(crate) config: PathBuf,
 
-    /// The folder for the secret keys of `--all` (`server-1.key` and so on) and `--replace`
+    /// The directory for the secret keys of `--all` (`server-1.key` and so on) and `--replace`
     /// (`server-1.new.key`).
     #[arg(long, value_name = "DIR", default_value = ".", conflicts_with_all = ["out", "retire"])]
     pub(crate) out_dir: PathBuf,

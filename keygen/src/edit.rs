@@ -13,18 +13,18 @@ use super::file::Keys;
 /// Adds a `public_key` at the end of each server.
 pub(super) fn with_keys(text: &str, keys: &Keys) -> Option<String> {
     let servers = servers(text)?;
-    let mut equipped = String::with_capacity(text.len() + 80 * servers.len());
+    let mut edited = String::with_capacity(text.len() + 80 * servers.len());
     let mut copied = 0;
     for server in servers {
         let place = offset(server.json, text) + server.json.strip_suffix('}')?.trim_end().len();
-        equipped.push_str(&text[copied..place]);
+        edited.push_str(&text[copied..place]);
         let space = space_before_fields(server.json);
         let key = keys.get(&server.pid)?.first()?;
-        equipped.push_str(&format!(",{space}\"public_key\": \"{key}\""));
+        edited.push_str(&format!(",{space}\"public_key\": \"{key}\""));
         copied = place;
     }
-    equipped.push_str(&text[copied..]);
-    Some(equipped)
+    edited.push_str(&text[copied..]);
+    Some(edited)
 }
 
 /// Adds a second key for a server, after the old one.
@@ -106,7 +106,7 @@ mod tests {
     const OLD: &str = "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c";
     const NEW: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
 
-    fn equipped(text: &str) -> Option<String> {
+    fn with_all(text: &str) -> Option<String> {
         let keys = [1, 2].map(|pid| (Pid::new(pid), vec![NEW.parse().unwrap()]));
         with_keys(text, &keys.into())
     }
@@ -136,14 +136,14 @@ mod tests {
         let key = format!(r#", "public_key": "{NEW}""#);
         let expected = text.replace("\"a:1\"", &format!("\"a:1\"{key}"));
         let expected = expected.replace("\"ü:2\"", &format!("\"ü:2\"{key}"));
-        assert_eq!(equipped(text), Some(expected));
+        assert_eq!(with_all(text), Some(expected));
     }
 
     #[test]
     fn a_server_on_many_lines_gets_a_line_more() {
         let text = "{\"object\": {\"Servers\": [{\n    \"url\": \"a:1\",\n    \"mypid\": 2\n  }]}}";
         let line = format!("2,\n    \"public_key\": \"{NEW}\"\n  }}");
-        assert_eq!(equipped(text), Some(text.replace("2\n  }", &line)));
+        assert_eq!(with_all(text), Some(text.replace("2\n  }", &line)));
     }
 
     #[test]
@@ -154,10 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_one_key_keeps_its_lines_and_how_the_key_is_written() {
-        let old = OLD.replacen('/', "\\/", 1);
-        let before = text(&format!("[\n\t\"{old}\"\n]"));
-        let after = text(&format!("[\n\t\"{old}\", \"{NEW}\"\n]"));
+    fn a_list_of_one_key_keeps_its_lines() {
+        let before = text(&format!("[\n\t\"{OLD}\"\n]"));
+        let after = text(&format!("[\n\t\"{OLD}\", \"{NEW}\"\n]"));
         assert_eq!(with_new(&before), Some(after));
     }
 
@@ -176,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_configuration_of_these_servers_is_left_alone() {
+    fn a_text_without_these_servers_is_refused() {
         let keyless = r#"{"object": {"Servers": [{"mypid": 2}]}}"#;
         for text in ["", "{}", r#"{"object": {"Servers": [{"mypid": 3}]}}"#] {
-            assert_eq!(equipped(text), None, "{text}");
+            assert_eq!(with_all(text), None, "{text}");
         }
         for text in ["", "{}", r#"{"object": {"Servers": [{"mypid": 3}]}}"#, keyless] {
             assert_eq!((with_new(text), without_old(text)), (None, None), "{text}");

@@ -1,14 +1,14 @@
 //! A configuration file whose keys change.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::fs;
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::{Path, PathBuf};
-use std::process;
+use std::path::Path;
 
-use raft_cluster::{Config, ConfigError, Pid, PublicKey};
-use thiserror::Error;
+use anyhow::{Context, Result, ensure};
+use raft_cluster::{Config, Pid, PublicKey};
+use tempfile::NamedTempFile;
 
 /// The public keys of each server.
 pub(super) type Keys = BTreeMap<Pid, Vec<PublicKey>>;
@@ -20,33 +20,16 @@ pub(super) struct ConfigFile<'a> {
     text: String,
 }
 
-/// Why the keys of a configuration could not be changed.
-#[derive(Debug, Error)]
-pub(super) enum FileError {
-    #[error(transparent)]
-    Wrong(#[from] ConfigError),
-    #[error("cannot read {path}", path = .0.display())]
-    Read(PathBuf, #[source] io::Error),
-    #[error("cannot replace {path}", path = .0.display())]
-    Replace(PathBuf, #[source] io::Error),
-    #[error("{path} was changed in the meantime; try again", path = .0.display())]
-    Changed(PathBuf),
-}
-
 impl<'a> ConfigFile<'a> {
-    pub(super) fn read(path: &'a Path) -> Result<Self, FileError> {
+    pub(super) fn read(path: &'a Path) -> Result<Self> {
         let config = Config::load(path)?;
         let text =
-            fs::read_to_string(path).map_err(|source| FileError::Read(path.to_owned(), source))?;
+            fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
         Ok(Self { path, config, text })
     }
 
-    pub(super) fn path(&self) -> &'a Path {
-        self.path
-    }
-
-    pub(super) fn config(&self) -> &Config {
-        &self.config
+    pub(super) fn pids(&self) -> &[Pid] {
+        self.config.pids()
     }
 
     pub(super) fn text(&self) -> &str {
@@ -54,45 +37,44 @@ impl<'a> ConfigFile<'a> {
     }
 
     pub(super) fn keys(&self) -> Keys {
-        keys_of(&self.config)
+        all_keys(&self.config)
+    }
+
+    /// Returns the one or two keys of a server.
+    pub(super) fn keys_of(&self, pid: Pid) -> Result<&[PublicKey]> {
+        let (path, pids) = (self.path.display(), self.pids());
+        let listed = pids.iter().map(Pid::to_string).collect::<Vec<_>>().join(", ");
+        ensure!(pids.contains(&pid), "server {pid} is not listed in {path}, which lists {listed}");
+        let keys = self.config.public_keys(pid);
+        ensure!(!keys.is_empty(), "{path} has no keys; `keygen --all` gives every server one");
+        Ok(keys)
     }
 
     /// Replaces the file with an edited text, if that is a configuration with these keys.
-    pub(super) fn replace(&self, edited: Option<String>, keys: &Keys) -> Result<(), FileError> {
+    pub(super) fn replace(&self, edited: Option<String>, keys: &Keys) -> Result<()> {
+        let path = self.path.display();
         let edited = edited
-            .filter(|text| text.parse().is_ok_and(|config| keys_of(&config) == *keys))
-            .ok_or_else(|| FileError::Changed(self.path.to_owned()))?;
-        replace(self.path, &edited)
-            .map_err(|source| FileError::Replace(self.path.to_owned(), source))
+            .filter(|text| text.parse().is_ok_and(|config| all_keys(&config) == *keys))
+            .with_context(|| format!("{path} was changed in the meantime; try again"))?;
+        replace(self.path, &edited).with_context(|| format!("cannot replace {path}"))
     }
 }
 
-fn keys_of(config: &Config) -> Keys {
+fn all_keys(config: &Config) -> Keys {
     config.pids().iter().map(|&pid| (pid, config.public_keys(pid).to_vec())).collect()
 }
 
-/// Replaces the file atomically, so that a reader never sees an incomplete one.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    // If the path is a link, this replaces its target.
+/// Replaces a file atomically, and keeps its owner, group and permissions. Follows links.
+fn replace(path: &Path, text: &str) -> Result<()> {
     let path = fs::canonicalize(path)?;
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}.new", process::id()));
-    let new = PathBuf::from(name);
-    let result = write(&new, text, &path).and_then(|()| fs::rename(&new, &path));
-    if result.is_err() {
-        let _ = fs::remove_file(&new);
+    let (name, directory) = path.file_name().zip(path.parent()).context("it is not a file")?;
+    let (mut file, temporary) = NamedTempFile::with_prefix_in(name, directory)?.into_parts();
+    let (old, new) = (fs::metadata(&path)?, file.metadata()?);
+    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
     }
-    result
-}
-
-/// Writes the text to a new file with the owner, the group and the permissions of another one.
-fn write(new: &Path, text: &str, like: &Path) -> io::Result<()> {
-    let mut file: File = OpenOptions::new().write(true).create_new(true).open(new)?;
-    let (like, own) = (fs::metadata(like)?, file.metadata()?);
-    if (like.uid(), like.gid()) != (own.uid(), own.gid()) {
-        fchown(&file, Some(like.uid()), Some(like.gid()))?;
-    }
-    file.set_permissions(like.permissions())?;
+    file.set_permissions(old.permissions())?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()
+    file.sync_all()?;
+    Ok(temporary.persist(&path)?)
 }

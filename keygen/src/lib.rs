@@ -1,26 +1,27 @@
 //! The command `keygen` of `node` and `raftctl`: generates keys for one server or for a whole configuration.
 //!
+//! A key is rotated in two steps. Between them, all servers get the configuration with both keys.
+//!
 //! ```text
-//!  keygen ──────┬── file: reads and replaces the configuration
-//!   └─ rotation ┴── edit: changes the keys in its text
+//!            --replace                    --retire
+//!  "OLD"  ──────────────►  ["OLD", "NEW"]  ───────►  "NEW"
 //! ```
 
 mod args;
 mod edit;
 mod file;
-mod rotation;
 
-use std::error::Error;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use raft_cluster::{KeyFileError, Pid, SecretKey};
+use anyhow::{Result, bail, ensure};
+use raft_cluster::{KeyFileError, Pid, PublicKey, SecretKey};
 use thiserror::Error;
 
 pub use self::args::Keygen;
 use self::args::Task;
-use self::file::{ConfigFile, Keys};
+use self::file::ConfigFile;
 
 /// The step of a key rotation that comes next. Each program tells its user how to take it.
 #[derive(Debug)]
@@ -49,86 +50,97 @@ pub struct OutputError(io::Error);
 ///
 /// If a file cannot be read or written, or if the keys in the configuration do not allow the command. No new key stays
 /// behind, unless the configuration lists it.
-pub fn run(
-    keygen: &Keygen,
-    advice: fn(NextStep) -> String,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
     let Keygen { config, out_dir, .. } = keygen;
-    let next = |step| format!("{}\nnext: {}\n", config.display(), advice(step));
-    let mut untold = Saved::default();
-    let made = match keygen.task() {
-        Task::One(path) => {
-            let key = SecretKey::generate()?;
-            untold.save(&key, path.to_owned())?;
-            format!("{}\n", key.public_key())
-        }
-        Task::All => equip(config, out_dir)?,
+    let next = |step| format!("{}\nnext: {}", config.display(), advice(step));
+    let mut unlisted = NewKeys::default();
+    let output = match keygen.task() {
+        Task::One(path) => unlisted.generate(path.to_owned())?.to_string(),
+        Task::All => generate_all(config, out_dir)?,
         Task::Replace(pid) => {
-            let new = rotation::replace(config, out_dir, pid)?;
-            let step = NextStep::Switch { pid, new: new.clone(), old: file_of(out_dir, pid) };
+            let new = out_dir.join(format!("server-{pid}.new.key"));
+            add_second_key(config, pid, &new)?;
+            let step = NextStep::Switch { pid, new: new.clone(), old: key_path(out_dir, pid) };
             format!("{}\n{}", new.display(), next(step))
         }
         Task::Retire(pid) => {
-            rotation::retire(config, pid)?;
+            retire_old_key(config, pid)?;
             next(NextStep::Revoke)
         }
     };
-    io::stdout().write_all(made.as_bytes()).map_err(OutputError)?;
-    untold.keep();
+    io::stdout().write_all(format!("{output}\n").as_bytes()).map_err(OutputError)?;
+    unlisted.keep();
     Ok(())
 }
 
-/// Loads the secret key of a server from a file, or from a folder with the keys of all servers.
+/// Loads the secret key of a server from a file, or from a directory with the keys of all servers.
 ///
 /// # Errors
 ///
 /// If the file is unreadable, or has no key.
 pub fn load(path: &Path, pid: Pid) -> Result<SecretKey, KeyFileError> {
     match path.is_dir() {
-        true => SecretKey::load(file_of(path, pid)),
+        true => SecretKey::load(key_path(path, pid)),
         false => SecretKey::load(path),
     }
 }
 
-fn file_of(folder: &Path, pid: Pid) -> PathBuf {
-    folder.join(format!("server-{pid}.key"))
+fn key_path(directory: &Path, pid: Pid) -> PathBuf {
+    directory.join(format!("server-{pid}.key"))
 }
 
-/// `--all` needs a configuration without keys.
-#[derive(Debug, Error)]
-#[error("{path} has keys already; to give it new ones, take them out first", path = .0.display())]
-struct HasKeys(PathBuf);
-
-/// Generates a key for every server of a configuration. After an error, this removes the files that it has
-/// written.
-fn equip(path: &Path, folder: &Path) -> Result<String, Box<dyn Error + Send + Sync>> {
-    let file = ConfigFile::read(path)?;
-    if file.keys().values().any(|keys| !keys.is_empty()) {
-        return Err(HasKeys(path.to_owned()).into());
-    }
-    let mut saved = Saved::default();
-    let mut keys = Keys::new();
-    for &pid in file.config().pids() {
-        let key = SecretKey::generate()?;
-        saved.save(&key, file_of(folder, pid))?;
-        keys.insert(pid, vec![key.public_key()]);
+/// Generates a key for every server. Returns the paths of the written files, one per line.
+fn generate_all(config: &Path, directory: &Path) -> Result<String> {
+    let (file, name) = (ConfigFile::read(config)?, config.display());
+    let mut keys = file.keys();
+    ensure!(keys.values().all(Vec::is_empty), "{name} has keys already; remove them first");
+    let mut new_keys = NewKeys::default();
+    for &pid in file.pids() {
+        keys.insert(pid, vec![new_keys.generate(key_path(directory, pid))?]);
     }
     file.replace(edit::with_keys(file.text(), &keys), &keys)?;
+    let lines = new_keys.keep().into_iter().map(|path| format!("{}\n", path.display()));
+    Ok(lines.chain([name.to_string()]).collect())
+}
 
-    let lines = saved.keep().into_iter().map(|file| format!("{}\n", file.display()));
-    Ok(lines.chain([format!("{}\n", path.display())]).collect())
+fn add_second_key(config: &Path, pid: Pid, key_file: &Path) -> Result<()> {
+    let file = ConfigFile::read(config)?;
+    let &[old] = file.keys_of(pid)? else {
+        bail!(
+            "server {pid} has an old and a new key in {} already; once it uses the new key, run \
+             `keygen --pid {pid} --retire`",
+            config.display()
+        );
+    };
+    let mut new_keys = NewKeys::default();
+    let new = new_keys.generate(key_file.to_owned())?;
+    let mut keys = file.keys();
+    keys.insert(pid, vec![old, new]);
+    file.replace(edit::with_new_key(file.text(), pid, &new), &keys)?;
+    new_keys.keep();
+    Ok(())
+}
+
+fn retire_old_key(config: &Path, pid: Pid) -> Result<()> {
+    let file = ConfigFile::read(config)?;
+    let &[_, new] = file.keys_of(pid)? else {
+        bail!("server {pid} has one key in {}, and no old key to retire", config.display());
+    };
+    let mut keys = file.keys();
+    keys.insert(pid, vec![new]);
+    file.replace(edit::without_old_key(file.text(), pid), &keys)
 }
 
 /// Files with new secret keys. Dropping this removes them, unless [`keep`](Self::keep) was called.
 #[derive(Default)]
-struct Saved(Vec<PathBuf>);
+struct NewKeys(Vec<PathBuf>);
 
-impl Saved {
-    /// Writes the key to a new file.
-    fn save(&mut self, key: &SecretKey, file: PathBuf) -> Result<(), KeyFileError> {
+impl NewKeys {
+    fn generate(&mut self, file: PathBuf) -> Result<PublicKey> {
+        let key = SecretKey::generate()?;
         key.save(&file)?;
         self.0.push(file);
-        Ok(())
+        Ok(key.public_key())
     }
 
     fn keep(mut self) -> Vec<PathBuf> {
@@ -136,7 +148,7 @@ impl Saved {
     }
 }
 
-impl Drop for Saved {
+impl Drop for NewKeys {
     fn drop(&mut self) {
         for file in &self.0 {
             // The error that led here matters more to the user.

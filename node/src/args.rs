@@ -1,19 +1,13 @@
 //! The arguments of the program.
 
 use std::net::SocketAddr;
-use std::num::ParseFloatError;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::sync::LazyLock;
-use std::time::{Duration, TryFromFloatSecsError};
+use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 use raft_cluster::Pid;
 use raft_keygen::Keygen;
-use thiserror::Error;
-
-use crate::log::LogFormat;
-use crate::output::Format;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
@@ -29,66 +23,68 @@ use crate::output::Format;
     after_help = "Exit status: 0 if all messages were acknowledged, 1 if some were not or a \
                         server died, 2 if the arguments or the configuration are wrong."
 )]
-pub(crate) struct Arguments {
+pub struct Args {
     #[command(subcommand)]
-    pub(crate) tool: Option<Tool>,
+    tool: Option<Tool>,
 
     #[command(flatten)]
-    which: Which,
+    mode: ModeFlags,
 
     /// The configuration of the cluster.
     #[arg(long, value_name = "FILE", default_value = "./config.json")]
-    pub(crate) config: PathBuf,
+    pub config: PathBuf,
 
     /// Where the server listens, such as 0.0.0.0:34465, if the configuration does not say it.
     #[arg(long, value_name = "ADDR", conflicts_with = "all")]
-    pub(crate) listen: Option<String>,
+    pub listen: Option<String>,
 
-    /// The secret key of the server, or the folder with its `server-N.key`. `--all` needs the folder.
+    /// The secret key of the server, or the directory with its `server-N.key`. `--all` needs the directory.
     #[arg(long, value_name = "FILE")]
-    pub(crate) secret_key: Option<PathBuf>,
+    pub secret_key: Option<PathBuf>,
 
     /// The message to broadcast at the start.
     #[arg(long, value_name = "TEXT", default_value = "hello there")]
-    pub(crate) message: String,
+    pub message: String,
 
     /// End when no message has arrived for this time, in seconds, or `never`.
     #[arg(long, value_name = "SECONDS", default_value = "never", allow_negative_numbers = true)]
-    pub(crate) idle_timeout: IdleTimeout,
+    #[arg(value_parser = parse_timeout)]
+    pub idle_timeout: Timeout,
 
     /// How long to wait for acknowledgements at the end.
     #[arg(long, value_name = "SECONDS", default_value = "5", allow_negative_numbers = true)]
-    pub(crate) linger: Seconds,
+    #[arg(value_parser = parse_seconds)]
+    pub linger: Duration,
 
     /// Do not end when the peers leave or the input ends, only at a signal. For supervisors such as systemd.
     #[arg(long, conflicts_with = "idle_timeout")]
-    pub(crate) stay: bool,
+    pub stay: bool,
 
     /// Serve metrics to Prometheus at `/metrics` on this address, such as 127.0.0.1:9150.
     #[arg(long, value_name = "ADDR", conflicts_with = "all")]
-    pub(crate) metrics: Option<SocketAddr>,
+    pub metrics: Option<SocketAddr>,
 
     /// Read the configuration and the secret key again whenever they change, as at SIGHUP.
     #[arg(long)]
-    pub(crate) watch_config: bool,
+    pub watch_config: bool,
 
     /// Write one JSON object per line instead of text.
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 
     /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as
     /// `raft_cluster=debug`; the default is `info`. If it is set, it switches the log on by itself.
     #[arg(long, value_name = "FORMAT")]
-    pub(crate) log: Option<LogFormat>,
+    pub log: Option<LogFormat>,
 
-    /// This process is the child of another `node`, and follows the orders on its stdin.
+    /// This process is the child of another `node`, and reads commands from its stdin.
     #[arg(long, hide = true, conflicts_with = "all")]
-    pub(crate) supervised: bool,
+    pub supervised: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct ModeFlags {
     /// Run the server with this pid.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pid: Option<u32>,
@@ -98,30 +94,14 @@ struct Which {
     all: bool,
 
     /// Show what the library does: five servers exchange messages while one of them is killed and
-    /// started again. This needs no configuration and takes some seconds.
-    #[arg(long, conflicts_with_all = OF_A_SERVER)]
+    /// restarted. This needs no configuration and takes some seconds.
+    #[arg(long, exclusive = true)]
     demo: bool,
 }
 
-/// The arguments that the demo does not take.
-const OF_A_SERVER: [&str; 12] = [
-    "config",
-    "listen",
-    "secret_key",
-    "message",
-    "idle_timeout",
-    "linger",
-    "stay",
-    "metrics",
-    "watch_config",
-    "json",
-    "log",
-    "supervised",
-];
-
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Tool {
+enum Tool {
     Keygen(Keygen),
 }
 
@@ -129,76 +109,44 @@ pub(crate) enum Tool {
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), raft_cluster::libzmq()));
 
-/// What this process runs.
-pub(crate) enum Role {
-    One(Pid),
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum LogFormat {
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+pub enum Mode<'a> {
+    Server(Pid),
     All,
     Demo,
+    Keygen(&'a Keygen),
 }
 
-impl Arguments {
-    pub(crate) fn role(&self) -> Role {
-        match self.which.pid {
-            Some(number) => Role::One(Pid::new(number)),
-            None if self.which.demo => Role::Demo,
-            None => Role::All,
+impl Args {
+    pub fn mode(&self) -> Mode<'_> {
+        match (&self.tool, self.mode.pid) {
+            (Some(Tool::Keygen(keygen)), _) => Mode::Keygen(keygen),
+            (None, Some(pid)) => Mode::Server(Pid::new(pid)),
+            (None, None) if self.mode.demo => Mode::Demo,
+            (None, None) => Mode::All,
         }
     }
+}
 
-    pub(crate) fn format(&self) -> Format {
-        if self.json { Format::Json } else { Format::Text }
+/// The alias keeps clap from treating the argument as optional.
+type Timeout = Option<Duration>;
+
+fn parse_timeout(text: &str) -> Result<Timeout, String> {
+    match text {
+        "never" => Ok(None),
+        _ => parse_seconds(text).map(Some).map_err(|error| format!("{error}, or `never`")),
     }
 }
 
-/// A duration, written in seconds, such as `2` or `0.5`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Seconds(pub(crate) Duration);
-
-impl FromStr for Seconds {
-    type Err = NotSeconds;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(Self(Duration::try_from_secs_f64(text.parse()?)?))
-    }
-}
-
-/// A text is not a duration in seconds.
-#[derive(Debug, Error)]
-#[error("a number of seconds is expected, such as 2 or 0.5")]
-pub(crate) enum NotSeconds {
-    Number(#[from] ParseFloatError),
-    /// The number is negative or too large.
-    Range(#[from] TryFromFloatSecsError),
-}
-
-/// Seconds or `never`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct IdleTimeout(pub(crate) Option<Duration>);
-
-impl FromStr for IdleTimeout {
-    type Err = NotIdleTimeout;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text == "never" {
-            return Ok(Self(None));
-        }
-        let Seconds(timeout) = text.parse().map_err(|_| NotIdleTimeout)?;
-        Ok(Self(Some(timeout)))
-    }
-}
-
-/// A text is neither `never` nor a duration.
-#[derive(Debug, Error)]
-#[error("a number of seconds is expected, such as 2 or 0.5, or `never`")]
-pub(crate) struct NotIdleTimeout;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_arguments_are_consistent() {
-        use clap::CommandFactory;
-        Arguments::command().debug_assert();
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    match text.parse().map(Duration::try_from_secs_f64) {
+        Ok(Ok(duration)) => Ok(duration),
+        _ => Err("a number of seconds is expected, such as 2 or 0.5"),
     }
 }

@@ -1,65 +1,58 @@
-//! Signals: the first SIGINT or SIGTERM has the program leave, and the second one ends it at once. SIGHUP has
-//! it read its files again.
+//! SIGINT and SIGTERM shut the program down. SIGHUP reloads its files.
 
-use std::convert::Infallible;
-use std::io;
-use std::process;
-use std::thread;
 use std::time::Duration;
+use std::{io, process, thread};
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::complain;
+use crate::console::{Exit, warn};
 
-/// The exit status that a shell reports for a program that Ctrl-C has ended.
-pub(crate) const INTERRUPTED: i32 = 130;
+const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait for stderr to take a message.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The channels for the orders to a process. Each has room for one order: a second one would say the same.
+/// A request that any thread can make without blocking. One thread waits for it.
 #[derive(Clone)]
-pub(crate) struct Orders {
-    pub(crate) leave: Sender<()>,
-    pub(crate) reread: Sender<()>,
+pub struct Trigger(Sender<()>, Receiver<()>);
+
+impl Trigger {
+    pub fn new() -> Self {
+        let (sender, receiver) = bounded(1);
+        Self(sender, receiver)
+    }
+
+    pub fn fire(&self) {
+        // If the channel is full, the same request is already pending.
+        let _ = self.0.try_send(());
+    }
+
+    pub fn fired(&self) -> &Receiver<()> {
+        &self.1
+    }
 }
 
-/// Starts the thread that turns signals into orders.
+/// Starts the thread that handles signals.
 ///
-/// This thread itself ends the program at the second interrupt, since the main thread may be blocked while it
-/// writes to a pipe that nobody reads.
-pub(crate) fn watch(orders: Orders) -> io::Result<()> {
+/// The thread itself exits at the second interrupt, since the main thread may block on a full pipe.
+pub fn watch(shutdown: Trigger, reload: Trigger) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
-    let watch = move || {
-        let mut interrupted = false;
-        for signal in signals.forever() {
-            match signal {
-                SIGHUP if interrupted => {}
-                SIGHUP => drop(orders.reread.try_send(())),
-                _ if interrupted => process::exit(INTERRUPTED),
-                _ => {
-                    interrupted = true;
-                    announce();
-                    let _ = orders.leave.try_send(());
-                }
-            }
-        }
-    };
-    thread::Builder::new().name("signals".into()).spawn(watch)?;
+    thread::Builder::new().name("signals".into()).spawn(move || {
+        signals.forever().take_while(|&signal| signal == SIGHUP).for_each(|_| reload.fire());
+        announce_shutdown();
+        shutdown.fire();
+        signals.forever().find(|&signal| signal != SIGHUP);
+        process::exit(Exit::Interrupted as i32)
+    })?;
     Ok(())
 }
 
-/// Says that the program is leaving. If stderr is blocked, this gives up, so that a second interrupt is still
-/// handled.
-fn announce() {
-    let (written, is_written) = bounded::<Infallible>(0);
-    let thread = thread::Builder::new().name("announcement".into()).spawn(move || {
-        let _written = written;
-        complain("leaving; interrupt again to end at once");
+/// Writes in a thread of its own, so that a blocked stderr cannot prevent the shutdown.
+fn announce_shutdown() {
+    let (done, is_done) = bounded(1);
+    // The shutdown goes on, whether or not the message is written.
+    let _ = thread::Builder::new().spawn(move || {
+        warn("leaving; interrupt again to end at once");
+        done.send(())
     });
-    if thread.is_ok() {
-        let _ = is_written.recv_timeout(WRITE_TIMEOUT);
-    }
+    let _ = is_done.recv_timeout(STDERR_TIMEOUT);
 }

@@ -57,7 +57,7 @@ fn run(args: &Args) -> Result<ExitCode> {
             return Err(wrong_use("this command has no output in JSON").into());
         }
         Command::Keygen(keygen) => {
-            raft_keygen::run(keygen, key_advice).map_err(|error| anyhow!(error))?;
+            raft_keygen::run(keygen, key_advice)?;
             return Ok(ExitCode::SUCCESS);
         }
         Command::Completions { shell } => {

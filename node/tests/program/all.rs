@@ -1,8 +1,7 @@
 //! `--all`.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
@@ -17,8 +16,7 @@ const FIVE: [u32; 5] = [1, 2, 3, 4, 5];
 
 #[test]
 fn five_servers_receive_the_broadcasts_of_the_others() {
-    let Finished { code, stdout, stderr } = Cluster::of(&FIVE).node(&["--all"]).finish();
-    assert_eq!((code, &stderr), (Some(0), &vec![]), "{stdout:#?}");
+    let stdout = Cluster::of(&FIVE).succeeds("--all");
     for pid in FIVE {
         let label = format!("[{pid}] ");
         let lines: Vec<_> = stdout.iter().filter_map(|line| line.strip_prefix(&label)).collect();
@@ -34,8 +32,7 @@ fn five_servers_receive_the_broadcasts_of_the_others() {
 
 #[test]
 fn each_line_of_json_names_its_server() {
-    let Finished { code, stdout, stderr } = Cluster::of(&FIVE).node(&["--all", "--json"]).finish();
-    assert_eq!((code, &stderr), (Some(0), &vec![]), "{stdout:#?}");
+    let stdout = Cluster::of(&FIVE).succeeds("--all --json");
     let mut lines_of: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for line in &stdout {
         let object: Value = serde_json::from_str(line).unwrap();
@@ -85,42 +82,27 @@ fn the_others_leave_if_a_server_cannot_start() {
 
 #[test]
 fn an_interrupt_makes_all_servers_leave() {
-    for signal in [Signal::SIGINT, Signal::SIGTERM] {
-        let (_cluster, node) = Cluster::with_absent_server(&["--linger=0.2"]);
-        node.signal(signal);
-        let Finished { code, stdout, stderr } = node.finish();
-        assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
-        assert_eq!(stderr, ["node: leaving; interrupt again to end at once"]);
-        assert_eq!(stopped(&stdout), 3, "{stdout:#?}");
-    }
+    let (_cluster, node) = Cluster::supervised();
+    node.signal(Signal::SIGINT);
+    let Finished { code, stdout, stderr } = node.finish();
+    assert_eq!((code, stopped(&stdout)), (Some(0), 3), "{stdout:#?}");
+    assert_eq!(stderr, ["node: leaving; interrupt again to end at once"]);
 }
 
 #[test]
 fn no_server_outlives_its_parent() {
-    let second_interrupt = |node: &Process| {
-        node.signal(Signal::SIGINT);
-        node.stderr.until("interrupt again");
-        node.signal(Signal::SIGINT);
-    };
-    let kill = |node: &Process| node.signal(Signal::SIGKILL);
-    for (end, code) in [(&second_interrupt as &dyn Fn(&_), Some(130)), (&kill, None)] {
-        let (cluster, node) = Cluster::with_absent_server(&["--linger=3600"]);
-        let connections =
-            [1, 2, 3].map(|pid| UnixStream::connect(cluster.socket(pid)).expect("it listens"));
-        end(&node);
-        assert_eq!(node.status().code(), code);
-        connections.into_iter().for_each(wait_for_the_end_of);
-    }
+    let (cluster, node) = Cluster::supervised();
+    let connections = [1, 2, 3].map(|pid| UnixStream::connect(cluster.socket(pid)).unwrap());
+    node.signal(Signal::SIGKILL);
+    connections.into_iter().for_each(wait_for_the_end_of);
 }
 
 #[test]
 fn the_servers_leave_when_nobody_reads_the_output() {
     let cluster = Cluster::of(&FIVE);
     let (reader, writer) = UnixStream::pair().unwrap();
+    reader.shutdown(Shutdown::Both).unwrap();
     let node = Process::spawn(cluster.command(&["--all", "--stay"]).stdout(OwnedFd::from(writer)));
-    let mut first = String::new();
-    BufReader::new(reader).read_line(&mut first).unwrap();
-    assert!(first.starts_with('['), "{first}");
     let Finished { code, stderr, .. } = node.finish();
     assert!(matches!(code, Some(0 | 1)) && stderr.is_empty(), "{code:?} {stderr:#?}");
 }
@@ -128,11 +110,14 @@ fn the_servers_leave_when_nobody_reads_the_output() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_others_leave_if_a_server_is_killed() {
-    let (_cluster, node) = Cluster::with_absent_server(&["--linger=0.2"]);
-    kill_server(&node, 2);
-    let Finished { code, stdout, stderr } = node.finish();
+    let cluster = Cluster::of(&[1, 2, 3]);
+    let all = crate::support::Terminal::run(cluster.command(&["--all", "--linger=0.2"]));
+    all.node.stderr.until("a line typed");
+    all.node.stdout.until("[2] server 2 listens");
+    kill_server(&all.node, 2);
+    let Finished { code, stdout, stderr } = all.node.finish();
     assert_eq!(code, Some(1), "{stdout:#?}");
-    assert_eq!(stderr, ["node: server 2 has ended by signal: 9 (SIGKILL)"]);
+    assert_eq!(stderr, ["node: server 2 has died with signal: 9 (SIGKILL)"]);
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
 }
 

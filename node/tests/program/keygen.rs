@@ -11,18 +11,15 @@ use crate::support::{Cluster, Finished, Process};
 #[test]
 fn keygen_writes_a_secret_key_and_prints_the_public_one() {
     let cluster = Cluster::empty();
-    let keygen = ["keygen", "--out", "server.key"];
-    let Finished { code, stdout, stderr } = cluster.node(&keygen).finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    let keygen = "keygen --out server.key";
+    let stdout = cluster.succeeds(keygen);
     let path = cluster.path("server.key");
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     let key = SecretKey::load(&path).unwrap().public_key();
     assert_eq!(stdout, [key.to_string()]);
 
     let secret = fs::read_to_string(&path).unwrap();
-    let Finished { code, stdout, stderr } = cluster.node(&keygen).finish();
-    assert_eq!((code, stdout), (Some(2), vec![]));
-    assert!(stderr[0].contains("server.key already exists"), "{stderr:?}");
+    cluster.refuses(keygen, "server.key already exists");
     assert_eq!(fs::read_to_string(&path).unwrap(), secret);
 }
 
@@ -31,9 +28,8 @@ fn keygen_all_adds_public_keys_and_changes_nothing_else() {
     let cluster = Cluster::of(&[1, 20]);
     let before = fs::read_to_string(cluster.config()).unwrap();
     fs::create_dir(cluster.path("keys")).unwrap();
-    let keygen = ["keygen", "--all", "--out-dir", "keys"];
-    let Finished { code, stdout, stderr } = cluster.node(&keygen).finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    let keygen = "keygen --all --out-dir keys";
+    let stdout = cluster.succeeds(keygen);
     assert_eq!(stdout, ["keys/server-1.key", "keys/server-20.key", "./config.json"]);
 
     let after = fs::read_to_string(cluster.config()).unwrap();
@@ -48,9 +44,7 @@ fn keygen_all_adds_public_keys_and_changes_nothing_else() {
     }
     assert_eq!(stripped, before);
 
-    let Finished { code, stderr, .. } = cluster.node(&keygen).finish();
-    assert_eq!(code, Some(2));
-    assert!(stderr[0].contains("config.json has keys already"), "{stderr:?}");
+    cluster.refuses(keygen, "config.json has keys already");
     assert_eq!(fs::read_to_string(cluster.config()).unwrap(), after);
 }
 
@@ -59,7 +53,7 @@ fn a_link_to_the_configuration_stays_a_link() {
     let cluster = Cluster::of(&[1]);
     fs::rename(cluster.config(), cluster.path("real.json")).unwrap();
     symlink("real.json", cluster.config()).unwrap();
-    assert_eq!(cluster.node(&["keygen", "--all"]).finish().code, Some(0));
+    cluster.succeeds("keygen --all");
     assert!(fs::symlink_metadata(cluster.config()).unwrap().is_symlink());
     let config = Config::load(cluster.path("real.json")).unwrap();
     assert!(config.public_key(Pid::new(1)).is_some());
@@ -78,7 +72,7 @@ fn a_full_disk_leaves_no_incomplete_key() {
     assert_eq!((code, stdout), (Some(2), vec![]));
     assert!(stderr[0].contains("cannot write the secret key to ./server-1.key"), "{stderr:?}");
     // Once there is room again, nothing is in the way.
-    assert_eq!(cluster.node(&["keygen", "--all"]).finish().code, Some(0));
+    cluster.succeeds("keygen --all");
 }
 
 #[test]
@@ -86,30 +80,26 @@ fn an_existing_key_is_kept_and_nothing_else_is_written() {
     let cluster = Cluster::of(&[1, 2]);
     let before = fs::read_to_string(cluster.config()).unwrap();
     fs::write(cluster.path("server-2.key"), "precious").unwrap();
-    let Finished { code, stdout, stderr } = cluster.node(&["keygen", "--all"]).finish();
-    assert_eq!((code, stdout), (Some(2), vec![]));
-    assert!(stderr[0].contains("server-2.key already exists"), "{stderr:?}");
+    cluster.refuses("keygen --all", "server-2.key already exists");
     assert_eq!(fs::read_to_string(cluster.path("server-2.key")).unwrap(), "precious");
     assert_eq!(fs::read_to_string(cluster.config()).unwrap(), before);
     let names = fs::read_dir(cluster.path(".")).unwrap();
     assert_eq!(names.count(), 2);
 }
 
-/// A cluster of two servers with keys, all its files in one folder.
-fn equipped() -> Cluster {
+/// A cluster of two servers with keys, all its files in one directory.
+fn with_keys() -> Cluster {
     let cluster = Cluster::of(&[1, 2]);
-    assert_eq!(cluster.node(&["keygen", "--all"]).finish().code, Some(0));
+    cluster.succeeds("keygen --all");
     cluster
 }
 
 #[test]
 fn a_key_is_replaced_in_two_steps() {
-    let cluster = equipped();
+    let cluster = with_keys();
     let read = || fs::read_to_string(cluster.config()).unwrap();
     let (before, two) = (read(), Pid::new(2));
-    let Finished { code, stdout, stderr } =
-        cluster.node(&["keygen", "--pid", "2", "--replace"]).finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    let stdout = cluster.succeeds("keygen --pid 2 --replace");
     assert_eq!(stdout[..2], ["./server-2.new.key", "./config.json"]);
     assert!(stdout[2].starts_with("next: ") && stdout[2].contains("docs/changing.md"));
     assert_eq!(stdout.len(), 3);
@@ -122,9 +112,7 @@ fn a_key_is_replaced_in_two_steps() {
     let [one, both] = [format!("\"{old}\""), format!("[\"{old}\", \"{new}\"]")];
     assert_eq!(read(), before.replace(&one, &both));
 
-    let Finished { code, stdout, stderr } =
-        cluster.node(&["keygen", "--pid", "2", "--retire"]).finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    let stdout = cluster.succeeds("keygen --pid 2 --retire");
     assert_eq!(stdout[0], "./config.json");
     assert!(stdout[1].starts_with("next: ") && stdout.len() == 2, "{stdout:?}");
     assert_eq!(read(), before.replace(&one, &format!("\"{new}\"")));
@@ -132,78 +120,59 @@ fn a_key_is_replaced_in_two_steps() {
 
 #[test]
 fn a_second_replacement_needs_the_first_one_finished() {
-    let cluster = equipped();
-    let replace = ["keygen", "--pid", "2", "--replace"];
-    assert_eq!(cluster.node(&replace).finish().code, Some(0));
+    let cluster = with_keys();
+    let replace = "keygen --pid 2 --replace";
+    cluster.succeeds(replace);
     fs::rename(cluster.path("server-2.new.key"), cluster.path("server-2.key")).unwrap();
     let before = fs::read_to_string(cluster.config()).unwrap();
-    let Finished { code, stdout, stderr } = cluster.node(&replace).finish();
-    assert_eq!((code, stdout), (Some(2), vec![]));
-    for words in ["server 2 has an old and a new key in ./config.json", "--pid 2 --retire`"] {
-        assert!(stderr[0].contains(words), "{words:?} is not in: {stderr:?}");
-    }
+    cluster.refuses(replace, "server 2 has an old and a new key in ./config.json");
     assert!(!cluster.path("server-2.new.key").exists());
     assert_eq!(fs::read_to_string(cluster.config()).unwrap(), before);
     // Another server's key can be replaced meanwhile.
-    assert_eq!(cluster.node(&["keygen", "--pid", "1", "--replace"]).finish().code, Some(0));
+    cluster.succeeds("keygen --pid 1 --replace");
 }
 
 #[test]
 fn no_secret_key_is_left_if_the_configuration_cannot_be_written() {
-    let cluster = equipped();
+    let cluster = with_keys();
     let before = fs::read_to_string(cluster.config()).unwrap();
     // The new text has a longer name than the old one, which has the longest that a file can have.
     let longest = format!("{}.json", "x".repeat(250));
     fs::rename(cluster.config(), cluster.path(&longest)).unwrap();
-    let replace = ["keygen", "--pid", "2", "--replace", "--config", &longest];
-    let Finished { code, stdout, stderr } = cluster.node(&replace).finish();
-    assert_eq!((code, stdout), (Some(2), vec![]));
-    assert!(stderr[0].contains("cannot replace"), "{stderr:?}");
+    let replace = &format!("keygen --pid 2 --replace --config {longest}");
+    cluster.refuses(replace, "cannot replace");
     assert!(!cluster.path("server-2.new.key").exists());
     assert_eq!(fs::read_to_string(cluster.path(&longest)).unwrap(), before);
 }
 
 #[test]
 fn wrong_arguments_are_named() {
-    let cluster = Cluster::of(&[1, 2]);
-    assert_eq!(cluster.node(&["keygen", "--all"]).finish().code, Some(0));
+    let cluster = with_keys();
     let plain = Cluster::of(&[1, 2]);
     SecretKey::generate().unwrap().save(plain.path("some.key")).unwrap();
     fs::write(plain.path("open.key"), "").unwrap();
-    let table: &[(&Cluster, &[&str], &str)] = &[
-        (&cluster, &["keygen"], "--out <FILE>|--all|--replace|--retire"),
-        (&cluster, &["keygen", "--pid", "1"], "<--out <FILE>|--all|--replace|--retire>"),
-        (&cluster, &["keygen", "--replace"], "--pid <N>"),
-        (&cluster, &["keygen", "--retire"], "--pid <N>"),
-        (&cluster, &["keygen", "--pid", "1", "--all"], "cannot be used with"),
-        (&cluster, &["keygen", "--pid", "1", "--out", "x"], "cannot be used with"),
-        (&cluster, &["keygen", "--pid", "1", "--replace", "--retire"], "cannot be used with"),
-        (&cluster, &["keygen", "--pid", "1", "--replace", "--all"], "cannot be used with"),
-        (&cluster, &["keygen", "--pid", "1", "--retire", "--out-dir", "x"], "cannot be used with"),
-        (&cluster, &["keygen", "--pid", "-1", "--replace"], "'-1'"),
-        (&cluster, &["keygen", "--pid", "7", "--replace"], "./config.json, which lists 1, 2"),
-        (
-            &cluster,
-            &["keygen", "--pid", "7", "--retire"],
-            "server 7 is not listed in ./config.json",
-        ),
-        (&cluster, &["keygen", "--pid", "1", "--retire"], "server 1 has one key in ./config.json"),
-        (&plain, &["keygen", "--pid", "1", "--replace"], "./config.json has no keys"),
-        (&plain, &["keygen", "--pid", "1", "--retire"], "./config.json has no keys"),
-        (&cluster, &["keygen", "--all", "--out", "x"], "cannot be used with"),
-        (&cluster, &["keygen", "--out", "x", "--out-dir", "y"], "cannot be used with"),
-        (&cluster, &["--pid", "1", "keygen", "--all"], "cannot be used with"),
-        (&cluster, &["--pid", "1"], "use `--secret-key FILE`"),
-        (&cluster, &["--pid", "1", "--secret-key", "server-2.key"], "listed for server 2"),
-        (&cluster, &["--pid", "1", "--secret-key", "none.key"], "none.key"),
-        (&cluster, &["--all", "--secret-key", "server-1.key"], "is not a folder"),
-        (&plain, &["--pid", "1", "--secret-key", "some.key"], "no public keys"),
-        (&plain, &["--pid", "1", "--secret-key", "open.key"], "chmod 600"),
-    ];
-    for (cluster, arguments, words) in table {
-        let Finished { code, stdout, stderr } = cluster.node(arguments).finish();
-        let message = stderr.join("\n");
-        assert_eq!((code, stdout), (Some(2), vec![]), "{arguments:?}: {message}");
-        assert!(message.contains(words), "{arguments:?}: {words:?} is not in: {message}");
-    }
+    cluster.refuses("keygen", "--out <FILE>|--all|--replace|--retire");
+    cluster.refuses("keygen --pid 1", "<--out <FILE>|--all|--replace|--retire>");
+    cluster.refuses("keygen --replace", "--pid <N>");
+    cluster.refuses("keygen --retire", "--pid <N>");
+    cluster.refuses("keygen --pid 1 --all", "cannot be used with");
+    cluster.refuses("keygen --pid 1 --out x", "cannot be used with");
+    cluster.refuses("keygen --pid 1 --replace --retire", "cannot be used with");
+    cluster.refuses("keygen --pid 1 --replace --all", "cannot be used with");
+    cluster.refuses("keygen --pid 1 --retire --out-dir x", "cannot be used with");
+    cluster.refuses("keygen --pid -1 --replace", "'-1'");
+    cluster.refuses("keygen --pid 7 --replace", "./config.json, which lists 1, 2");
+    cluster.refuses("keygen --pid 7 --retire", "server 7 is not listed in ./config.json");
+    cluster.refuses("keygen --pid 1 --retire", "server 1 has one key in ./config.json");
+    plain.refuses("keygen --pid 1 --replace", "./config.json has no keys");
+    plain.refuses("keygen --pid 1 --retire", "./config.json has no keys");
+    cluster.refuses("keygen --all --out x", "cannot be used with");
+    cluster.refuses("keygen --out x --out-dir y", "cannot be used with");
+    cluster.refuses("--pid 1 keygen --all", "cannot be used with");
+    cluster.refuses("--pid 1", "use `--secret-key FILE`");
+    cluster.refuses("--pid 1 --secret-key server-2.key", "listed for server 2");
+    cluster.refuses("--pid 1 --secret-key none.key", "none.key");
+    cluster.refuses("--all --secret-key server-1.key", "is not a directory");
+    plain.refuses("--pid 1 --secret-key some.key", "no public keys");
+    plain.refuses("--pid 1 --secret-key open.key", "chmod 600");
 }

@@ -1,6 +1,6 @@
 //! Tests of the program `node`: they start processes, and check their output and their exit status.
 //!
-//! Each test has a cluster of its own, with sockets in a temporary folder. Every wait is for a line of output or
+//! Each test has a cluster of its own, with sockets in a temporary directory. Every wait is for a line of output or
 //! for the end of a process, and fails after [`support::TIMEOUT`].
 
 mod all;

@@ -15,8 +15,7 @@ use crate::support::{Cluster, Finished, Process, without_time};
 #[test]
 fn a_cluster_of_one_ends_by_itself() {
     let cluster = Cluster::of(&[7]);
-    let Finished { code, stdout, stderr } = cluster.node(&["--pid=7", "--json"]).finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    let stdout = cluster.succeeds("--pid=7 --json");
     let [listening, stopped] = &stdout[..] else { panic!("{stdout:#?}") };
     let url = cluster.ipc(7);
     assert_eq!(

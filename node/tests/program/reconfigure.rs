@@ -5,10 +5,10 @@ use std::os::unix::fs::symlink;
 
 use nix::sys::signal::Signal;
 
-use crate::support::{Cluster, Finished, Terminal, configuration, without_time};
+use crate::support::{Cluster, Finished, Terminal, configuration};
 
 /// Has the server read its files again, and waits until it reports these changes.
-fn reread(server: &Terminal, changes: &str) {
+fn reload(server: &Terminal, changes: &str) {
     server.node.signal(Signal::SIGHUP);
     await_changes(server, changes);
 }
@@ -29,14 +29,14 @@ fn a_server_can_be_added_and_removed() {
     let cluster = Cluster::of(&[1, 2]);
     let mut servers = Terminal::two_servers(&cluster, &[]);
     cluster.list(&[1, 2, 3]);
-    servers.iter().for_each(|server| reread(server, "added 3"));
+    servers.iter().for_each(|server| reload(server, "added 3"));
     let third = Terminal::server(&cluster, 3, &["--message=here I am"]);
     servers.iter().for_each(|server| drop(server.node.stdout.until("peer 3 to all: here I am")));
     servers[0].types("@3 welcome");
     third.node.stdout.until("peer 1 to 3: welcome");
 
     cluster.list(&[1, 2]);
-    servers.iter().for_each(|server| reread(server, "removed 3"));
+    servers.iter().for_each(|server| reload(server, "removed 3"));
     third.node.stdout.until_all(&["peer 1 has left", "peer 2 has left"]);
     servers[0].types("@3 are you there?");
     let error = servers[0].node.stderr.until("");
@@ -66,21 +66,20 @@ fn a_wrong_configuration_changes_nothing() {
     servers[1].types("@1 all well?");
     servers[0].node.stdout.until("peer 2 to 1: all well?");
     cluster.configure(&good);
-    reread(&servers[0], "nothing has changed");
+    reload(&servers[0], "nothing has changed");
 }
 
 #[test]
 fn json_reports_changes_and_errors() {
     let cluster = Cluster::of(&[1, 2]);
-    let server = cluster.node(&["--pid=1", "--json"]);
-    server.stdout.until("listening");
+    let server = cluster.node(&["--pid=1", "--json", "--stay"]);
+    server.stdout.until(r#"{"event":"absent","pid":1,"peer":2,"#);
     cluster.list(&[3, 1, 4]);
     server.signal(Signal::SIGHUP);
-    let line = server.stdout.until("configured").pop().unwrap();
-    assert_eq!(
-        without_time(&line),
-        r#"{"event":"reconfigured","pid":1,"added":[3,4],"removed":[2],"changed":[]}"#
-    );
+    server.stdout.until_all(&[
+        r#"{"event":"reconfigured","pid":1,"added":[3,4],"removed":[2],"changed":[],"at":"#,
+        r#"{"event":"undeliverable","pid":1,"peer":2,"to":"broadcast","msg_id":0,"msg":"hello there","reason":"#,
+    ]);
     cluster.list(&[3, 4]);
     server.signal(Signal::SIGHUP);
     let line = server.stdout.until("configured").pop().unwrap();
@@ -90,14 +89,14 @@ fn json_reports_changes_and_errors() {
 
 #[test]
 fn with_all_each_server_reads_the_files() {
-    let (cluster, node) = Cluster::with_absent_server(&["--linger=0.2"]);
+    let (cluster, node) = Cluster::supervised();
     cluster.list(&[1, 2, 5]);
     node.signal(Signal::SIGHUP);
     let error = node.stderr.until("");
     assert!(error[0].starts_with("[3] node: server 3 is not listed"), "{error:#?}");
     node.stdout.until_all(&[
-        "[1] server 1 has read its configuration again: added 5; removed 3, 4",
-        "[2] server 2 has read its configuration again: added 5; removed 3, 4",
+        "[1] server 1 has read its configuration again: added 5; removed 3",
+        "[2] server 2 has read its configuration again: added 5; removed 3",
     ]);
     assert!(!cluster.socket(5).exists(), "a server was started");
 }
@@ -119,8 +118,8 @@ fn a_watched_configuration_is_read_when_it_changes() {
     assert_eq!(stderr.len(), 1, "the error was reported more than once: {stderr:#?}");
 }
 
-/// Kubernetes mounts a `ConfigMap` this way: the file is a link into a folder that is a link too, and changes the link to
-/// the folder.
+/// Kubernetes mounts a `ConfigMap` this way: the file is a link into a directory that is a link too, and changes the link to
+/// the directory.
 #[test]
 fn a_watched_configuration_may_be_behind_links() {
     let cluster = Cluster::empty();
@@ -137,4 +136,29 @@ fn a_watched_configuration_may_be_behind_links() {
     mount("..second", &[1, 2, 3]);
     fs::remove_dir_all(cluster.path("..first")).unwrap();
     await_changes(&server, "added 3");
+}
+
+#[test]
+fn a_watched_key_is_read_when_it_changes() {
+    let cluster = Cluster::of(&[1, 2]);
+    cluster.succeeds("keygen --all");
+    let server = Terminal::server(&cluster, 1, &["--watch-config", "--secret-key=."]);
+    fs::rename(cluster.path("server-2.key"), cluster.path("server-1.key")).unwrap();
+    await_error(&server, "key");
+}
+
+/// Follows "Rotating a key" in `docs/changing.md`.
+#[test]
+fn a_key_can_be_rotated_while_the_servers_run() {
+    let cluster = Cluster::of(&[1, 2]);
+    cluster.succeeds("keygen --all");
+    let mut servers = Terminal::two_servers(&cluster, &["--secret-key=."]);
+    cluster.succeeds("keygen --pid=2 --replace");
+    servers.iter().for_each(|server| reload(server, "changed 2"));
+    fs::rename(cluster.path("server-2.new.key"), cluster.path("server-2.key")).unwrap();
+    reload(&servers[1], "changed 2");
+    cluster.succeeds("keygen --pid=2 --retire");
+    servers.iter().for_each(|server| reload(server, "changed 2"));
+    servers[1].types("with the new key");
+    servers[0].node.stdout.until("peer 2 to all: with the new key");
 }

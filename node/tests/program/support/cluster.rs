@@ -1,22 +1,18 @@
-//! A configuration in a temporary folder, and `node` run there.
+//! A configuration in a temporary directory, and `node` run there.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::fs;
+use std::io::{ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::thread;
 
-use crossbeam_channel::bounded;
-use nix::sys::stat::Mode;
-use nix::unistd::mkfifo;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{Process, TIMEOUT};
+use super::{Finished, Process, TIMEOUT};
 
 pub(crate) struct Cluster {
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
@@ -27,29 +23,22 @@ impl Cluster {
         cluster
     }
 
-    /// Creates a folder without a configuration.
+    /// Creates a directory without a configuration.
     pub(crate) fn empty() -> Self {
-        Self { folder: tempfile::tempdir().unwrap() }
+        Self { directory: tempfile::tempdir().unwrap() }
     }
 
-    /// Runs `node --all` for servers 1 to 3, which wait for a server 4 that never starts.
-    ///
-    /// The parent reads a configuration with three servers from a pipe. Before it has read all of it, a file with
-    /// four servers takes the place of the pipe, and its children read that file.
-    pub(crate) fn with_absent_server(arguments: &[&str]) -> (Self, Process) {
-        let cluster = Self::empty();
-        mkfifo(&cluster.config(), Mode::S_IRWXU).unwrap();
-        let node = cluster.node(&[&["--all"], arguments].concat());
-        let mut pipe = open_pipe(cluster.config());
-        cluster.list(&[1, 2, 3, 4]);
-        let three = [1, 2, 3].map(|pid| (pid, cluster.ipc(pid)));
-        pipe.write_all(configuration(&three).as_bytes()).unwrap();
-        drop(pipe);
-        node.stdout.until_all(&[1, 2, 3].map(|pid| format!("[{pid}] server {pid} listens on")));
+    /// Runs `node --all --stay` for three servers, until each has the greetings of the others.
+    pub(crate) fn supervised() -> (Self, Process) {
+        let cluster = Self::of(&[1, 2, 3]);
+        let node = cluster.node(&["--all", "--stay"]);
+        for _ in 0..6 {
+            node.stdout.until("hello there");
+        }
         (cluster, node)
     }
 
-    /// Configures these servers, each with a socket in the folder.
+    /// Configures these servers, each with a socket in the directory.
     pub(crate) fn list(&self, pids: &[u32]) {
         let urls: Vec<_> = pids.iter().map(|&pid| (pid, self.ipc(pid))).collect();
         self.configure(&configuration(&urls));
@@ -75,19 +64,40 @@ impl Cluster {
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
-    /// Returns `node` with these arguments, to be run in the folder with an empty stdin.
+    /// Returns `node` with these arguments, to be run in the directory with an empty stdin.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
-        command.current_dir(self.folder.path()).args(arguments).env_remove("RUST_LOG");
+        command.current_dir(self.directory.path()).args(arguments).env_remove("RUST_LOG");
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         command
     }
 
     pub(crate) fn node(&self, arguments: &[&str]) -> Process {
         Process::spawn(&mut self.command(arguments))
+    }
+
+    /// Runs a command line that must succeed, and returns its stdout.
+    #[track_caller]
+    pub(crate) fn succeeds(&self, line: &str) -> Vec<String> {
+        let Finished { code, stdout, stderr } = self.run(line);
+        assert_eq!((code, stderr), (Some(0), vec![]), "{line}: {stdout:#?}");
+        stdout
+    }
+
+    /// Runs a command line that must fail with status 2 and these words on stderr.
+    #[track_caller]
+    pub(crate) fn refuses(&self, line: &str, words: &str) {
+        let Finished { code, stdout, stderr } = self.run(line);
+        let error = stderr.join("\n");
+        assert_eq!((code, stdout), (Some(2), vec![]), "{line}: {error}");
+        assert!(error.starts_with("node: ") && error.contains(words), "{line}: {error}");
+    }
+
+    pub(crate) fn run(&self, line: &str) -> Finished {
+        self.node(&line.split_whitespace().collect::<Vec<_>>()).finish()
     }
 
     /// Starts server `pid`, and waits until it listens.
@@ -102,13 +112,6 @@ impl Cluster {
 pub(crate) fn configuration(urls: &[(u32, String)]) -> String {
     let servers: Vec<_> = urls.iter().map(|(pid, url)| json!({"mypid": pid, "url": url})).collect();
     json!({"object": {"total": servers.len(), "Servers": servers}}).to_string()
-}
-
-/// Opens a named pipe for writing. This blocks until another process reads from it.
-fn open_pipe(path: PathBuf) -> File {
-    let (send, pipe) = bounded(1);
-    thread::spawn(move || send.send(File::options().write(true).open(path).unwrap()));
-    pipe.recv_timeout(TIMEOUT).expect("the configuration is read")
 }
 
 /// Waits until the process at the other end has ended.

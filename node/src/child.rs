@@ -1,0 +1,93 @@
+//! Runs a server in a child process.
+
+use std::ffi::OsStr;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{self, ChildStdin, ExitStatus, Stdio};
+use std::{env, thread};
+
+use anyhow::{Context, Result};
+use crossbeam_channel::Sender;
+use raft_cluster::Pid;
+
+use crate::console::{print_to_stderr, warn};
+use crate::input::Command;
+
+/// The stdout of a child.
+pub enum Output {
+    Line(Pid, String),
+    /// The child has exited, and all its output has been forwarded.
+    Closed(Pid),
+}
+
+/// The process of one server. Dropping it kills the process.
+pub struct Child {
+    process: process::Child,
+    stdin: ChildStdin,
+}
+
+impl Child {
+    /// Starts this program as server `pid`. Forwards its stderr with `label` before each line.
+    pub fn spawn(
+        pid: Pid,
+        args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        label: String,
+        output: Sender<Output>,
+    ) -> Result<Self> {
+        let mut process = process::Command::new(env::current_exe()?)
+            .args(args)
+            .args(["--supervised", "--pid", &pid.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            // Ctrl-C at a terminal must reach only the parent.
+            .process_group(0)
+            .spawn()
+            .with_context(|| format!("cannot start server {pid}"))?;
+        let stdin = process.stdin.take().context("the child has no stdin")?;
+        let stdout = process.stdout.take().context("the child has no stdout")?;
+        let stderr = process.stderr.take().context("the child has no stderr")?;
+
+        let errors = thread::Builder::new().name(format!("stderr of {pid}")).spawn(move || {
+            for line in lines(stderr) {
+                // A line of the JSON log names its server itself, and must remain JSON.
+                let label = if line.starts_with('{') { "" } else { &label };
+                print_to_stderr(format_args!("{label}{line}"));
+            }
+        })?;
+        thread::Builder::new().name(format!("stdout of {pid}")).spawn(move || {
+            lines(stdout).try_for_each(|line| output.send(Output::Line(pid, line)))?;
+            // The panic hook has reported any panic.
+            let _ = errors.join();
+            output.send(Output::Closed(pid))
+        })?;
+        Ok(Self { process, stdin })
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
+    pub fn send(&mut self, command: &Command) {
+        // This fails if the child has exited, which `Output::Closed` reports.
+        let _ = self.stdin.write_all(serde_json::json!(command).to_string().as_bytes());
+    }
+
+    pub fn wait(mut self) -> io::Result<ExitStatus> {
+        self.process.wait()
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+            warn(format_args!("cannot kill process {}: {error}", self.process.id()));
+        }
+    }
+}
+
+/// Returns the lines of a pipe until it ends or breaks.
+fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
+    let lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
+    lines.map(|line| String::from_utf8_lossy(&line).into_owned())
+}

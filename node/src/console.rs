@@ -1,0 +1,65 @@
+//! Stdout, stderr and the exit status.
+
+use std::env;
+use std::fmt::Display;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+
+/// The exit status, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exit {
+    Success = 0,
+    /// Messages were not acknowledged, a server died, or stdout could not be written.
+    Incomplete = 1,
+    /// The arguments or the configuration are wrong, or a server could not start.
+    CannotStart = 2,
+    /// Shells report this status after Ctrl-C.
+    Interrupted = 130,
+}
+
+/// Writes lines to stdout. After an error it discards them, so that the servers can shut down.
+#[derive(Default)]
+pub struct Stdout {
+    error: Option<io::Error>,
+}
+
+impl Stdout {
+    pub fn print(&mut self, line: impl Display) {
+        if self.error.is_none() {
+            self.error = io::stdout().write_all(format!("{line}\n").as_bytes()).err();
+        }
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// Reports the error, unless the reader has closed the pipe, as in `node | head`.
+    pub fn finish(self) -> Exit {
+        match self.error {
+            Some(error) if error.kind() != ErrorKind::BrokenPipe => {
+                warn(format_args!("cannot write to stdout: {error}"));
+                Exit::Incomplete
+            }
+            _ => Exit::Success,
+        }
+    }
+}
+
+/// Prints a message of the program on stderr.
+pub fn warn(message: impl Display) {
+    print_to_stderr(format_args!("node: {message}"));
+}
+
+pub fn print_to_stderr(line: impl Display) {
+    // There is nowhere else to report an error.
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+}
+
+pub fn has_colors(stream: &impl IsTerminal) -> bool {
+    stream.is_terminal() && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Joins the items with commas.
+pub fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,77 @@
+//! Reads commands from stdin: from the user at a terminal, or from the parent process.
+
+use std::io::{self, BufRead, IsTerminal};
+use std::{process, str, thread};
+
+use raft_cluster::Pid;
+use rustix::process::getpgrp;
+use rustix::termios::tcgetpgrp;
+use serde::{Deserialize, Serialize};
+
+use crate::args::Args;
+use crate::console::{Exit, warn};
+
+/// A command to a server. A parent writes it as JSON, since a signal would kill a starting child.
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    /// Sends a typed line.
+    Send(Vec<u8>),
+    /// Lets the server stop when its peers have left.
+    CloseOutbox,
+    Shutdown,
+    Reload,
+}
+
+/// Starts the thread that passes the commands to `execute`. Shows the `hint` at a terminal.
+pub fn start(
+    args: &Args,
+    hint: &'static str,
+    mut execute: impl FnMut(Command) + Send + 'static,
+) -> io::Result<()> {
+    let Args { supervised, stay, linger, .. } = *args;
+    thread::Builder::new().name("stdin".into()).spawn(move || {
+        let stdin = io::stdin().lock();
+        if supervised {
+            let commands = serde_json::Deserializer::from_reader(stdin).into_iter();
+            commands.map_while(Result::ok).for_each(execute);
+            // The pipe only ends or breaks with the parent. So even `kill -9` leaves no orphans.
+            process::exit(Exit::Interrupted as i32);
+        }
+        if !is_interactive() {
+            return execute(Command::CloseOutbox);
+        }
+        warn(hint);
+        // A read fails when the terminal is closed, which also ends the input.
+        stdin.split(b'\n').map_while(Result::ok).map(Command::Send).for_each(&mut execute);
+        if !stay {
+            execute(Command::CloseOutbox);
+            // The peers get this time to leave too.
+            thread::sleep(linger);
+            execute(Command::Shutdown);
+        }
+    })?;
+    Ok(())
+}
+
+/// Returns whether the user can type to this process. A background job is suspended if it reads.
+fn is_interactive() -> bool {
+    let stdin = io::stdin();
+    let is_in_background = || tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != getpgrp());
+    stdin.is_terminal() && !is_in_background()
+}
+
+/// Splits a line that begins with a pid and the separator, such as `2>text`.
+pub fn split_pid(line: &[u8], separator: u8) -> Option<(Pid, &[u8])> {
+    let end = line.iter().position(|&byte| byte == separator)?;
+    let pid = str::from_utf8(&line[..end]).ok()?.parse().ok()?;
+    Some((pid, &line[end + 1..]))
+}
+
+#[test]
+fn only_a_number_before_the_separator_is_a_pid() {
+    assert_eq!(split_pid(b"12>a > b", b'>'), Some((Pid::new(12), &b"a > b"[..])));
+    assert_eq!(split_pid(b"2>", b'>'), Some((Pid::new(2), &b""[..])));
+    for line in ["", "2", "good > evil", "> quoted", "2 > 1", "-1>", "99999999999>"] {
+        assert_eq!(split_pid(line.as_bytes(), b'>'), None, "{line}");
+    }
+}

@@ -1,0 +1,181 @@
+//! `--pid`: runs one server until its peers have left, or until it is shut down.
+//!
+//! The main thread prints. A control thread owns the [`Server`], so that messages are still printed
+//! while the shutdown blocks.
+
+mod files;
+mod printer;
+
+use std::{io, panic, thread};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
+use raft_cluster::{
+    Changes, Envelope, Mailbox, Monitor, Pid, ReconfigureError, Report, Server, StartError,
+    prometheus,
+};
+
+use self::files::{Files, Settings};
+use self::printer::Printer;
+use crate::args::Args;
+use crate::console::{Exit, list, warn};
+use crate::input::{self, Command, split_pid};
+use crate::signals::{self, Trigger};
+
+const HINT: &str = "a line typed goes to all, `@3 text` to server 3; Ctrl-D quits";
+
+pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
+    let files = Files::new(args, pid);
+    let settings = files.load()?;
+    let (shutdown, reload) = (Trigger::new(), Trigger::new());
+    signals::watch(shutdown.clone(), reload.clone())?;
+
+    let mut printer = Printer::new(args, pid);
+    let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
+    let serve = |address| {
+        prometheus::serve(address, server.monitor())
+            .with_context(|| format!("cannot serve metrics on {address}"))
+    };
+    let _metrics = args.metrics.map(serve).transpose()?;
+    // This fails only if the server has stopped, and its report says why.
+    let _ = outbox.send(Envelope::broadcast(args.message.clone()));
+    printer.listening(server.url());
+
+    // A server does not stop by itself while it has an outbox.
+    let _open_outbox = args.stay.then(|| outbox.clone());
+    read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
+    let reloads = files.watch(settings, reload)?;
+    let mut events = server.events().clone();
+    let (sender, results) = bounded(0);
+    let control = thread::Builder::new().name("control".into()).spawn({
+        let shutdown = shutdown.clone();
+        move || control(server, &shutdown, &reloads, &sender)
+    })?;
+
+    loop {
+        if printer.has_failed() {
+            shutdown.fire();
+        }
+        select! {
+            recv(inbox) -> envelope => match envelope {
+                Ok(first) => printer.traffic(&queued(Some(first), &inbox), &queued(None, &events)),
+                Err(_) => {
+                    inbox = never();
+                    shutdown.fire();
+                }
+            },
+            recv(events) -> event => match event {
+                Ok(first) => printer.traffic(&queued(None, &inbox), &queued(Some(first), &events)),
+                Err(_) => events = never(),
+            },
+            recv(results) -> result => match result {
+                Ok(result) => printer.reconfigured(&result),
+                Err(_) => break,
+            },
+        }
+    }
+    printer.traffic(&queued(None, &inbox), &queued(None, &events));
+    let report = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
+    Ok(printer.stopped(&report).max(exit_status(pid, report)))
+}
+
+fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)> {
+    // A supervisor has already printed the warnings.
+    if !args.supervised {
+        settings.config.warnings().iter().for_each(warn);
+    }
+    let mut builder =
+        Server::builder(&settings.config, pid).idle_timeout(args.idle_timeout).linger(args.linger);
+    if let Some(address) = &args.listen {
+        builder = builder.listen(address);
+    }
+    if let Some(key) = &settings.secret_key {
+        builder = builder.secret_key(key.clone());
+    }
+    builder.start().map_err(|error| match error {
+        StartError::NoSecretKey { .. } => anyhow!("{error}: use `--secret-key FILE`"),
+        _ => error.into(),
+    })
+}
+
+fn read_input(
+    args: &Args,
+    outbox: Sender<Envelope>,
+    monitor: Monitor,
+    shutdown: Trigger,
+    reload: Trigger,
+) -> io::Result<()> {
+    let mut outbox = Some(outbox);
+    input::start(args, HINT, move |command| match command {
+        Command::Send(line) => match parse_line(line, &monitor.peers()) {
+            Ok(envelope) => {
+                if outbox.as_ref().is_none_or(|outbox| outbox.send(envelope).is_err()) {
+                    warn("the line was not sent: the server is shutting down");
+                }
+            }
+            Err(error) => warn(error),
+        },
+        Command::CloseOutbox => outbox = None,
+        Command::Shutdown => shutdown.fire(),
+        Command::Reload => reload.fire(),
+    })
+}
+
+/// Parses `@3 text` as a message to server 3, and any other line as a broadcast.
+fn parse_line(line: Vec<u8>, peers: &[Pid]) -> Result<Envelope> {
+    let Some(addressed) = line.strip_prefix(b"@") else {
+        return Ok(Envelope::broadcast(line));
+    };
+    let (pid, text) = split_pid(addressed, b' ')
+        .context("a message for one server is typed as `@3 text`, with a pid and a space")?;
+    ensure!(peers.contains(&pid), "server {pid} is not a peer: the peers are {}", list(peers));
+    Ok(Envelope::to(pid, text.to_vec()))
+}
+
+/// Applies reloaded settings until the shutdown.
+fn control(
+    server: Server,
+    shutdown: &Trigger,
+    reloads: &Receiver<Result<Settings>>,
+    results: &Sender<Result<Changes>>,
+) -> Report {
+    let reconfigure = |Settings { config, secret_key }| match secret_key {
+        Some(key) => server.reconfigure_with_key(&config, key),
+        None => server.reconfigure(&config),
+    };
+    loop {
+        let settings = select_biased! {
+            recv(shutdown.fired()) -> _ => break,
+            recv(reloads) -> settings => settings,
+        };
+        let Ok(settings) = settings else { break };
+        let result = match settings.map(reconfigure) {
+            Ok(Err(ReconfigureError::Ended)) => break,
+            result => result.and_then(|changes| Ok(changes?)),
+        };
+        if results.send(result).is_err() {
+            break;
+        }
+    }
+    server.shutdown()
+}
+
+/// Returns `first`, and the items that are in the channel now.
+fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
+    first.into_iter().chain(channel.try_iter().take(channel.len())).collect()
+}
+
+fn exit_status(pid: Pid, report: Report) -> Exit {
+    if let Some(failure) = report.failure {
+        warn(format_args!("server {pid} has failed: {:#}", anyhow!(failure)));
+        return Exit::Incomplete;
+    }
+    if report.all_acknowledged() { Exit::Success } else { Exit::Incomplete }
+}
+
+#[test]
+fn a_failure_sets_the_exit_status() {
+    let mut report = Report::default();
+    report.failure = Some(io::Error::other("this failure is part of a test"));
+    assert_eq!(exit_status(Pid::new(1), report), Exit::Incomplete);
+}

@@ -1,0 +1,181 @@
+//! Prints the messages and events of a server, as text or as JSON.
+
+use std::fmt::Display;
+use std::time::Instant;
+
+use anyhow::Result;
+use raft_cluster::{Changes, Envelope, Event, Pid, Recipient, Report};
+use serde_json::{Value, json};
+
+use crate::args::Args;
+use crate::console::{Exit, Stdout, warn};
+
+/// A field of a JSON object. A list of them keeps its order, which a [`Value`] does not.
+type Field = (&'static str, Value);
+
+pub struct Printer {
+    pid: Pid,
+    json: bool,
+    started: Instant,
+    stdout: Stdout,
+}
+
+impl Printer {
+    pub fn new(args: &Args, pid: Pid) -> Self {
+        Self { pid, json: args.json, started: Instant::now(), stdout: Stdout::default() }
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.stdout.has_failed()
+    }
+
+    pub fn listening(&mut self, url: &str) {
+        let text = format!("server {} listens on {url}", self.pid);
+        self.print(text, "listening", &[("url", json!(url))]);
+    }
+
+    /// Prints that a peer is up before its first message, and that it has left after its last one.
+    /// For that, the caller must receive the envelopes before the events.
+    pub fn traffic(&mut self, envelopes: &[Envelope], events: &[Event]) {
+        let mut departures = Vec::new();
+        for (index, event) in events.iter().enumerate() {
+            let follows = |event| events[index..].contains(&event);
+            match *event {
+                Event::Left(peer)
+                    if !follows(Event::Up(peer)) && !follows(Event::Restarted(peer)) =>
+                {
+                    departures.push(event);
+                }
+                _ => self.event(event),
+            }
+        }
+        envelopes.iter().for_each(|envelope| self.message(envelope));
+        departures.into_iter().for_each(|event| self.event(event));
+    }
+
+    pub fn reconfigured(&mut self, result: &Result<Changes>) {
+        match result {
+            Ok(changes @ Changes { added, removed, changed, .. }) => self.print(
+                format!("server {} has read its configuration again: {changes}", self.pid),
+                "reconfigured",
+                &[
+                    ("added", json!(added)),
+                    ("removed", json!(removed)),
+                    ("changed", json!(changed)),
+                ],
+            ),
+            Err(error) => {
+                if self.json {
+                    self.print_json("not_reconfigured", &[("error", json!(format!("{error:#}")))]);
+                }
+                warn(format_args!("{error:#}; nothing was changed"));
+            }
+        }
+    }
+
+    /// Prints the last line, and reports an error of stdout.
+    pub fn stopped(mut self, report: &Report) -> Exit {
+        let counts = [
+            ("sent", json!(report.stats.messages_sent)),
+            ("received", json!(report.stats.messages_received)),
+            ("undelivered", json!(report.undelivered())),
+        ];
+        let text = counts.each_ref().map(|(name, count)| format!("{count} {name}")).join(", ");
+        self.print(format!("server {} has stopped: {text}", self.pid), "stopped", &counts);
+        self.stdout.finish()
+    }
+
+    fn message(&mut self, envelope: &Envelope) {
+        let from = envelope.from;
+        if self.json {
+            let [to, msg_id, msg] = envelope_fields(envelope);
+            return self.print_json("message", &[("from", json!(from)), to, msg_id, msg]);
+        }
+        let text = escape(&envelope.msg);
+        match envelope.to {
+            Recipient::Broadcast => self.stdout.print(format_args!("peer {from} to all: {text}")),
+            Recipient::Peer(to) => self.stdout.print(format_args!("peer {from} to {to}: {text}")),
+        }
+    }
+
+    fn event(&mut self, event: &Event) {
+        let (name, fields) = event_fields(event);
+        self.print(event, name, &fields);
+    }
+
+    fn print(&mut self, text: impl Display, event: &str, fields: &[Field]) {
+        if self.json { self.print_json(event, fields) } else { self.stdout.print(text) }
+    }
+
+    fn print_json(&mut self, event: &str, fields: &[Field]) {
+        let fields: String =
+            fields.iter().map(|(name, value)| format!(r#""{name}":{value},"#)).collect();
+        let (pid, at) = (self.pid, self.started.elapsed().as_micros() as f64 / 1e6);
+        self.stdout.print(format_args!(r#"{{"event":"{event}","pid":{pid},{fields}"at":{at:?}}}"#));
+    }
+}
+
+fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
+    let peer = |pid: &Pid| ("peer", json!(pid));
+    match event {
+        Event::Up(pid) => ("up", vec![peer(pid)]),
+        Event::Down(pid) => ("down", vec![peer(pid)]),
+        Event::Restarted(pid) => ("restarted", vec![peer(pid)]),
+        Event::Left(pid) => ("left", vec![peer(pid)]),
+        Event::Absent(pid) => ("absent", vec![peer(pid)]),
+        Event::OneWay(pid) => ("one_way", vec![peer(pid)]),
+        Event::Stalled(pid) => ("stalled", vec![peer(pid)]),
+        Event::Flowing(pid) => ("flowing", vec![peer(pid)]),
+        Event::Backlog { bytes, .. } => ("backlog", vec![("bytes", json!(bytes))]),
+        Event::Missed { from, count, .. } => {
+            ("missed", vec![("from", json!(from)), ("count", json!(count))])
+        }
+        Event::Undeliverable { peer: pid, envelope, reason, .. } => {
+            let [to, msg_id, msg] = envelope_fields(envelope);
+            let reason = ("reason", json!(reason.to_string()));
+            ("undeliverable", vec![peer(pid), to, msg_id, msg, reason])
+        }
+        Event::Rejected { reason, address, count, .. } => {
+            let mut fields = vec![("reason", json!(reason.to_string()))];
+            fields.extend(address.map(|address| ("address", json!(address))));
+            fields.push(("count", json!(count)));
+            ("rejected", fields)
+        }
+        other => ("other", vec![("text", json!(other.to_string()))]),
+    }
+}
+
+fn envelope_fields(envelope: &Envelope) -> [Field; 3] {
+    let to = match envelope.to {
+        Recipient::Broadcast => json!("broadcast"),
+        Recipient::Peer(pid) => json!(pid),
+    };
+    let msg = String::from_utf8_lossy(&envelope.msg);
+    [("to", to), ("msg_id", json!(envelope.msg_id)), ("msg", json!(msg))]
+}
+
+/// Escapes control characters, so that a message stays on one line and cannot control the terminal.
+fn escape(message: &[u8]) -> String {
+    let mut text = String::with_capacity(message.len());
+    for character in String::from_utf8_lossy(message).chars() {
+        match character.is_control() {
+            true => text.extend(character.escape_default()),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
+#[test]
+fn control_characters_and_invalid_utf8_are_replaced() {
+    assert_eq!(escape(b"two\nlines\r \x1b[2J \xff"), r"two\nlines\r \u{1b}[2J �");
+    assert_eq!(escape("ein schöner Tag".as_bytes()), "ein schöner Tag");
+}
+
+#[test]
+fn the_names_of_peer_events_are_stable() {
+    use Event::*;
+    let events = [Up, Down, Restarted, Left, Absent, OneWay, Stalled, Flowing];
+    let names = events.map(|event| event_fields(&event(Pid::new(1))).0);
+    assert_eq!(names.join(" "), "up down restarted left absent one_way stalled flowing");
+}

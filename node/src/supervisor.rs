@@ -1,0 +1,115 @@
+//! `--all`: runs each server of the configuration in a child process.
+
+use std::collections::BTreeMap;
+use std::env;
+
+use anyhow::{Context, Result, bail};
+use crossbeam_channel::{bounded, never, select};
+use raft_cluster::{Config, Pid};
+
+use crate::args::Args;
+use crate::child::{Child, Output};
+use crate::console::{Exit, Stdout, list, warn};
+use crate::input::{self, Command, split_pid};
+use crate::signals::{self, Trigger};
+
+const HINT: &str = "a line typed goes from the first server to all, `@3 text` to server 3, and \
+                    `2> text` from server 2; Ctrl-D quits";
+
+/// Starts all servers, and returns the worst of their exit statuses.
+pub fn run(args: &Args) -> Result<Exit> {
+    let config = Config::load(&args.config)?;
+    config.warnings().iter().for_each(warn);
+    if let Some(path) = args.secret_key.as_ref().filter(|path| !path.is_dir()) {
+        let path = path.display();
+        bail!("{path} is not a directory: `--all` needs the keys that `node keygen --all` writes");
+    }
+    let (shutdown, reload) = (Trigger::new(), Trigger::new());
+    signals::watch(shutdown.clone(), reload.clone())?;
+
+    let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
+    let label = |pid: Pid| format!("[{:>width$}] ", pid.as_u32());
+    let (sender, output) = bounded(0);
+    let mut supervisor = Supervisor { args, children: BTreeMap::new(), is_stopping: false };
+    for &pid in config.pids() {
+        let args = env::args_os().skip(1).filter(|arg| arg != "--all");
+        supervisor.children.insert(pid, Child::spawn(pid, args, label(pid), sender.clone())?);
+    }
+    let (sender, mut commands) = bounded(0);
+    // Sending fails only when the program exits.
+    input::start(args, HINT, move |command| drop(sender.send(command)))?;
+
+    let (mut stdout, mut worst) = (Stdout::default(), Exit::Success);
+    while !supervisor.children.is_empty() {
+        select! {
+            recv(output) -> output => match output? {
+                Output::Line(_, line) if args.json => stdout.print(line),
+                Output::Line(pid, line) => stdout.print(label(pid) + &line),
+                Output::Closed(pid) => worst = worst.max(supervisor.reap(pid)?),
+            },
+            recv(commands) -> command => match command {
+                Ok(Command::Send(line)) => supervisor.send_line(&line),
+                Ok(command) => supervisor.send_to_all(&command),
+                Err(_) => commands = never(),
+            },
+            recv(shutdown.fired()) -> _ => supervisor.send_to_all(&Command::Shutdown),
+            recv(reload.fired()) -> _ => supervisor.send_to_all(&Command::Reload),
+        }
+        if stdout.has_failed() {
+            supervisor.send_to_all(&Command::Shutdown);
+        }
+    }
+    Ok(worst.max(stdout.finish()))
+}
+
+struct Supervisor<'a> {
+    args: &'a Args,
+    children: BTreeMap<Pid, Child>,
+    is_stopping: bool,
+}
+
+impl Supervisor<'_> {
+    /// Returns the exit status of a child. If it has not left in order, this shuts the others down,
+    /// since they would wait for it.
+    fn reap(&mut self, pid: Pid) -> Result<Exit> {
+        let status = self.children.remove(&pid).context("an unknown child has exited")?.wait()?;
+        Ok(match status.code() {
+            Some(0) => Exit::Success,
+            Some(1) => Exit::Incomplete,
+            Some(2) => {
+                self.send_to_all(&Command::Shutdown);
+                Exit::CannotStart
+            }
+            _ => {
+                warn(format_args!("server {pid} has died with {status}"));
+                if !self.args.stay {
+                    self.send_to_all(&Command::Shutdown);
+                }
+                Exit::Incomplete
+            }
+        })
+    }
+
+    /// Passes `2> text` to server 2, and other lines to the first server that is not the recipient.
+    fn send_line(&mut self, line: &[u8]) {
+        let can_send = |pid: &Pid| !line.starts_with(format!("@{pid} ").as_bytes());
+        let (sender, text) = match split_pid(line, b'>') {
+            Some((pid, text)) => (Some(pid), text.strip_prefix(b" ").unwrap_or(text)),
+            None => (self.children.keys().copied().find(can_send), line),
+        };
+        match sender.and_then(|pid| self.children.get_mut(&pid)) {
+            Some(child) => child.send(&Command::Send(text.to_vec())),
+            None => warn(format_args!(
+                "there is no server to send this line: the running servers are {}",
+                list(self.children.keys())
+            )),
+        }
+    }
+
+    fn send_to_all(&mut self, command: &Command) {
+        if !self.is_stopping {
+            self.is_stopping = matches!(command, Command::Shutdown);
+            self.children.values_mut().for_each(|child| child.send(command));
+        }
+    }
+}
