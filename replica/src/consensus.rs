@@ -21,6 +21,7 @@ mod progress;
 mod reads;
 #[cfg(test)]
 mod tests;
+mod thrift;
 mod timer;
 mod writes;
 

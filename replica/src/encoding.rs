@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,11 @@ pub(crate) struct Malformed;
 
 /// Appends the encoding of one of the library's values to a buffer.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
-    let result = postcard::to_io(value, buffer);
+    // A buffer that grows step by step would copy large commands several times.
+    let result = postcard::serialize_with_flavor(value, Size::default()).and_then(|size| {
+        buffer.reserve(size);
+        postcard::to_io(value, buffer)
+    });
     debug_assert!(result.is_ok(), "a vector accepts all bytes, and all lengths are known");
 }
 

@@ -57,7 +57,7 @@ use self::snapshots::Snapshots;
 use self::timer::Timer;
 use crate::backup::Excerpt;
 use crate::consensus::{Body, Log, Message, Raft};
-use crate::entry::{EncodedCommand, OpenSession, Timestamp};
+use crate::entry::{Batch, OpenSession, Timestamp};
 use crate::event::Event;
 use crate::id::{MemberId, SessionId};
 use crate::machine::StoredSnapshot;
@@ -162,9 +162,9 @@ impl Engine {
         self.health.tick(elapsed, cx, &self.snapshots, self.proposer.pending());
     }
 
-    /// Proposes the next command of this process.
-    pub(crate) fn propose(&mut self, command: EncodedCommand) {
-        self.proposer.push(command);
+    /// Proposes the next commands of this process.
+    pub(crate) fn propose(&mut self, batch: Batch) {
+        self.proposer.push(batch);
     }
 
     /// Begins a linearizable read. Returns its number for [`Output::ready_reads`].

@@ -1,17 +1,15 @@
 //! The entries of the replicated log.
 
+mod batch;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::encoding;
+pub(crate) use self::batch::{Batch, INDEX_OVERHEAD, OpenBatch};
 use crate::id::{LogId, MemberId, SessionId};
 use crate::membership::{Key, Membership};
-
-/// The approximate size of an entry without its content, in bytes.
-pub(crate) const ENTRY_OVERHEAD: usize = 64;
 
 /// The state that a member keeps on its disk, together with its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,7 +45,9 @@ impl Timestamp {
     }
 }
 
-/// An entry of the log.
+/// An entry of the log. It takes one index for each of its commands, and its id has the last of them.
+///
+/// An entry is never split. So an index within an entry is never sent, acknowledged, committed or compacted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub id: LogId,
@@ -82,34 +82,30 @@ pub(crate) struct OpenSession {
     pub version: u32,
 }
 
-/// A command, with the numbers that ensure that it is applied exactly once.
+/// A batch of commands, with the numbers that ensure that it is applied exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Command {
     pub session: SessionId,
-    /// The number of the command within its session. The first one is 1.
+    /// The number of the batch within its session. The first one is 1.
     pub sequence: u64,
     /// The proposer has the responses up to this sequence number.
     pub acknowledged: u64,
-    pub body: EncodedCommand,
+    pub body: Batch,
 }
 
-/// A command of the application.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct EncodedCommand {
-    /// The version that the command requires. Older programs cannot decode the bytes.
-    pub version: u32,
-    #[serde(with = "encoding::shared")]
-    pub bytes: Bytes,
-}
-
-#[cfg(test)]
-impl<B: Into<Bytes>> From<B> for EncodedCommand {
-    fn from(bytes: B) -> Self {
-        Self { version: 0, bytes: bytes.into() }
+impl Payload {
+    /// Returns how many indexes the entry takes.
+    pub(crate) fn width(&self) -> u64 {
+        if let Self::Command(command) = self { command.body.count().into() } else { 1 }
     }
 }
 
 impl LogEntry {
+    /// Returns the index of the entry before this one.
+    pub(crate) fn previous_index(&self) -> u64 {
+        self.id.index.saturating_sub(self.payload.width())
+    }
+
     /// Returns whether a member waits for the commit of this entry.
     pub(crate) fn is_awaited_by(&self, member: MemberId) -> bool {
         !matches!(&self.payload, Payload::Command(command) if command.session.member != member)
@@ -118,9 +114,9 @@ impl LogEntry {
     /// Returns about how many bytes the entry takes in memory, in a message and on the disk.
     pub(crate) fn size(&self) -> usize {
         match &self.payload {
-            Payload::Command(command) => ENTRY_OVERHEAD + command.body.bytes.len(),
-            Payload::Membership(membership) => ENTRY_OVERHEAD + membership.members.len() * 16,
-            _ => ENTRY_OVERHEAD,
+            Payload::Command(command) => command.body.size(),
+            Payload::Membership(membership) => INDEX_OVERHEAD + membership.members.len() * 16,
+            _ => INDEX_OVERHEAD,
         }
     }
 }

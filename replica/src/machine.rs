@@ -3,6 +3,7 @@
 mod applier;
 mod checksum;
 pub(crate) mod codec;
+mod outcomes;
 mod responses;
 mod sessions;
 mod shared;
@@ -16,13 +17,13 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::applier::{Applied, Applier, Deadline, MachineError};
 pub(crate) use self::checksum::{Checksum, Checksums};
-pub(crate) use self::codec::{CodecError, decode_response};
-pub(crate) use self::responses::Outcome;
+pub(crate) use self::codec::{CodecError, UNIT, decode_response};
+pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
 pub(crate) use self::sessions::{Sessions, TooOld};
 pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
-use crate::entry::EncodedCommand;
+use crate::entry::OpenBatch;
 
 /// The state of a service, and how commands change it.
 ///
@@ -197,9 +198,6 @@ impl Default for Entry {
 
 pub(crate) fn encode_command<M: StateMachine>(
     command: &M::Command,
-) -> Result<EncodedCommand, CodecError> {
-    Ok(EncodedCommand {
-        version: M::required_version(command),
-        bytes: codec::encode_command(command)?,
-    })
+) -> Result<OpenBatch, CodecError> {
+    OpenBatch::new(M::required_version(command), |bytes| codec::encode_command(command, bytes))
 }

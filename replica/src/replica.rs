@@ -124,11 +124,14 @@ impl<M: StateMachine> Replica<M> {
         assert_outside();
         let command = encode_command::<M>(&command)
             .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
-        if command.bytes.len() > MAX_COMMAND {
-            return Err(ProposeError::TooLarge { size: command.bytes.len(), limit: MAX_COMMAND });
+        if command.content_size() > MAX_COMMAND {
+            return Err(ProposeError::TooLarge {
+                size: command.content_size(),
+                limit: MAX_COMMAND,
+            });
         }
-        match self.shared.commands.submit(command, &self.shared.engine) {
-            Ok(slot) => Ok(Pending::new(slot)),
+        match self.shared.commands.submit(command) {
+            Ok(claim) => Ok(Pending::new(claim)),
             Err(Rejection::Busy) => Err(ProposeError::Busy),
             Err(Rejection::Stopped) => Err(ProposeError::Stopped),
         }
@@ -210,7 +213,7 @@ impl<M: StateMachine> Replica<M> {
     /// # }
     /// ```
     pub fn barrier(&self) -> Pending<()> {
-        Pending::new(self.shared.reads.submit(&self.shared.engine))
+        Pending::new(self.shared.reads.submit())
     }
 
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {

@@ -12,14 +12,15 @@
 //! The engine bounds the queues of jobs: it accepts no entries while the log is full.
 
 mod changes;
-mod commands;
+pub(crate) mod commands;
 mod engine_thread;
 mod events;
 pub(crate) mod histogram;
 mod incidents;
 mod network;
-mod reads;
+pub(crate) mod reads;
 mod shared;
+pub(crate) mod signal;
 mod slot;
 mod snapshot_requests;
 #[cfg(feature = "tracing")]
@@ -41,7 +42,7 @@ use self::network::Lanes;
 pub(crate) use self::network::Network;
 use self::shared::Failure;
 pub(crate) use self::shared::Shared;
-pub(crate) use self::slot::Slot;
+pub(crate) use self::slot::Claim;
 pub use self::snapshot_requests::SnapshotError;
 use self::workers::{LogWorker, Parts};
 use crate::engine::output::{LogJob, Report};
@@ -90,7 +91,12 @@ impl Threads {
             for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
                 let (report, outcomes) = apply.run(job)?;
                 shared.report(report);
-                shared.commands.complete(outcomes, &shared.response_times);
+                let now = Instant::now();
+                for since in
+                    outcomes.into_iter().filter_map(|batch| shared.commands.complete(batch, now))
+                {
+                    shared.response_times.add(now - since);
+                }
                 shared.changes.notify();
             }
             Ok(())

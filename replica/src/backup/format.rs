@@ -105,8 +105,9 @@ impl<R: Read> Reader<R> {
         if self.index >= self.manifest.last.index {
             return Ok(None);
         }
-        self.index += 1;
-        self.records.read().map(Some)
+        let entry: LogEntry = self.records.read()?;
+        self.index = entry.id.index;
+        Ok(Some(entry))
     }
 
     /// Verifies the rest of the backup, and that nothing follows it.

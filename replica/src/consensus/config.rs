@@ -17,7 +17,7 @@ impl Default for Config {
         Self {
             election_timeout: Duration::from_millis(500),
             max_append_bytes: 256 << 10,
-            max_inflight_bytes: 1 << 20,
+            max_inflight_bytes: 4 << 20,
         }
     }
 }

@@ -85,7 +85,7 @@ impl Follower {
         let last = entries.last().map_or(previous, |entry| entry.id);
         let response = |durable| Body::AppendEntriesResponse { received: last.index, durable };
         let known = entries.iter().take_while(|entry| node.log.matches(entry.id)).count();
-        match entries.get(known).map(|entry| entry.id.index) {
+        match entries.get(known).map(|entry| entry.previous_index() + 1) {
             None => node.send(leader, response(durable_up_to(node, last))),
             // No current leader contradicts a committed entry.
             Some(first) if first <= node.commit => return,

@@ -6,13 +6,11 @@ use std::time::Duration;
 use super::message::{Body, ReadId};
 use super::node::Node;
 use super::progress::Progress;
+use super::thrift::Thrift;
 use crate::id::MemberId;
 
 /// The leader drops further `ReadIndex` requests. Their senders retry.
 pub(super) const MAX_PENDING_READS: usize = 4096;
-
-/// If no entries carry a new commit index within this time, a heartbeat does. Applications wait for changes on followers.
-const COMMIT_NOTICE: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
@@ -20,8 +18,10 @@ pub(super) struct Leader {
     /// The last round of heartbeats.
     round: u64,
     until_heartbeat: Duration,
-    /// For how long a follower has not been told the commit index.
-    untold_for: Option<Duration>,
+    /// The followers that get new entries at once. The others get them in batches.
+    write_quorum: Thrift,
+    /// The followers that get the heartbeats for reads.
+    read_quorum: Thrift,
     reads: VecDeque<PendingRead>,
     transfer: Option<Transfer>,
 }
@@ -94,6 +94,7 @@ impl Leader {
                 if self.reads.len() < MAX_PENDING_READS {
                     let index = node.has_committed_in_term().then_some(node.commit);
                     self.reads.push_back(PendingRead { from, id, index, round: self.round + 1 });
+                    self.followers.entry(from).and_modify(Progress::flush);
                 }
             }
             Body::TransferLeader { to } => {
@@ -107,6 +108,7 @@ impl Leader {
                 if let Some(progress) = self.followers.get_mut(&from) {
                     progress.handle_response(node, body);
                     self.advance_commit(node);
+                    self.confirm_reads(node);
                 }
             }
         }
@@ -122,7 +124,8 @@ impl Leader {
 
     pub(super) fn tick(&mut self, node: &Node, elapsed: Duration) {
         self.until_heartbeat = self.until_heartbeat.saturating_sub(elapsed);
-        self.untold_for = self.untold_for.map(|time| time + elapsed);
+        self.write_quorum.tick(elapsed);
+        self.read_quorum.tick(elapsed);
         self.followers.values_mut().for_each(|progress| progress.tick(elapsed));
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
@@ -136,14 +139,9 @@ impl Leader {
     }
 
     pub(super) fn poll_timeout(&self) -> Duration {
-        let probes = self.followers.values().filter_map(Progress::poll_timeout);
-        probes.fold(self.until_round(), Duration::min)
-    }
-
-    fn until_round(&self) -> Duration {
-        let until_notice =
-            self.untold_for.map_or(Duration::MAX, |time| COMMIT_NOTICE.saturating_sub(time));
-        self.until_heartbeat.min(until_notice)
+        let followers = self.followers.values().map(Progress::poll_timeout);
+        let hedges = [&self.write_quorum, &self.read_quorum].map(Thrift::poll_timeout);
+        followers.chain(hedges).flatten().fold(self.until_heartbeat, Duration::min)
     }
 
     /// Commits the entries that a quorum has on disk. The leader need not be part of it (Ongaro's thesis, §10.2.1).
@@ -153,26 +151,38 @@ impl Leader {
         if node.log.term(index) == Some(node.state.term) {
             node.commit_to(index);
             node.writes.handle_commit(index);
+            self.write_quorum
+                .handle_quorum(index, reached(&self.followers, Progress::matched, index));
         }
     }
 
     pub(super) fn send_messages(&mut self, node: &mut Node) {
-        let is_read_waiting = self.reads.back().is_some_and(|read| read.round > self.round);
-        let is_new_round = self.until_round().is_zero() || is_read_waiting;
-        if is_new_round {
-            self.round += 1;
+        let is_heartbeat_due = self.until_heartbeat.is_zero();
+        if is_heartbeat_due {
             self.until_heartbeat = node.config.heartbeat_interval();
         }
+        let read_round = self.reads.back().map_or(0, |read| read.round);
+        if is_heartbeat_due || read_round > self.round {
+            self.round += 1;
+        }
+        if !self.reads.is_empty() {
+            self.read_quorum.handle_request(read_round);
+        }
+        if node.commit < node.log.last().index {
+            self.write_quorum.handle_request(node.log.last().index);
+        }
         for (&id, progress) in &mut self.followers {
-            while let Some(append) = progress.poll_append(node) {
-                node.send(id, append);
+            if progress.awaits_entries(node, id) || self.write_quorum.includes(id) {
+                while let Some(append) = progress.poll_append(node) {
+                    node.send(id, append);
+                }
             }
-            if is_new_round || progress.awaits_commit(node, id) {
+            let confirms_read = progress.sent_round() < read_round && self.read_quorum.includes(id);
+            if is_heartbeat_due || confirms_read || progress.awaits_commit(node, id) {
                 node.send(id, progress.heartbeat(self.round, node.commit));
             }
+            progress.schedule_flush(node);
         }
-        let is_untold = self.followers.values().any(|progress| progress.lacks_commit(node));
-        self.untold_for = is_untold.then(|| self.untold_for.unwrap_or(Duration::ZERO));
         self.send_timeout_now(node);
         self.confirm_reads(node);
     }
@@ -194,6 +204,8 @@ impl Leader {
             return;
         }
         let confirmed = self.quorum_value(node, self.round, Progress::round);
+        self.read_quorum
+            .handle_quorum(confirmed, reached(&self.followers, Progress::round, confirmed));
         let count = self.reads.partition_point(|read| read.round <= confirmed);
         for PendingRead { from, id, index, .. } in self.reads.drain(..count) {
             let index = index.unwrap_or(node.commit);
@@ -219,4 +231,13 @@ impl Leader {
         let progress = self.followers.get(&id).filter(|progress| !progress.has_lost_entries());
         progress.is_some_and(|progress| progress.since_last_contact() < within)
     }
+}
+
+/// Returns the followers whose value has reached a number.
+fn reached(
+    followers: &BTreeMap<MemberId, Progress>,
+    value: fn(&Progress) -> u64,
+    number: u64,
+) -> impl Iterator<Item = MemberId> {
+    followers.iter().filter(move |(_, progress)| value(progress) >= number).map(|(id, _)| *id)
 }

@@ -44,8 +44,9 @@ impl Log {
 
     /// Estimates how many bytes the entries after an index take, from the mean size of the entries in memory.
     pub(crate) fn size_after(&self, index: u64) -> usize {
-        let count = usize::try_from(self.last().index.saturating_sub(index)).unwrap_or(usize::MAX);
-        count.saturating_mul(self.size / self.entries.len().max(1))
+        let mean = self.size as u64 / (self.last().index - self.start.index).max(1);
+        let size = self.last().index.saturating_sub(index).saturating_mul(mean);
+        usize::try_from(size).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn last(&self) -> LogId {
@@ -75,16 +76,22 @@ impl Log {
         id.index < self.start.index || self.id(id.index) == Some(id)
     }
 
+    /// Returns the entry that ends at an index.
     pub(crate) fn get(&self, index: u64) -> Option<&LogEntry> {
-        let offset = index.checked_sub(self.start.index + 1)?;
-        self.entries.get(usize::try_from(offset).ok()?)
+        self.entries_from(index).next().filter(|entry| entry.id.index == index)
     }
 
     /// Returns the entries from an index on.
     pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
-        let offset = index.saturating_sub(self.start.index + 1);
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(self.entries.len());
-        self.entries.range(offset..)
+        // Most searches are for a recent entry. Each later entry takes at least one index, which bounds the search.
+        let later = usize::try_from(self.last().index.saturating_sub(index)).unwrap_or(usize::MAX);
+        let (mut low, mut high) =
+            (self.entries.len().saturating_sub(later).saturating_sub(1), self.entries.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.entries[middle].id.index < index { low = middle + 1 } else { high = middle }
+        }
+        self.entries.range(low..)
     }
 
     /// Returns the last entry where this log can agree with another one that has `other`. It is not
@@ -121,7 +128,7 @@ impl Log {
 
     /// Adds an entry at the end.
     pub(crate) fn push(&mut self, entry: LogEntry) {
-        debug_assert_eq!(entry.id.index, self.last().index + 1);
+        debug_assert_eq!(entry.previous_index(), self.last().index);
         if let Payload::Membership(membership) = &entry.payload {
             self.memberships.push((entry.id.index, Arc::clone(membership)));
         }

@@ -131,7 +131,7 @@ impl Body {
 fn can_follow(previous: LogId, entry: &LogEntry) -> bool {
     let lacks_voters =
         matches!(&entry.payload, Payload::Membership(next) if next.voters().next().is_none());
-    previous.index.checked_add(1) == Some(entry.id.index)
+    previous.index.checked_add(entry.payload.width()) == Some(entry.id.index)
         && previous.term <= entry.id.term
         && !lacks_voters
 }

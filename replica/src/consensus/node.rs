@@ -36,7 +36,7 @@ impl Node {
 
     /// Appends an entry of the current term, and returns its index.
     pub(super) fn append(&mut self, payload: Payload, now: Timestamp) -> u64 {
-        let id = LogId { term: self.state.term, index: self.log.last().index + 1 };
+        let id = LogId { term: self.state.term, index: self.log.last().index + payload.width() };
         self.log.push(LogEntry { id, time: now.max(self.log.last_time()), payload });
         id.index
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::message::Body;
 use super::node::Node;
+use super::thrift::MAX_DELAY;
 use crate::entry::LogEntry;
 use crate::id::{LogId, MemberId};
 
@@ -26,6 +27,10 @@ pub(crate) struct Progress {
     inflights: VecDeque<(u64, usize)>,
     inflight_bytes: usize,
     until_probe: Duration,
+    /// Runs while the leader holds back entries or its commit index. Both then share a message with later ones.
+    until_flush: Option<Duration>,
+    /// The round of the last heartbeat.
+    sent_round: u64,
     /// The commit index in the last message.
     sent_commit: u64,
     /// The last round of heartbeats that the follower has confirmed.
@@ -74,15 +79,26 @@ impl Progress {
         self.round
     }
 
+    pub(super) fn sent_round(&self) -> u64 {
+        self.sent_round
+    }
+
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.since_last_contact += elapsed;
-        if let Some(remaining) = self.poll_timeout() {
+        self.until_flush = self.until_flush.map(|time| time.saturating_sub(elapsed));
+        if let Some(remaining) = self.next_probe() {
             self.until_probe = remaining.saturating_sub(elapsed);
         }
     }
 
-    /// Returns when the next probe is due, if the leader waits for the follower.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
+        // A flush that is due waits for an acknowledgement to make room.
+        let flush = self.until_flush.filter(|time| !time.is_zero());
+        self.next_probe().into_iter().chain(flush).min()
+    }
+
+    /// Returns when the next probe is due, if the leader waits for the follower.
+    fn next_probe(&self) -> Option<Duration> {
         let is_idle = self.state == State::Replicate && self.matched.index == self.sent;
         (!is_idle && !self.has_lost_entries()).then_some(self.until_probe)
     }
@@ -139,29 +155,49 @@ impl Progress {
         let previous = node.log.id(self.sent).unwrap_or(node.log.start());
         let entries =
             if self.state == State::Replicate { self.take_entries(node) } else { Vec::new() };
-        if entries.is_empty() && self.poll_timeout() != Some(Duration::ZERO) {
+        if entries.is_empty() && self.next_probe() != Some(Duration::ZERO) {
             return None;
         }
         // A message with entries reveals an earlier loss just as a probe does.
         self.until_probe = node.config.heartbeat_interval();
         self.sent_commit = node.commit;
+        self.until_flush.take_if(|_| self.sent == node.log.last().index);
         Some(Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit })
     }
 
     pub(super) fn heartbeat(&mut self, round: u64, commit: u64) -> Body {
-        self.sent_commit = commit;
+        (self.sent_round, self.sent_commit) = (round, commit);
         Body::Heartbeat { round, matched: self.matched, commit }
     }
 
-    pub(super) fn lacks_commit(&self, node: &Node) -> bool {
-        self.state == State::Replicate && self.sent_commit < node.commit.min(self.sent)
+    /// Sends the entries and the commit index in this turn, since the follower waits for them.
+    pub(super) fn flush(&mut self) {
+        self.until_flush = Some(Duration::ZERO);
     }
 
-    /// Returns whether the follower waits for a commit that it was not told. Other commits can wait for the next message.
+    /// Starts or stops the timer for a flush, after the messages of a turn.
+    pub(super) fn schedule_flush(&mut self, node: &Node) {
+        let is_behind = self.sent < node.log.last().index || self.lacks_commit(node);
+        let delay = if self.state == State::Replicate { MAX_DELAY } else { Duration::ZERO };
+        self.until_flush = is_behind.then(|| self.until_flush.unwrap_or(delay));
+    }
+
+    /// Returns whether the follower needs its next `AppendEntries` now, even if the commit does not.
+    pub(super) fn awaits_entries(&self, node: &Node, id: MemberId) -> bool {
+        [self.until_flush, self.next_probe()].contains(&Some(Duration::ZERO))
+            || node.log.entries_from(self.sent + 1).any(|entry| entry.is_awaited_by(id))
+    }
+
+    /// Returns whether the follower needs the commit index now. Otherwise that can wait for the next message.
     pub(super) fn awaits_commit(&self, node: &Node, id: MemberId) -> bool {
         let untold = node.log.entries_from(self.sent_commit + 1);
         let mut committed = untold.take_while(|entry| entry.id.index <= node.commit);
-        self.state == State::Replicate && committed.any(|entry| entry.is_awaited_by(id))
+        let is_flushing = self.until_flush == Some(Duration::ZERO);
+        self.lacks_commit(node) && (is_flushing || committed.any(|entry| entry.is_awaited_by(id)))
+    }
+
+    fn lacks_commit(&self, node: &Node) -> bool {
+        self.state == State::Replicate && self.sent_commit < node.commit.min(self.sent)
     }
 
     fn acknowledge(&mut self, node: &Node, received: u64, durable: LogId) {
@@ -173,7 +209,7 @@ impl Progress {
         {
             return;
         }
-        if received >= self.sent.max(node.log.start().index) {
+        if received >= self.sent && node.log.id(received).is_some() {
             (self.state, self.sent) = (State::Replicate, received);
         }
         if durable.index > self.matched.index {

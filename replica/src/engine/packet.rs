@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
-use crate::entry::{EncodedCommand, OpenSession, Timestamp};
+use crate::entry::{Batch, OpenSession, Timestamp};
 use crate::id::{ClusterId, MemberId, SessionId, SnapshotId};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
@@ -78,7 +78,7 @@ pub(crate) struct Commands {
     /// The sequence number before the first command.
     pub previous: u64,
     pub acknowledged: u64,
-    pub commands: Vec<EncodedCommand>,
+    pub commands: Vec<Batch>,
 }
 
 /// Rejects [`Commands`], since the leader has the commands of the session only up to `last`.

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checksum::Checksums;
 use super::codec::{self, CodecError};
-use super::responses::Outcome;
+use super::outcomes::{NoResponse, Outcomes};
 use super::sessions::TooOld;
 use super::shared::SharedMachine;
 use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
@@ -46,7 +46,7 @@ pub(crate) struct Deadline {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: u64,
-    /// The commands of this process up to this sequence number have their outcomes.
+    /// The batches of this process up to this sequence number have their outcomes.
     pub answered: u64,
     pub checksums: Checksums,
     pub deadline: Option<Deadline>,
@@ -106,8 +106,11 @@ impl<M: StateMachine> Applier<M> {
         Applied { index, answered, checksums: self.checksums, deadline, is_deadline_near }
     }
 
-    /// Applies the entries that follow the last applied one.
-    pub(crate) fn apply(&mut self, entries: &[LogEntry]) -> Result<Vec<Outcome>, MachineError> {
+    /// Applies the entries that follow the last applied one. Returns the outcomes of the batches of this process.
+    pub(crate) fn apply(
+        &mut self,
+        entries: &[LogEntry],
+    ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let mut outcomes = Vec::new();
         Arc::clone(&self.machine).write(|machine| {
             for entry in entries {
@@ -123,50 +126,82 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         machine: &mut M,
         entry: &LogEntry,
-    ) -> Result<Option<Outcome>, MachineError> {
-        assert_eq!(entry.id.index, self.header.last.index + 1, "a committed entry is missing");
+    ) -> Result<Option<Arc<Outcomes>>, MachineError> {
+        let previous = self.header.last.index;
+        assert_eq!(entry.previous_index(), previous, "a committed entry is missing");
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
         let takes_effect = self.header.apply(entry);
         self.header.sessions.check_version(M::VERSION)?;
-        self.update_deadline(machine)?;
-        if self.deadline().is_some_and(|deadline| deadline <= entry.time) {
-            let (index, entry) = (entry.id.index, self.current_entry());
-            // The command of the same entry must get other random numbers.
-            let entry = Entry { seed: !entry.seed, ..entry };
-            MachineError::catch("on_deadline", index, || machine.on_deadline(&entry))?;
-        }
         let (Payload::Command(command), true) = (&entry.payload, takes_effect) else {
-            return Ok(None);
+            return self.handle_deadline(machine, entry.id.index).map(|()| None);
         };
-        let outcome =
-            MachineError::catch("apply", entry.id.index, || self.apply_command(machine, command))??;
-        self.checksums.add_response(outcome.bytes());
-        let own = (command.session == self.own).then(|| outcome.clone());
-        self.header.responses.push(command.session, outcome, self.max_response_bytes);
-        Ok(own)
+        let outcomes = Arc::new(self.apply_batch(machine, command, previous)?);
+        self.header.responses.push(command.session, Arc::clone(&outcomes), self.max_response_bytes);
+        Ok((command.session == self.own).then_some(outcomes))
     }
 
-    fn apply_command(&self, machine: &mut M, command: &Command) -> Result<Outcome, MachineError> {
-        let entry = self.current_entry();
-        if command.body.version > entry.version {
-            let older = self.header.sessions.older_than(command.body.version);
-            return Ok(Outcome::NotUpgraded(self.header.membership.pids(older)));
+    /// Applies each command as if it were an entry of its own.
+    fn apply_batch(
+        &mut self,
+        machine: &mut M,
+        Command { session, body, .. }: &Command,
+        previous: u64,
+    ) -> Result<Outcomes, MachineError> {
+        let Header { sessions, membership, .. } = &self.header;
+        let older = (body.version > sessions.version())
+            .then(|| membership.pids(sessions.older_than(body.version)));
+        let (mut outcomes, mut buffer) = (Outcomes::with_capacity(body.count()), Vec::new());
+        let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
+        for (index, command) in (previous + 1..).zip(body.commands()) {
+            self.handle_deadline(machine, index)?;
+            let outcome = match &older {
+                Some(pids) => Err(NoResponse::NotUpgraded(pids.clone())),
+                None => MachineError::catch("apply", index, || {
+                    self.apply_command(machine, command, index, &mut buffer)
+                })??,
+            };
+            self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
+            outcomes.push(outcome, max_bytes);
         }
-        let command = codec::decode_command(&command.body.bytes).map_err(|cause| {
-            MachineError::UnknownCommand { index: self.header.last.index, cause }
-        })?;
-        Ok(match codec::encode_response(&machine.apply(command, &entry)) {
-            Ok(bytes) => Outcome::Response(bytes),
-            Err(error) => Outcome::InvalidResponse(error.to_string()),
+        Ok(outcomes)
+    }
+
+    /// Applies a command, and encodes its response into the buffer.
+    fn apply_command<'a>(
+        &self,
+        machine: &mut M,
+        command: &[u8],
+        index: u64,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
+        let command = codec::decode_command(command)
+            .map_err(|cause| MachineError::UnknownCommand { index, cause })?;
+        buffer.clear();
+        Ok(match codec::encode_response(&machine.apply(command, &self.entry_at(index)), buffer) {
+            Ok(()) => Ok(buffer),
+            Err(error) => Err(NoResponse::Invalid(error.to_string())),
         })
     }
 
-    fn current_entry(&self) -> Entry {
-        let Header { last, time, membership, sessions, .. } = &self.header;
+    /// Calls `on_deadline` if the time of the current entry has reached the deadline.
+    fn handle_deadline(&mut self, machine: &mut M, index: u64) -> Result<(), MachineError> {
+        self.update_deadline(machine)?;
+        if self.deadline().is_none_or(|deadline| deadline > self.header.time) {
+            return Ok(());
+        }
+        let entry = self.entry_at(index);
+        // The command with the same index must get other random numbers.
+        let entry = Entry { seed: !entry.seed, ..entry };
+        MachineError::catch("on_deadline", index, || machine.on_deadline(&entry))
+    }
+
+    /// Describes an index of the current entry to the application.
+    fn entry_at(&self, index: u64) -> Entry {
+        let Header { time, membership, sessions, .. } = &self.header;
         Entry {
-            index: last.index.saturating_add(membership.origin.offset),
+            index: index.saturating_add(membership.origin.offset),
             time: time.to_system_time(),
-            seed: xxh3_64_with_seed(&last.index.to_le_bytes(), membership.cluster.0 ^ time.0),
+            seed: xxh3_64_with_seed(&index.to_le_bytes(), membership.cluster.0 ^ time.0),
             version: sessions.version(),
         }
     }
@@ -200,7 +235,7 @@ impl<M: StateMachine> Applier<M> {
     pub(crate) fn restore(
         &mut self,
         snapshot: StoredSnapshot,
-    ) -> Result<Vec<Outcome>, MachineError> {
+    ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, mut state, .. } = snapshot;
         header.sessions.check_version(M::VERSION)?;
         Arc::clone(&self.machine).write(|machine| {
@@ -213,9 +248,7 @@ impl<M: StateMachine> Applier<M> {
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last.index);
         self.header = header;
-        let outcome = |sequence| {
-            self.header.responses.get(self.own, sequence).unwrap_or(Outcome::ResponseLost)
-        };
+        let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }
 }

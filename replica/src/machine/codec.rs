@@ -2,13 +2,13 @@
 
 use std::io::{self, BufWriter, Read, Write};
 
-use bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// The encoding of `()` and `None`.
-pub(super) const NIL: u8 = 0xc0;
+const NIL: u8 = 0xc0;
+pub(crate) const UNIT: &[u8] = &[NIL];
 
 /// How deeply commands and responses may nest. Without a limit, one command could overflow the stack of all servers.
 const MAX_DEPTH: usize = 128;
@@ -27,15 +27,15 @@ pub(crate) enum CodecError {
     Changed,
 }
 
-/// Encodes a command. It is decoded once here, since a command that cannot be decoded stops all servers.
+/// Appends a command to a buffer. It is decoded once here, since a command that cannot be decoded stops all servers.
 pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
-) -> Result<Bytes, CodecError> {
-    let bytes = rmp_serde::to_vec_named(command)?;
+    to: &mut Vec<u8>,
+) -> Result<(), CodecError> {
+    let bytes = append(command, to)?;
     // The decoder counts the depth of nested enums only if it does not know their type.
-    decode_response::<IgnoredAny>(&bytes)?;
-    compare(command, &decode_command(&bytes)?)?;
-    Ok(bytes.into())
+    decode_response::<IgnoredAny>(bytes)?;
+    compare(command, &decode_command(bytes)?)
 }
 
 /// Decodes a command. An unknown field is an error: servers that know it would apply another command.
@@ -46,15 +46,17 @@ pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Cod
     unknown.map_or(Ok(command), |field| Err(CodecError::UnknownField(field)))
 }
 
+/// Appends a response to a buffer.
 pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
     response: &T,
-) -> Result<Bytes, CodecError> {
-    let bytes = rmp_serde::to_vec_named(response)?;
+    to: &mut Vec<u8>,
+) -> Result<(), CodecError> {
+    let bytes = append(response, to)?;
     // Only a nil can silently decode as another value. The proposer notices all other errors.
     if bytes.contains(&NIL) {
-        compare(response, &decode_response(&bytes)?)?;
+        compare(response, &decode_response(bytes)?)?;
     }
-    Ok(bytes.into())
+    Ok(())
 }
 
 pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
@@ -75,6 +77,12 @@ pub(super) fn write_state(state: &impl Serialize, file: &mut dyn Write) -> io::R
 
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
     rmp_serde::from_read(file).map_err(io::Error::other)
+}
+
+fn append<'a>(value: &impl Serialize, to: &'a mut Vec<u8>) -> Result<&'a [u8], CodecError> {
+    let start = to.len();
+    rmp_serde::encode::write_named(to, value)?;
+    Ok(&to[start..])
 }
 
 /// Compares two values by their weights in an encoding that marks each `Some`.
@@ -128,6 +136,11 @@ mod tests {
         },
     }
 
+    fn encode_command<T: Serialize + DeserializeOwned>(command: &T) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = Vec::new();
+        super::encode_command(command, &mut bytes).map(|()| bytes)
+    }
+
     #[test]
     fn types_can_grow_but_an_unknown_field_of_a_command_is_an_error() {
         let old = encode_command(&Old::Add { key: 1 }).unwrap();
@@ -141,9 +154,9 @@ mod tests {
     #[test]
     fn values_that_would_change_are_refused() {
         assert!(matches!(encode_command(&Some(None::<u8>)), Err(CodecError::Changed)));
-        assert!(matches!(encode_response(&Some(())), Err(CodecError::Changed)));
+        assert!(matches!(encode_response(&Some(()), &mut Vec::new()), Err(CodecError::Changed)));
         let map: HashMap<u8, Option<u128>> = (0..50).map(|key| (key, None)).collect();
-        assert!(encode_command(&map).is_ok() && encode_response(&map).is_ok());
+        assert!(encode_command(&map).is_ok() && encode_response(&map, &mut Vec::new()).is_ok());
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) struct Session {
     pub key: Option<Key>,
     /// The `VERSION` of its program.
     pub version: u32,
-    /// The sequence number of the last command.
+    /// The sequence number of the last batch.
     pub last: u64,
     /// The process has the responses up to this sequence number.
     pub acknowledged: u64,

@@ -79,7 +79,7 @@ pub enum ProposeError<R> {
     #[error("there is no response yet; the command is still under way")]
     TimedOut(Pending<R>),
     /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
-    /// only its latest 16 MiB of responses.
+    /// only 16 MiB of its responses.
     #[error(
         "the command was committed, but its response is gone, since this server was far behind"
     )]

@@ -3,15 +3,14 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
 use super::ProposeError;
-use crate::machine::{Outcome, assert_outside, decode_response};
-use crate::runtime::Slot;
+use crate::machine::{NoResponse, Outcome, assert_outside, decode_response};
+use crate::runtime::Claim;
 
 /// The response to a [submitted](crate::Replica::submit) command, or the end of a
 /// [barrier](crate::Replica::barrier). Dropping it cancels nothing.
@@ -19,13 +18,13 @@ use crate::runtime::Slot;
 /// A thread calls [`wait`](Self::wait). An async task awaits it, on any runtime. The future has no timeout of its own.
 #[must_use = "the response is lost if this is dropped"]
 pub struct Pending<R> {
-    slot: Arc<Slot>,
+    claim: Claim,
     response: PhantomData<fn() -> R>,
 }
 
 impl<R: DeserializeOwned> Pending<R> {
-    pub(super) fn new(slot: Arc<Slot>) -> Self {
-        Self { slot, response: PhantomData }
+    pub(super) fn new(claim: Claim) -> Self {
+        Self { claim, response: PhantomData }
     }
 
     /// Blocks until this server has applied the command, and returns the response.
@@ -40,10 +39,14 @@ impl<R: DeserializeOwned> Pending<R> {
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn wait(self, timeout: Duration) -> Result<R, ProposeError<R>> {
         assert_outside();
-        match self.slot.wait(timeout) {
-            Poll::Ready(outcome) => into_result(outcome.ok_or(ProposeError::Stopped)?),
-            Poll::Pending => Err(ProposeError::TimedOut(self)),
-        }
+        self.claim.wait(timeout);
+        self.result().unwrap_or_else(|| Err(ProposeError::TimedOut(self)))
+    }
+
+    fn result(&self) -> Option<Result<R, ProposeError<R>>> {
+        self.claim
+            .is_ready()
+            .then(|| into_result(self.claim.outcome().ok_or(ProposeError::Stopped)?))
     }
 }
 
@@ -51,7 +54,8 @@ impl<R: DeserializeOwned> Future for Pending<R> {
     type Output = Result<R, ProposeError<R>>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.slot.poll(cx.waker()).map(|outcome| into_result(outcome.ok_or(ProposeError::Stopped)?))
+        self.claim.register(cx.waker());
+        self.result().map_or(Poll::Pending, Poll::Ready)
     }
 }
 
@@ -63,10 +67,11 @@ impl<R> fmt::Debug for Pending<R> {
 
 pub(crate) fn into_result<R: DeserializeOwned>(outcome: Outcome) -> Result<R, ProposeError<R>> {
     match outcome {
-        Outcome::Response(bytes) => decode_response(&bytes)
-            .map_err(|error| ProposeError::InvalidResponse(error.to_string())),
-        Outcome::InvalidResponse(cause) => Err(ProposeError::InvalidResponse(cause)),
-        Outcome::ResponseLost => Err(ProposeError::ResponseLost),
-        Outcome::NotUpgraded(pids) => Err(ProposeError::NotUpgraded(pids)),
+        Ok(bytes) => {
+            decode_response(bytes).map_err(|error| ProposeError::InvalidResponse(error.to_string()))
+        }
+        Err(NoResponse::Invalid(cause)) => Err(ProposeError::InvalidResponse(cause.clone())),
+        Err(NoResponse::Lost) => Err(ProposeError::ResponseLost),
+        Err(NoResponse::NotUpgraded(pids)) => Err(ProposeError::NotUpgraded(pids.clone())),
     }
 }

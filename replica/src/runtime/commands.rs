@@ -1,31 +1,48 @@
-//! The commands of this process that wait for their outcomes.
+//! Gathers the commands of this process into batches, and keeps them until they have their outcomes.
 
 use std::collections::VecDeque;
-use std::mem;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::histogram::Histogram;
-use super::shared::Signal;
-use super::slot::Slot;
-use crate::entry::EncodedCommand;
-use crate::machine::Outcome;
+use super::signal::Signal;
+use super::slot::{Claim, Completion, MAX_HOLD, Slot};
+use crate::entry::{Batch, OpenBatch};
+use crate::machine::Outcomes;
 
 /// How many commands may wait, and how many bytes they may have.
-const MAX_COUNT: usize = 1 << 18;
+const MAX_COUNT: u32 = 1 << 18;
 const MAX_BYTES: usize = 128 << 20;
 
-#[derive(Debug, Default)]
-pub(crate) struct Commands(Mutex<State>);
+/// The size of a full batch, in bytes. A larger command is a batch of its own.
+pub(crate) const BATCH_BYTES: usize = 128 << 10;
+
+/// How long the next batch waits for each caller that has just got its response, and for all of them.
+const LINGER: Duration = Duration::from_micros(10);
+const MAX_LINGER: Duration = Duration::from_micros(500);
+
+/// A batch costs hardly more than one command. So a batch that is not full waits until the earlier ones are complete,
+/// as in Nagle's algorithm (RFC 896), but at most for [`MAX_HOLD`]. It then lingers until as many commands wait
+/// as before, since most callers return at once. A single caller never waits.
+#[derive(Debug)]
+pub(crate) struct Commands {
+    state: Mutex<State>,
+    batch_bytes: usize,
+    engine: Signal,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    /// The commands that the engine has not taken yet.
-    fresh: Vec<EncodedCommand>,
-    /// All commands without an outcome, in order.
-    waiting: VecDeque<Waiting>,
+    /// The batches that the engine has not taken yet. All but the last one are full.
+    fresh: Vec<(OpenBatch, Waiting)>,
+    /// The batches that it has taken, in order.
+    proposed: VecDeque<Waiting>,
+    /// The last fresh batch waits until this time.
+    held_until: Option<Instant>,
+    /// How many commands waited before the last batch was complete.
+    expected: u32,
+    count: u32,
     bytes: usize,
     is_closed: bool,
 }
@@ -33,9 +50,9 @@ struct State {
 #[derive(Debug)]
 struct Waiting {
     slot: Arc<Slot>,
-    size: usize,
-    /// When the command was submitted. Only the first command of a turn has this.
-    since: Option<Instant>,
+    count: u32,
+    bytes: usize,
+    since: Instant,
 }
 
 /// Why a command was not proposed.
@@ -46,76 +63,151 @@ pub(crate) enum Rejection {
 }
 
 impl Commands {
-    pub(crate) fn submit(
-        &self,
-        command: EncodedCommand,
-        engine: &Signal,
-    ) -> Result<Arc<Slot>, Rejection> {
-        let (slot, size) = (Slot::new(), command.bytes.len());
-        let mut state = self.0.lock();
+    pub(crate) fn new(engine: Signal, batch_bytes: usize) -> Self {
+        Self { state: Mutex::default(), batch_bytes, engine }
+    }
+
+    /// Queues one command.
+    pub(crate) fn submit(&self, command: OpenBatch) -> Result<Claim, Rejection> {
+        let (mut state, bytes) = (self.state.lock(), command.content_size());
         if state.is_closed {
             return Err(Rejection::Stopped);
         }
-        if state.waiting.len() >= MAX_COUNT || state.bytes + size > MAX_BYTES {
+        if state.count >= MAX_COUNT || state.bytes + bytes > MAX_BYTES {
             return Err(Rejection::Busy);
         }
-        let since = state.fresh.is_empty().then(Instant::now);
-        state.waiting.push_back(Waiting { slot: Arc::clone(&slot), size, since });
-        state.bytes += size;
-        state.fresh.push(command);
+        let claim = state.push(command, self.batch_bytes);
+        let ends_hold = state.proposed.is_empty()
+            && state.count >= state.expected
+            && state.held_until.take().is_some();
         drop(state);
-        if since.is_some() {
-            engine.notify();
+        if claim.is_first() || ends_hold {
+            self.engine.notify();
         }
-        Ok(slot)
+        Ok(claim)
     }
 
-    pub(super) fn take_fresh(&self) -> Vec<EncodedCommand> {
-        mem::take(&mut self.0.lock().fresh)
+    /// Returns the batches to propose now.
+    pub(crate) fn poll(&self, now: Instant) -> Vec<Batch> {
+        let State { fresh, proposed, held_until, .. } = &mut *self.state.lock();
+        let held = usize::from(held_until.is_some_and(|time| now < time));
+        let mut batches = Vec::new();
+        for (batch, waiting) in fresh.drain(..fresh.len().saturating_sub(held)) {
+            batches.push(batch.close());
+            proposed.push_back(waiting);
+            *held_until = Some(now + MAX_HOLD);
+        }
+        batches
     }
 
-    /// Completes the oldest commands.
-    pub(super) fn complete(&self, outcomes: Vec<Outcome>, times: &Histogram) {
-        let mut state = self.0.lock();
-        let count = outcomes.len().min(state.waiting.len());
-        let completed: Vec<Waiting> = state.waiting.drain(..count).collect();
-        state.bytes -= completed.iter().map(|waiting| waiting.size).sum::<usize>();
-        drop(state);
-        for (Waiting { slot, since, .. }, outcome) in completed.into_iter().zip(outcomes) {
-            if let Some(since) = since {
-                times.add(since.elapsed());
-            }
-            slot.fill(Some(outcome));
+    /// Returns when the next batch is due.
+    pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Duration> {
+        let state = self.state.lock();
+        (!state.fresh.is_empty())
+            .then(|| state.held_until.unwrap_or(now).saturating_duration_since(now))
+    }
+
+    /// Completes the oldest batch. Returns when its first command was submitted, unless the queue is closed.
+    pub(crate) fn complete(&self, outcomes: Arc<Outcomes>, now: Instant) -> Option<Instant> {
+        let mut state = self.state.lock();
+        let Waiting { slot, count, bytes, since } = state.proposed.pop_front()?;
+        state.expected = state.count;
+        state.count -= count;
+        state.bytes -= bytes;
+        if state.proposed.is_empty() {
+            state.held_until = Some(now + (LINGER * count).min(MAX_LINGER));
         }
+        let has_new_timeout = state.proposed.is_empty() && !state.fresh.is_empty();
+        drop(state);
+        slot.fill(Completion::Applied(outcomes));
+        if has_new_timeout {
+            self.engine.notify();
+        }
+        Some(since)
     }
 
     /// Fails all waiting and later commands.
     pub(super) fn close(&self) {
-        let state =
-            mem::replace(&mut *self.0.lock(), State { is_closed: true, ..State::default() });
-        state.waiting.iter().for_each(|waiting| waiting.slot.fill(None));
+        let state = std::mem::replace(
+            &mut *self.state.lock(),
+            State { is_closed: true, ..State::default() },
+        );
+        let fresh = state.fresh.iter().map(|(_, waiting)| waiting);
+        state
+            .proposed
+            .iter()
+            .chain(fresh)
+            .for_each(|waiting| waiting.slot.fill(Completion::Stopped));
+    }
+}
+
+impl State {
+    /// Adds a command to the last batch, or begins a new one.
+    fn push(&mut self, command: OpenBatch, batch_bytes: usize) -> Claim {
+        let bytes = command.content_size();
+        self.count += 1;
+        self.bytes += bytes;
+        if let Some((batch, waiting)) = self.fresh.last_mut() {
+            if let Some(position) = batch.append(&command, batch_bytes) {
+                waiting.count += 1;
+                waiting.bytes += bytes;
+                return waiting.slot.claim(position);
+            }
+        }
+        let waiting = Waiting { slot: Arc::default(), count: 1, bytes, since: Instant::now() };
+        let claim = waiting.slot.claim(0);
+        self.fresh.push((command, waiting));
+        claim
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::task::Poll;
-    use std::time::Duration;
-
     use super::*;
+    use crate::entry::INDEX_OVERHEAD;
+
+    /// Submits commands, and returns the sizes of the batches that are due then.
+    fn submit(commands: &Commands, count: usize, now: Instant) -> Vec<u16> {
+        (0..count).for_each(|_| drop(commands.submit("".into()).unwrap()));
+        commands.poll(now).iter().map(Batch::count).collect()
+    }
+
+    #[test]
+    fn callers_that_return_at_once_end_up_in_one_batch() {
+        let ((signal, woken), now) = (Signal::new(), Instant::now());
+        let commands = Commands::new(signal, BATCH_BYTES);
+        assert_eq!(submit(&commands, 2, now), [2]);
+        assert!(submit(&commands, 3, now).is_empty() && woken.try_recv().is_ok());
+        commands.complete(Arc::default(), now);
+        assert!(woken.try_recv().is_ok(), "the timeout has changed");
+        assert!(submit(&commands, 1, now).is_empty() && woken.is_empty());
+        assert_eq!((submit(&commands, 1, now), woken.len()), (vec![5], 1));
+    }
+
+    #[test]
+    fn a_batch_waits_only_briefly_and_not_if_it_is_full() {
+        let (commands, now) = (Commands::new(Signal::new().0, 3 * INDEX_OVERHEAD), Instant::now());
+        assert_eq!([1, 4].map(|count| submit(&commands, count, now)), [[1], [3]]);
+        assert_eq!(commands.poll_timeout(now), Some(MAX_HOLD));
+        let now = now + MAX_HOLD;
+        assert_eq!(submit(&commands, 1, now), [2]);
+        while commands.complete(Arc::default(), now).is_some() {}
+        assert!(submit(&commands, 1, now).is_empty());
+        assert_eq!(commands.poll_timeout(now), Some(2 * LINGER));
+    }
 
     #[test]
     fn a_full_queue_rejects_commands_until_one_is_complete() {
-        let (commands, (engine, _)) = (Commands::default(), Signal::new());
-        let submit = |size| commands.submit(vec![0; size].into(), &engine);
+        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let submit = |size| commands.submit(vec![0; size].into());
         let [first, second] = [MAX_BYTES / 2; 2].map(|size| submit(size).unwrap());
         assert_eq!(submit(1).unwrap_err(), Rejection::Busy);
-        commands.complete(vec![Outcome::ResponseLost], &Histogram::default());
-        assert!(submit(1).is_ok());
-        assert_eq!(first.wait(Duration::ZERO), Poll::Ready(Some(Outcome::ResponseLost)));
-        assert_eq!(second.wait(Duration::ZERO), Poll::Pending);
+        commands.poll(Instant::now());
+        commands.complete(Arc::default(), Instant::now());
+        let third = submit(1).unwrap();
+        assert!(first.outcome().is_some() && !second.is_ready());
         commands.close();
-        assert_eq!(second.wait(Duration::MAX), Poll::Ready(None));
+        assert!([second, third].iter().all(|claim| claim.is_ready() && claim.outcome().is_none()));
         assert_eq!(submit(1).unwrap_err(), Rejection::Stopped);
     }
 }

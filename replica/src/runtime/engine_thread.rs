@@ -72,13 +72,15 @@ impl EngineThread {
         let (mut first, mut last_turn) = (First::default(), Instant::now());
         while !shared.has_stopped() {
             let now = Instant::now();
-            self.engine.tick(now - last_turn, Timestamp::wall_clock());
-            last_turn = now;
-            self.take_inputs(first, shared);
+            let elapsed = now - std::mem::replace(&mut last_turn, now);
+            self.engine.tick(elapsed, Timestamp::wall_clock());
+            shared.commands.poll(now).into_iter().for_each(|batch| self.engine.propose(batch));
+            shared.reads.poll(elapsed, || self.engine.read());
+            self.take_inputs(first);
             self.pass_output(shared)?;
             self.monitor(now);
             first = match self.engine.stopped() {
-                None => self.wait()?,
+                None => self.wait(shared)?,
                 Some(Stop::Shutdown) => break,
                 Some(stop) => return Err(stop.into()),
             };
@@ -98,7 +100,9 @@ impl EngineThread {
         self.status_log.update(self.engine.status());
     }
 
-    fn wait(&self) -> Result<First, Failure> {
+    fn wait(&self, shared: &Shared) -> Result<First, Failure> {
+        let batches = [shared.commands.poll_timeout(Instant::now()), shared.reads.poll_timeout()];
+        let timeout = batches.into_iter().flatten().fold(self.engine.poll_timeout(), Duration::min);
         let failed = |_| Failure::Network("its socket has failed".to_owned());
         let mut first = First::default();
         select_biased! {
@@ -106,12 +110,12 @@ impl EngineThread {
             recv(self.inputs.signal) -> _ => {}
             recv(self.network.inbox()) -> envelope => first.envelope = Some(envelope.map_err(failed)?),
             recv(self.network.events()) -> event => first.event = Some(event.map_err(failed)?),
-            default(self.engine.poll_timeout()) => {}
+            default(timeout) => {}
         }
         Ok(first)
     }
 
-    fn take_inputs(&mut self, first: First, shared: &Shared) {
+    fn take_inputs(&mut self, first: First) {
         let Self { engine, network, inputs, .. } = self;
         inputs.reports.try_iter().for_each(|report| engine.handle_report(report));
         for envelope in
@@ -122,8 +126,6 @@ impl EngineThread {
         for event in first.event.into_iter().chain(network.events().try_iter().take(MAX_PER_TURN)) {
             handle_event(engine, &mut self.incidents, &event);
         }
-        shared.commands.take_fresh().into_iter().for_each(|command| engine.propose(command));
-        shared.reads.begin(|| engine.read());
         match first.request {
             Some(Request::Call(call, timeout, reply)) => {
                 self.replies.insert(engine.call(call, timeout), reply);

@@ -1,100 +1,126 @@
-//! The linearizable reads that wait for the engine.
+//! Gathers the linearizable reads into batches, and keeps them until they may run.
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::shared::Signal;
-use super::slot::Slot;
-use crate::machine::Outcome;
+use super::signal::Signal;
+use super::slot::{Claim, Completion, MAX_HOLD, Slot};
 
-/// The number of a read that the engine has not begun yet.
-const FRESH: u64 = u64::MAX;
-
-/// All reads of one turn share a number, so the engine asks the leader once for them.
-#[derive(Debug, Default)]
-pub(crate) struct Reads(Mutex<State>);
+/// The engine asks the leader once for a batch. A batch waits until the earlier ones are complete, but at most for
+/// [`MAX_HOLD`].
+#[derive(Debug)]
+pub(crate) struct Reads {
+    state: Mutex<State>,
+    engine: Signal,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    /// The reads with their numbers, in order.
-    waiting: Vec<(u64, Arc<Slot>)>,
+    /// The batch that the engine has not begun yet, and the number of its reads.
+    fresh: Arc<Slot>,
+    count: usize,
+    /// The batches that it has begun, with their numbers, in order.
+    begun: Vec<(u64, Arc<Slot>)>,
+    /// For how long the fresh batch still waits for these.
+    hold: Duration,
     is_closed: bool,
 }
 
 impl Reads {
-    pub(crate) fn submit(&self, engine: &Signal) -> Arc<Slot> {
-        let slot = Slot::new();
-        let mut state = self.0.lock();
+    pub(crate) fn new(engine: Signal) -> Self {
+        Self { state: Mutex::default(), engine }
+    }
+
+    pub(crate) fn submit(&self) -> Claim {
+        let mut state = self.state.lock();
+        let claim = state.fresh.claim(state.count);
+        state.count += 1;
+        drop(state);
+        if claim.is_first() {
+            self.engine.notify();
+        }
+        claim
+    }
+
+    /// Returns whether reads wait for the leader or for the state machine.
+    pub(crate) fn are_waiting(&self) -> bool {
+        let state = self.state.lock();
+        state.count > 0 || !state.begun.is_empty()
+    }
+
+    /// Lets time pass. If a batch is due, calls `begin` for its number.
+    pub(crate) fn poll(&self, elapsed: Duration, begin: impl FnOnce() -> u64) {
+        let state = &mut *self.state.lock();
+        state.hold = state.hold.saturating_sub(elapsed);
+        if state.count == 0 || !state.hold.is_zero() || state.is_closed {
+            return;
+        }
         // Without a leader, the reads of callers that have given up would pile up.
-        if state.waiting.len() == state.waiting.capacity() {
-            state.waiting.retain(|(_, slot)| Arc::strong_count(slot) > 1);
+        if state.begun.len() == state.begun.capacity() {
+            state.begun.retain(|(_, slot)| Arc::strong_count(slot) > 1);
         }
-        if state.is_closed {
-            slot.fill(None);
-        } else {
-            state.waiting.push((FRESH, Arc::clone(&slot)));
+        state.begun.push((begin(), mem::take(&mut state.fresh)));
+        (state.count, state.hold) = (0, MAX_HOLD);
+    }
+
+    /// Returns when the next batch is due.
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+        let state = self.state.lock();
+        (state.count > 0).then_some(state.hold)
+    }
+
+    /// Lets the batches up to a number run.
+    pub(crate) fn complete(&self, ready: u64) {
+        let mut state = self.state.lock();
+        let count = state.begun.partition_point(|(number, _)| *number <= ready);
+        let completed: Vec<_> = state.begun.drain(..count).collect();
+        if state.begun.is_empty() {
+            state.hold = Duration::ZERO;
         }
         drop(state);
-        engine.notify();
-        slot
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.lock().waiting.is_empty()
-    }
-
-    /// Gives the new reads a number, if there are any.
-    pub(super) fn begin(&self, next_number: impl FnOnce() -> u64) {
-        let waiting = &mut self.0.lock().waiting;
-        let begun = waiting.partition_point(|(number, _)| *number != FRESH);
-        if begun < waiting.len() {
-            let next = next_number();
-            waiting[begun..].iter_mut().for_each(|(number, _)| *number = next);
-        }
-    }
-
-    /// Lets the reads up to a number run.
-    pub(super) fn complete(&self, ready: u64) {
-        let mut state = self.0.lock();
-        let count = state.waiting.partition_point(|(number, _)| *number <= ready);
-        let completed: Vec<_> = state.waiting.drain(..count).collect();
-        drop(state);
-        completed.iter().for_each(|(_, slot)| slot.fill(Some(Outcome::unit())));
+        completed.iter().for_each(|(_, slot)| slot.fill(Completion::Readable));
     }
 
     /// Fails all waiting and later reads.
     pub(super) fn close(&self) {
-        let state =
-            mem::replace(&mut *self.0.lock(), State { is_closed: true, ..State::default() });
-        state.waiting.iter().for_each(|(_, slot)| slot.fill(None));
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        let (begun, fresh) = (mem::take(&mut state.begun), Arc::clone(&state.fresh));
+        drop(state);
+        begun.iter().for_each(|(_, slot)| slot.fill(Completion::Stopped));
+        fresh.fill(Completion::Stopped);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
-    fn a_read_does_not_share_the_number_of_an_earlier_turn() {
-        let (reads, (engine, _)) = (Reads::default(), Signal::new());
-        let first = reads.submit(&engine);
-        reads.begin(|| 1);
-        let second = reads.submit(&engine);
-        reads.begin(|| 2);
-        let third = reads.submit(&engine);
+    fn a_read_does_not_join_a_batch_that_has_begun() {
+        let reads = Reads::new(Signal::new().0);
+        let first = reads.submit();
+        reads.poll(Duration::ZERO, || 1);
+        let second = reads.submit();
+        reads.poll(MAX_HOLD / 2, || unreachable!("the batch waits for the first one"));
+        reads.poll(reads.poll_timeout().unwrap(), || 2);
+        let third = reads.submit();
         reads.complete(1);
-        let ready = [first, second, third].map(|slot| slot.wait(Duration::ZERO).is_ready());
-        assert_eq!(ready, [true, false, false]);
+        assert_eq!([first, second, third].map(|claim| claim.is_ready()), [true, false, false]);
+        reads.complete(2);
+        assert_eq!(reads.poll_timeout(), Some(Duration::ZERO));
     }
 
     #[test]
     fn abandoned_reads_take_no_memory() {
-        let (reads, (engine, _)) = (Reads::default(), Signal::new());
-        (0..1_000).for_each(|_| drop(reads.submit(&engine)));
-        assert!(reads.0.lock().waiting.len() < 10);
+        let reads = Reads::new(Signal::new().0);
+        for number in 0..1_000 {
+            drop(reads.submit());
+            reads.poll(MAX_HOLD, || number);
+        }
+        assert!(reads.state.lock().begun.len() < 10);
     }
 }

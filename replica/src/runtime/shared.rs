@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use raft_cluster::Pid;
 
 use super::changes::Changes;
-use super::commands::Commands;
+use super::commands::{BATCH_BYTES, Commands};
 use super::events::Events;
 use super::histogram::Histogram;
 use super::reads::Reads;
+use super::signal::Signal;
 use super::snapshot_requests::{SnapshotError, SnapshotReply};
 use crate::backup::{BackupError, BackupInfo, Excerpt, Source};
 use crate::engine::output::Report;
@@ -30,7 +31,7 @@ pub(crate) struct Shared {
     pub reads: Reads,
     pub changes: Changes,
     pub events: Events,
-    pub engine: Signal,
+    engine: Signal,
     pub sync_times: Histogram,
     pub response_times: Histogram,
     pub(super) has_stopped: AtomicBool,
@@ -81,22 +82,6 @@ pub(crate) enum Failure {
     Blocked(String),
 }
 
-/// Wakes a thread. Notifications merge until the thread takes them.
-#[derive(Debug)]
-pub(crate) struct Signal(Sender<()>);
-
-impl Signal {
-    pub(super) fn new() -> (Self, Receiver<()>) {
-        let (sender, receiver) = bounded(1);
-        (Self(sender), receiver)
-    }
-
-    pub(super) fn notify(&self) {
-        // Otherwise the thread has a notification already, or has ended.
-        let _ = self.0.try_send(());
-    }
-}
-
 /// Sends a value to a thread. If that has ended or given up, the value is no longer needed.
 pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
     let _ = to.send(value);
@@ -107,8 +92,8 @@ impl Shared {
         // Without a buffer, no request is left behind when the engine ends.
         let ((engine, signal), requests, reports) = (Signal::new(), bounded(0), unbounded());
         let shared = Self {
-            commands: Commands::default(),
-            reads: Reads::default(),
+            commands: Commands::new(engine.clone(), BATCH_BYTES),
+            reads: Reads::new(engine.clone()),
             engine,
             sync_times: Histogram::default(),
             response_times: Histogram::default(),
@@ -206,7 +191,7 @@ impl Shared {
     pub(super) fn report(&self, report: Report) {
         let (is_urgent, is_applied) = (report.is_urgent(), matches!(report, Report::Applied(_)));
         deliver(&self.reports, report);
-        if is_urgent || is_applied && !self.reads.is_empty() {
+        if is_urgent || is_applied && self.reads.are_waiting() {
             self.engine.notify();
         }
     }

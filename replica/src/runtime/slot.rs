@@ -1,67 +1,93 @@
-//! Passes one result to the caller that waits for it.
+//! Passes the result of a batch to the callers that wait for it.
 
+use std::collections::BTreeMap;
 use std::mem;
-use std::sync::Arc;
-use std::task::{Poll, Wake, Waker};
-use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Waker;
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use crate::machine::{Outcome, Outcomes, UNIT};
 
-use crate::machine::Outcome;
+/// How long a batch of commands or reads may wait for the one before it.
+pub(super) const MAX_HOLD: Duration = Duration::from_millis(2);
 
-/// The place of a result. The result is `None` if the server has stopped.
+/// The place of the result of a batch.
+#[derive(Debug, Default)]
+pub(super) struct Slot {
+    result: OnceLock<Completion>,
+    /// The waiting tasks, by their positions in the batch.
+    wakers: Mutex<BTreeMap<usize, Waker>>,
+    /// Unlike that of `parking_lot`, this wakes all waiting threads with one system call.
+    filled: Condvar,
+}
+
 #[derive(Debug)]
-pub(crate) struct Slot(Mutex<State>);
-
-#[derive(Debug)]
-enum State {
-    Empty(Option<Waker>),
-    Filled(Option<Outcome>),
+pub(super) enum Completion {
+    Applied(Arc<Outcomes>),
+    Readable,
+    Stopped,
 }
 
 impl Slot {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(State::Empty(None))))
+    pub(super) fn claim(self: &Arc<Self>, position: usize) -> Claim {
+        Claim { slot: Arc::clone(self), position }
     }
 
-    pub(super) fn fill(&self, result: Option<Outcome>) {
-        let before = mem::replace(&mut *self.0.lock(), State::Filled(result));
-        if let State::Empty(Some(waker)) = before {
-            waker.wake();
-        }
+    /// Sets the result, unless there is one.
+    pub(super) fn fill(&self, result: Completion) {
+        self.result.get_or_init(|| result);
+        let wakers = mem::take(&mut *self.lock());
+        self.filled.notify_all();
+        wakers.into_values().for_each(Waker::wake);
     }
 
-    /// Takes the result, or registers the waker for it.
-    pub(crate) fn poll(&self, waker: &Waker) -> Poll<Option<Outcome>> {
-        match &mut *self.0.lock() {
-            State::Filled(result) => Poll::Ready(result.take()),
-            State::Empty(registered) => {
-                *registered = Some(waker.clone());
-                Poll::Pending
-            }
-        }
-    }
-
-    /// Blocks until there is a result, or until the timeout.
-    pub(crate) fn wait(&self, timeout: Duration) -> Poll<Option<Outcome>> {
-        if let State::Filled(result) = &mut *self.0.lock() {
-            return Poll::Ready(result.take());
-        }
-        let (begun, waker) = (Instant::now(), Waker::from(Arc::new(Unpark(thread::current()))));
-        loop {
-            match (self.poll(&waker), timeout.checked_sub(begun.elapsed())) {
-                (Poll::Pending, Some(left)) => thread::park_timeout(left),
-                (result, _) => return result,
-            }
-        }
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Waker>> {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-struct Unpark(Thread);
+/// One caller's part of the result of a batch.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    slot: Arc<Slot>,
+    position: usize,
+}
 
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
+impl Claim {
+    pub(super) fn is_first(&self) -> bool {
+        self.position == 0
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.slot.result.get().is_some()
+    }
+
+    /// Returns the outcome. A claim that is ready lacks one only if the server has stopped.
+    pub(crate) fn outcome(&self) -> Option<Outcome<'_>> {
+        match self.slot.result.get()? {
+            Completion::Applied(outcomes) => Some(outcomes.get(self.position)),
+            Completion::Readable => Some(Ok(UNIT)),
+            Completion::Stopped => None,
+        }
+    }
+
+    /// Wakes a task when the claim becomes ready. Check [`is_ready`](Self::is_ready) afterwards.
+    pub(crate) fn register(&self, waker: &Waker) {
+        let mut wakers = self.slot.lock();
+        if !self.is_ready() {
+            wakers.insert(self.position, waker.clone());
+        }
+    }
+
+    /// Blocks until the claim is ready, or until the timeout.
+    pub(crate) fn wait(&self, timeout: Duration) {
+        if !self.is_ready() {
+            // The result is not behind the lock, so poison does not matter.
+            drop(
+                self.slot
+                    .filled
+                    .wait_timeout_while(self.slot.lock(), timeout, |_| !self.is_ready()),
+            );
+        }
     }
 }

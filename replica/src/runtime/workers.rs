@@ -14,7 +14,7 @@ use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
 use crate::id::SnapshotId;
 use crate::machine::{
-    Applier, CapturedSnapshot, MachineError, Outcome, SharedMachine, StateMachine, StoredSnapshot,
+    Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, StateMachine, StoredSnapshot,
 };
 use crate::storage::{Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError};
 
@@ -115,12 +115,12 @@ impl<F: Files> LogWorker<F> {
 
 /// Runs the state machine, and hides its type.
 pub(crate) trait ApplyWorker: Send {
-    /// Does a job. Also returns the outcomes of the next commands of this process.
-    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError>;
+    /// Does a job. Also returns the outcomes of the next batches of this process.
+    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Arc<Outcomes>>), MachineError>;
 }
 
 impl<M: StateMachine> ApplyWorker for Applier<M> {
-    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Outcome>), MachineError> {
+    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Arc<Outcomes>>), MachineError> {
         let outcomes = match job {
             ApplyJob::Apply(entries) => self.apply(&entries)?,
             ApplyJob::Restore(snapshot) => self.restore(snapshot)?,

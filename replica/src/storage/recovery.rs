@@ -161,25 +161,27 @@ impl Replay {
 
     /// Returns `None` if the entry would leave a gap.
     fn push(&mut self, entry: LogEntry) -> Option<()> {
-        let before = entry.id.index.checked_sub(1)?;
+        let before = entry.id.index.checked_sub(entry.payload.width())?;
         if before < self.base {
             // The entry replaces some of an older segment.
             *self = Self { base: before, ..Self::default() };
         }
-        self.entries.truncate(self.count_to(before).filter(|kept| *kept <= self.entries.len())?);
+        self.entries.truncate(self.count_to(before)?);
         self.entries.push(entry);
         Some(())
     }
 
-    /// Returns how many entries it takes to reach an index, or `None` if the log begins later.
+    /// Returns how many entries it takes to reach an index, or `None` if none of them ends there.
     fn count_to(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.base)?).ok()
+        let count = self.entries.partition_point(|entry| entry.id.index <= index);
+        let end = self.entries[..count].last().map_or(self.base, |entry| entry.id.index);
+        (end == index).then_some(count)
     }
 
     /// Returns whether the log has this entry, or begins after it.
     fn reaches(&self, id: LogId) -> bool {
         match self.count_to(id.index) {
-            None => true,
+            None => id.index < self.base,
             Some(0) => self.base_term.is_none_or(|term| term == id.term),
             Some(count) => self.entries.get(count - 1).is_some_and(|entry| entry.id == id),
         }

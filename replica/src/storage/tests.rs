@@ -129,7 +129,7 @@ impl Expected {
             Action::Write(state, entries) => {
                 next.state = state.unwrap_or(self.state);
                 for entry in entries {
-                    next.entries.retain(|other| other.id.index < entry.id.index);
+                    next.entries.retain(|other| other.id.index <= entry.previous_index());
                     next.entries.push(entry.clone());
                 }
             }

@@ -27,8 +27,9 @@ use super::server::{Server, file};
 use crate::consensus::Raft;
 use crate::engine::packet::Packet;
 use crate::engine::{CallError, Settings, Setup};
-use crate::machine::{Outcome, StateMachine};
+use crate::machine::StateMachine;
 use crate::membership::Servers;
+use crate::runtime::Claim;
 use crate::storage::{Fault, OpenError, SimulatedDisk};
 
 /// A simulated cluster.
@@ -73,7 +74,7 @@ pub struct Cluster<M> {
     agenda: Agenda<(Pid, Act)>,
     /// The number of the last ticket.
     tickets: u64,
-    outcomes: BTreeMap<u64, Outcome>,
+    claims: BTreeMap<u64, Claim>,
     results: BTreeMap<u64, Result<(), CallError>>,
 }
 
@@ -113,7 +114,7 @@ impl<M: StateMachine> Cluster<M> {
             observer: None,
             agenda: Agenda::new(),
             tickets: 0,
-            outcomes: BTreeMap::new(),
+            claims: BTreeMap::new(),
             results: BTreeMap::new(),
         };
         for &pid in file.keys() {

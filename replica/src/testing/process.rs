@@ -4,19 +4,23 @@ use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use crossbeam_channel::Receiver;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
 use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
-use crate::entry::{EncodedCommand, Timestamp};
+use crate::entry::Timestamp;
 use crate::id::MemberId;
-use crate::machine::{MachineError, Outcome, SharedMachine, StateMachine};
+use crate::machine::{MachineError, Outcomes, SharedMachine, StateMachine};
 use crate::membership::{Key, Servers};
+use crate::runtime::commands::{BATCH_BYTES, Commands};
+use crate::runtime::reads::Reads;
+use crate::runtime::signal::Signal;
 use crate::runtime::workers::Parts;
 use crate::runtime::{UPKEEP_INTERVAL, WRITE_RETRY};
 use crate::storage::{self, OpenError, Owner, SimulatedFiles, WriteError};
@@ -43,14 +47,12 @@ pub(super) enum Exit {
     MachineFailed(String),
 }
 
-/// Waits for the next turn of the engine. Reads and calls have the numbers of their tickets.
+/// Waits for the next turn of the engine. Calls have the numbers of their tickets.
 #[derive(Debug)]
 pub(super) enum Input {
     Packet(Pid, Bytes),
     Link(Pid, Link),
     Undeliverable(Pid),
-    Command(EncodedCommand),
-    Read(u64),
     Call(u64, Call, Duration),
     Shutdown,
 }
@@ -68,15 +70,15 @@ pub(super) struct Process {
     /// The links that the transport has not reported as down, with the start numbers of the peers.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
-    /// The tickets of the commands without an outcome.
-    pub commands: VecDeque<u64>,
+    pub commands: Commands,
+    pub reads: Reads,
+    /// Has a notification if these need a turn of the engine.
+    pub signal: Receiver<()>,
+    /// Stands for the start of the virtual time.
+    epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<u64, Answer>,
-    /// The numbers that the engine has given to the waiting reads, and their tickets.
-    reads: VecDeque<(u64, u64)>,
-    /// The reads up to this ticket may run.
-    pub ready_reads: u64,
     /// The state machine has applied all entries up to this index.
     pub applied: u64,
     /// When the engine needs its next turn.
@@ -93,7 +95,7 @@ pub(super) struct Process {
 #[derive(Default)]
 pub(super) struct Work {
     pub packets: Vec<(Pid, Packet)>,
-    pub outcomes: Vec<Outcome>,
+    outcomes: Vec<Arc<Outcomes>>,
     /// How long the worker waits before its next job.
     pub pause: Duration,
     /// The engine needs a turn now.
@@ -126,6 +128,8 @@ impl Process {
         let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
         let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
         let machine = Arc::new(SharedMachine::new(machine));
+        let (engine, signal) = Signal::new();
+        let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
         Ok(Self {
             url: setup.listed.get(&pid).expect("the file lists its server").url.clone(),
             key: setup.key.clone(),
@@ -135,11 +139,12 @@ impl Process {
             peers: Servers::new(),
             links: BTreeMap::new(),
             inputs: Vec::new(),
-            commands: VecDeque::new(),
+            commands: Commands::new(engine.clone(), batch_bytes),
+            reads: Reads::new(engine),
+            signal,
+            epoch: Instant::now(),
             calls: BTreeMap::new(),
             answers: BTreeMap::new(),
-            reads: VecDeque::new(),
-            ready_reads: 0,
             applied: 0,
             next_turn: now,
             last_turn: now,
@@ -161,14 +166,14 @@ impl Process {
     pub(super) fn turn(&mut self, now: Duration, wall_clock: Timestamp) -> Output {
         let engine = &mut self.parts.engine;
         engine.tick(now - self.last_turn, wall_clock);
+        self.commands.poll(self.epoch + now).into_iter().for_each(|batch| engine.propose(batch));
+        self.reads.poll(now - self.last_turn, || engine.read());
         self.reports.drain(..).for_each(|report| engine.handle_report(report));
         for input in self.inputs.drain(..) {
             match input {
                 Input::Packet(from, bytes) => engine.handle_packet(from, &bytes),
                 Input::Link(peer, link) => engine.handle_link(peer, link),
                 Input::Undeliverable(peer) => engine.handle_undeliverable(peer),
-                Input::Command(command) => engine.propose(command),
-                Input::Read(ticket) => self.reads.push_back((engine.read(), ticket)),
                 Input::Call(ticket, call, timeout) => {
                     self.calls.insert(engine.call(call, timeout), ticket);
                 }
@@ -177,17 +182,14 @@ impl Process {
         }
         let mut output = engine.poll_output();
         self.last_turn = now;
-        self.next_turn = now + engine.poll_timeout().max(Duration::from_micros(1));
+        self.reads.complete(output.ready_reads);
+        let batches = [self.commands.poll_timeout(self.epoch + now), self.reads.poll_timeout()];
+        let timeout = batches.into_iter().flatten().fold(engine.poll_timeout(), Duration::min);
+        self.next_turn = now + timeout.max(Duration::from_micros(1));
         self.answers.extend(output.answers.drain(..));
         self.log_jobs.append(&mut output.log);
         self.apply_jobs.extend(output.apply.drain(..));
         self.snapshot_jobs.extend(output.snapshots.drain(..));
-        while let Some(&(_, ticket)) =
-            self.reads.front().filter(|read| read.0 <= output.ready_reads)
-        {
-            self.ready_reads = ticket;
-            self.reads.pop_front();
-        }
         output
     }
 
@@ -227,12 +229,20 @@ impl Process {
             Report::WriteDelayed(_) => work.pause = WRITE_RETRY,
             Report::Applied(applied) => {
                 self.applied = applied.index;
-                work.is_urgent |= !self.reads.is_empty();
+                work.is_urgent |= self.reads.are_waiting();
             }
             _ => {}
         }
         self.reports.push(report);
         Ok(work)
+    }
+
+    /// Passes the outcomes of a job to the callers.
+    pub(super) fn complete(&self, work: &mut Work, now: Duration) {
+        for outcomes in work.outcomes.drain(..) {
+            self.commands.complete(outcomes, self.epoch + now).expect("the outcomes have a batch");
+        }
+        work.is_urgent |= self.signal.try_recv().is_ok();
     }
 
     fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<Report>, Exit> {

@@ -12,7 +12,7 @@ pub(super) struct Audit {
     leaders: BTreeMap<u64, MemberId>,
     /// All entries that were ever in a log, each with the position before it.
     entries: BTreeMap<LogId, (LogId, LogEntry)>,
-    /// The committed entries, each with the term of the server that was the first to commit it.
+    /// The committed entry of each index, with the term of the server that was the first to commit it.
     committed: Vec<(LogEntry, u64)>,
     /// The only member that may be suspected of having lost entries.
     pub(super) rolled_back: Option<MemberId>,
@@ -65,9 +65,20 @@ impl Audit {
     fn check_commits(&mut self, server: &Raft, before: u64) {
         let (me, commit) = (server.id(), server.commit());
         assert!(commit >= before, "server {me} has committed {commit} entries after {before}");
+        assert!(
+            server.log().term(commit).is_some(),
+            "server {me} has committed a part of an entry"
+        );
         for index in before + 1..=commit {
             let known = usize::try_from(index).ok().and_then(|index| self.committed.get(index - 1));
-            match (server.log().get(index), known) {
+            match (
+                server
+                    .log()
+                    .entries_from(index)
+                    .next()
+                    .filter(|entry| entry.previous_index() < index),
+                known,
+            ) {
                 (Some(entry), Some((known, _))) => {
                     assert_eq!(entry, known, "server {me} has committed another entry");
                 }
@@ -87,7 +98,7 @@ impl Audit {
     /// If two logs have an entry with the same term and index, all entries before it are the same, too.
     pub(super) fn check_write(&mut self, server: &Raft, write: &Write) {
         for entry in &write.entries {
-            let index = entry.id.index - 1;
+            let index = entry.previous_index();
             let Some(term) = server.log().term(index) else { continue };
             let new = (LogId { term, index }, entry.clone());
             let known = self.entries.entry(entry.id).or_insert_with(|| new.clone());

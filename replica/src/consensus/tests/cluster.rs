@@ -26,6 +26,8 @@ pub(super) struct Cluster {
     pub(super) audit: Audit,
     /// Makes the commands different, and the random numbers of the servers.
     pub(super) number: u64,
+    /// How many commands the next proposals have.
+    pub(super) batch: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -97,6 +99,7 @@ impl Cluster {
             config: Config::default(),
             audit: Audit::default(),
             number: seed << 32,
+            batch: 1,
         };
         for number in 1..=servers {
             let disk = Disk::default();
@@ -117,6 +120,7 @@ impl Cluster {
             config: Config::default(),
             audit,
             number: 0,
+            batch: 2,
         }
     }
 

@@ -34,7 +34,7 @@ impl Disk {
             Job::Write(write) => {
                 self.state = write.state;
                 if let Some(first) = write.entries.first() {
-                    self.entries.split_off(&first.id.index);
+                    self.entries.split_off(&(first.previous_index() + 1));
                 }
                 self.entries
                     .extend(write.entries.iter().map(|entry| (entry.id.index, entry.clone())));
@@ -76,9 +76,9 @@ impl Disk {
     pub(super) fn load(&self) -> (HardState, Log) {
         let mut log = self.snapshot.clone();
         let after = self.entries.range(log.start().index + 1..);
-        for (index, entry) in after {
+        for (_, entry) in after {
             // The snapshot can be ahead of the log. Then the log may end with entries that were replaced.
-            if *index != log.last().index + 1 || entry.id.term < log.last().term {
+            if entry.previous_index() != log.last().index || entry.id.term < log.last().term {
                 break;
             }
             log.push(entry.clone());

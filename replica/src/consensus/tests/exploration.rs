@@ -105,7 +105,10 @@ impl Exploration {
         } else {
             let leader = self.cluster.leader().unwrap_or(number);
             match self.random.u8(..4) {
-                0 => _ = self.cluster.propose(leader),
+                0 => {
+                    self.cluster.batch = self.random.u16(1..4);
+                    self.cluster.propose(leader);
+                }
                 1 => _ = self.cluster.read(number),
                 _ => self.pass_time(number, 100),
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, Progress, Raft, VoteKind};
-use crate::entry::{Command, Payload, Timestamp};
+use crate::entry::{Batch, Command, Payload, Timestamp};
 use crate::id::{MemberId, SessionId};
 
 impl Raft {
@@ -63,7 +63,7 @@ impl Cluster {
             session,
             sequence: self.number,
             acknowledged: 0,
-            body: "".into(),
+            body: Batch::of_count(self.batch),
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
-use crate::entry::{ENTRY_OVERHEAD, EncodedCommand, OpenSession};
+use crate::entry::{Batch, OpenSession};
 use crate::id::SessionId;
 use crate::machine::Sessions;
 
@@ -19,11 +19,12 @@ pub(in crate::engine) struct Proposer {
     /// The `VERSION` of the program.
     version: u32,
     state: State,
-    /// The sequence number of the last committed command.
+    /// The sequence number of the last committed batch.
     committed: u64,
-    /// The commands after it.
-    pending: VecDeque<EncodedCommand>,
-    /// How many of them were sent.
+    /// The batches after it, and the number of their commands.
+    pending: VecDeque<Batch>,
+    pending_commands: usize,
+    /// How many of the batches were sent.
     sent: usize,
     in_flight_bytes: usize,
     attempt: u64,
@@ -55,6 +56,7 @@ impl Proposer {
             state: State::Opening(open),
             committed: 0,
             pending: VecDeque::new(),
+            pending_commands: 0,
             sent: 0,
             in_flight_bytes: 0,
             attempt: 0,
@@ -78,11 +80,12 @@ impl Proposer {
 
     /// Returns how many commands are not committed.
     pub(in crate::engine) fn pending(&self) -> usize {
-        self.pending.len()
+        self.pending_commands
     }
 
-    pub(in crate::engine) fn push(&mut self, command: EncodedCommand) {
-        self.pending.push_back(command);
+    pub(in crate::engine) fn push(&mut self, batch: Batch) {
+        self.pending_commands += usize::from(batch.count());
+        self.pending.push_back(batch);
     }
 
     pub(in crate::engine) fn tick(&mut self, elapsed: Duration) {
@@ -113,9 +116,11 @@ impl Proposer {
 
     fn commit_next(&mut self) {
         self.committed += 1;
-        if let Some(command) = self.pending.pop_front().filter(|_| self.sent > 0) {
+        let Some(batch) = self.pending.pop_front() else { return };
+        self.pending_commands -= usize::from(batch.count());
+        if self.sent > 0 {
             self.sent -= 1;
-            self.in_flight_bytes -= size(&command);
+            self.in_flight_bytes -= batch.size();
         }
         // The next command usually acknowledges the responses, which saves an entry.
         self.timer = Timer::after(match self.sent {
@@ -131,7 +136,7 @@ impl Proposer {
         let arrived = usize::try_from(request.last.saturating_sub(self.committed));
         self.attempt += 1;
         self.sent = self.sent.min(arrived.unwrap_or(usize::MAX));
-        self.in_flight_bytes = self.pending.range(..self.sent).map(size).sum();
+        self.in_flight_bytes = self.pending.range(..self.sent).map(Batch::size).sum();
     }
 
     /// Returns the next proposal for the leader of a term.
@@ -155,20 +160,20 @@ impl Proposer {
         Some(proposal)
     }
 
-    /// Takes the unsent commands that fit into one packet and into the window. A larger command travels alone.
+    /// Takes the unsent batches that fit into one packet and into the window. A larger batch travels alone.
     fn next_commands(&mut self) -> Commands {
         let previous = self.committed + self.sent as u64;
         let (mut commands, mut packet_bytes) = (Vec::new(), 0);
-        for command in self.pending.range(self.sent..) {
-            let fits = |used, limit| used == 0 || used + size(command) <= limit;
+        for batch in self.pending.range(self.sent..) {
+            let fits = |used, limit| used == 0 || used + batch.size() <= limit;
             if !fits(packet_bytes, self.settings.raft.max_append_bytes)
                 || !fits(self.in_flight_bytes, self.settings.raft.max_inflight_bytes)
             {
                 break;
             }
-            packet_bytes += size(command);
-            self.in_flight_bytes += size(command);
-            commands.push(command.clone());
+            packet_bytes += batch.size();
+            self.in_flight_bytes += batch.size();
+            commands.push(batch.clone());
         }
         self.sent += commands.len();
         let Self { session, attempt, answered: acknowledged, .. } = *self;
@@ -176,15 +181,11 @@ impl Proposer {
     }
 }
 
-fn size(command: &EncodedCommand) -> usize {
-    ENTRY_OVERHEAD + command.bytes.len()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::engine::tests::election_timeouts;
-    use crate::entry::{Command, Payload};
+    use crate::entry::{Command, INDEX_OVERHEAD, Payload};
     use crate::id::MemberId;
     use crate::membership::tests::voters;
 
@@ -214,8 +215,8 @@ mod tests {
     /// Returns an open session with commands. Two of them fit into a packet, and three into the window.
     fn proposer(commands: usize) -> Proposer {
         let mut settings = Settings::default();
-        settings.raft.max_append_bytes = 2 * (ENTRY_OVERHEAD + 50);
-        settings.raft.max_inflight_bytes = 3 * (ENTRY_OVERHEAD + 50);
+        settings.raft.max_append_bytes = 2 * (INDEX_OVERHEAD + 50);
+        settings.raft.max_inflight_bytes = 3 * (INDEX_OVERHEAD + 50);
         let mut proposer = Proposer::new(opening(OWN, None), settings);
         (0..commands).for_each(|_| proposer.push(vec![0; 50].into()));
         proposer.handle_committed(&committed(OWN, 0));

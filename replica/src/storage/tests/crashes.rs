@@ -1,6 +1,7 @@
 //! After a crash at any moment, a server finds everything that was synced.
 
-use super::{Action, Expected, POWER_CUTS, Server, at, entries, voted};
+use super::{Action, Expected, POWER_CUTS, Server, at, entries, entry, voted};
+use crate::entry::{Batch, LogEntry, Payload};
 use crate::storage::{Fault, OpenError, SimulatedDisk, WriteError};
 
 /// Small, so that most actions begin a new segment.
@@ -245,7 +246,7 @@ pub(super) fn random_action(
     term: &mut u64,
 ) -> Action {
     let first = before.snapshot.index + 1;
-    let end = first + before.entries.len() as u64;
+    let end = before.last().index + 1;
     match random.u32(0..10) {
         0 if end > first => Action::Create(random.choice(&before.entries).unwrap().id),
         1 => {
@@ -255,9 +256,27 @@ pub(super) fn random_action(
         2 => Action::Write(Some(voted(*term, random.u64(..))), vec![]),
         3 => {
             *term += 1;
-            let begin = random.u64(first..=end);
-            Action::Write(Some(voted(*term, 0)), entries(*term, begin..begin + random.u64(1..8)))
+            let begin = before
+                .entries
+                .get(random.usize(..=before.entries.len()))
+                .map_or(end, |entry| entry.previous_index() + 1);
+            Action::Write(Some(voted(*term, 0)), random_entries(random, *term, begin))
         }
-        _ => Action::Write(None, entries(*term, end..end + random.u64(1..8))),
+        _ => Action::Write(None, random_entries(random, *term, end)),
     }
+}
+
+/// Returns entries from an index on. Some of them take several indexes.
+fn random_entries(random: &mut fastrand::Rng, term: u64, first: u64) -> Vec<LogEntry> {
+    let (mut entries, mut last) = (Vec::new(), first - 1);
+    for _ in 0..random.u8(1..8) {
+        let count = if random.u8(..4) == 0 { 3 } else { 1 };
+        last += u64::from(count);
+        let mut entry = entry(term, last);
+        if let (Payload::Command(command), 2..) = (&mut entry.payload, count) {
+            command.body = Batch::of_count(count);
+        }
+        entries.push(entry);
+    }
+    entries
 }

@@ -30,7 +30,8 @@ fn recover(disk: &SimulatedDisk) -> Recovered {
     let Recovered { snapshot, entries, damage, .. } = inspection.recovered;
     let base =
         snapshot.map_or(0, |id| read_snapshot(&inspection.snapshots, id.last).unwrap().len());
-    assert!(entries.iter().zip(base as u64 + 1..).all(|(entry, index)| entry.id.index == index));
+    let ends = [base as u64].into_iter().chain(entries.iter().map(|entry| entry.id.index));
+    assert!(entries.iter().zip(ends).all(|(entry, end)| entry.previous_index() == end));
     let (mut server, found) = Server::start(disk).unwrap();
     assert_eq!((found.member != FIRST, found.is_join_only), (damage.is_some(), damage.is_some()));
     server.run_upkeep().unwrap();

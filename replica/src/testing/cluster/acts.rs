@@ -106,17 +106,14 @@ impl<M: StateMachine> Cluster<M> {
     fn work(&mut self, pid: Pid, worker: Worker) {
         let server = self.servers.get_mut(&pid);
         let Some(process) = server.and_then(|server| server.process.as_mut()) else { return };
-        let work = match process.end_work(worker) {
+        let mut work = match process.end_work(worker) {
             Ok(work) => work,
             Err(Exit::MachineFailed(error)) if !self.expects_machine_failures => {
                 panic!("server {pid} has stopped: {error}")
             }
             Err(exit) => return self.end_process(pid, exit),
         };
-        for outcome in work.outcomes {
-            self.outcomes
-                .insert(process.commands.pop_front().expect("an outcome has a command"), outcome);
-        }
+        process.complete(&mut work, self.agenda.now());
         self.plan_work(pid, &[worker], work.pause);
         if worker != Worker::Upkeep {
             self.send(pid, work.packets);

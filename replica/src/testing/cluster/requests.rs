@@ -8,7 +8,8 @@ use super::Cluster;
 use crate::engine::Call;
 use crate::machine::{Outcome, SharedMachine, StateMachine, encode_command};
 use crate::replica::{ProposeError, into_result};
-use crate::testing::process::Input;
+use crate::runtime::Claim;
+use crate::testing::process::{Input, Process};
 
 /// How long a request waits, in virtual time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,31 +35,28 @@ impl<M: StateMachine> Cluster<M> {
     ///
     /// # Panics
     ///
-    /// Panics if the server does not run, or if the command does not survive encoding.
+    /// Panics if the server does not run or is [busy](ProposeError::Busy), or if the command does not survive encoding.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
         let command = encode_command::<M>(&command).expect("the command survives encoding");
-        let ticket = self.request(server, |_| Input::Command(command));
-        let Some(process) = &mut self.server(server).process else {
-            panic!("server {server} does not run")
-        };
-        process.commands.push_back(ticket.number);
-        ticket
+        let submit =
+            |process: &Process| process.commands.submit(command).expect("the server has room");
+        self.submit_with(server, submit).unwrap_or_else(|| panic!("server {server} does not run"))
     }
 
     /// Returns the response to a command, if it has arrived.
     pub fn response(&self, ticket: Ticket) -> Option<M::Response> {
         // `error` returns the other case.
-        into_result(self.outcome(ticket)?.clone()).ok()
+        into_result(self.outcome(ticket)?).ok()
     }
 
     /// Returns the error that has arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded).
     pub fn error(&self, ticket: Ticket) -> Option<ProposeError<M::Response>> {
-        into_result(self.outcome(ticket)?.clone()).err()
+        into_result(self.outcome(ticket)?).err()
     }
 
-    pub(in crate::testing) fn outcome(&self, ticket: Ticket) -> Option<&Outcome> {
-        self.outcomes.get(&ticket.number)
+    pub(in crate::testing) fn outcome(&self, ticket: Ticket) -> Option<Outcome<'_>> {
+        self.claims.get(&ticket.number)?.outcome()
     }
 
     /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
@@ -110,8 +108,7 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Begins a linearizable read, if the server runs.
     pub(in crate::testing) fn begin_read(&mut self, server: Pid) -> Option<ReadTicket> {
-        self.process(server)?;
-        Some(ReadTicket(self.request(server, Input::Read)))
+        self.submit_with(server, |process| process.reads.submit()).map(ReadTicket)
     }
 
     /// Runs a read, if it is ready.
@@ -124,8 +121,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     pub(in crate::testing) fn is_read_ready(&self, ReadTicket(ticket): ReadTicket) -> bool {
-        let process = self.process(ticket.server).filter(|_| self.can_answer(ticket));
-        process.is_some_and(|process| ticket.number <= process.ready_reads)
+        self.can_answer(ticket) && self.outcome(ticket).is_some()
     }
 
     /// Begins a call. It never gets a result if the server does not run.
@@ -135,7 +131,9 @@ impl<M: StateMachine> Cluster<M> {
         call: Call,
         timeout: Duration,
     ) -> CallTicket {
-        CallTicket(self.request(server, |number| Input::Call(number, call, timeout)))
+        let ticket = self.next_ticket(server);
+        self.push(server, Input::Call(ticket.number, call, timeout));
+        CallTicket(ticket)
     }
 
     pub(in crate::testing) fn transfer_leadership(&mut self, server: Pid, to: Pid) -> CallTicket {
@@ -148,9 +146,24 @@ impl<M: StateMachine> Cluster<M> {
         server.is_some_and(|server| server.starts == ticket.start && server.process.is_some())
     }
 
-    fn request(&mut self, server: Pid, input: impl FnOnce(u64) -> Input) -> Ticket {
+    /// Submits a command or a read, if the server runs.
+    fn submit_with(
+        &mut self,
+        server: Pid,
+        submit: impl FnOnce(&Process) -> Claim,
+    ) -> Option<Ticket> {
+        let process = self.process(server)?;
+        let claim = submit(process);
+        if process.signal.try_recv().is_ok() {
+            self.wake(server);
+        }
+        let ticket = self.next_ticket(server);
+        self.claims.insert(ticket.number, claim);
+        Some(ticket)
+    }
+
+    fn next_ticket(&mut self, server: Pid) -> Ticket {
         self.tickets += 1;
-        self.push(server, input(self.tickets));
         Ticket { server, start: self.server(server).starts, number: self.tickets }
     }
 }

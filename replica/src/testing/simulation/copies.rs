@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 use std::time::SystemTime;
 
-use bytes::Bytes;
-
 use super::failure::{Check, Finding, catch};
 use super::log::{self, Step};
 use super::upgrade::OldVersion;
@@ -120,7 +118,7 @@ pub(super) struct Effect {
 
 /// Compares by the encoding, as the servers do.
 struct Response {
-    bytes: Bytes,
+    bytes: Vec<u8>,
     text: String,
 }
 
@@ -163,15 +161,16 @@ fn handle_command<M: Comparable>(
     step: &Step,
     entry: &Entry,
 ) -> Result<Effect, Finding> {
-    let Some(request) = &step.request else {
+    let Some(command) = step.request.as_ref().and_then(|it| it.command.commands().next()) else {
         return Ok(Effect { response: None, deadline: machine.deadline() });
     };
-    let command = codec::decode_command(&request.command.bytes)
-        .map_err(|error| Check::RequiredVersion.failed(error))?;
+    let command =
+        codec::decode_command(command).map_err(|error| Check::RequiredVersion.failed(error))?;
     let response = machine.apply(command, entry);
     let text = format!("{response:?}");
     let invalid = |error| Check::Encoding.failed(format_args!("{text}: {error}"));
-    let bytes = codec::encode_response(&response).map_err(invalid)?;
+    let mut bytes = Vec::new();
+    codec::encode_response(&response, &mut bytes).map_err(invalid)?;
     codec::decode_response::<M::Response>(&bytes).map_err(invalid)?;
     Ok(Effect { response: Some(Response { bytes, text }), deadline: machine.deadline() })
 }

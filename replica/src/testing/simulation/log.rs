@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use fastrand::Rng;
 
 use super::failure::{Check, Finding};
-use crate::entry::EncodedCommand;
+use crate::entry::Batch;
 use crate::machine::{Entry, StateMachine, encode_command};
 use crate::testing::server::EPOCH;
 
@@ -36,7 +36,7 @@ pub(super) struct Step {
 #[derive(Debug)]
 pub(super) struct Request {
     pub id: usize,
-    pub command: EncodedCommand,
+    pub command: Batch,
     text: String,
     may_repeat: bool,
 }
@@ -147,7 +147,8 @@ fn request<M: StateMachine<Command: Debug>>(
 ) -> Result<Rc<Request>, Finding> {
     let (text, may_repeat) = (format!("{command:?}"), may_repeat(command));
     let command = encode_command::<M>(command)
-        .map_err(|error| Check::Encoding.failed(format!("{text}: {error}")))?;
+        .map_err(|error| Check::Encoding.failed(format!("{text}: {error}")))?
+        .close();
     if command.version > M::VERSION {
         return Err(
             Check::RequiredVersion.failed(format!("{text} requires version {}", command.version))

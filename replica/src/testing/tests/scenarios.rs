@@ -19,6 +19,7 @@ mod recorder;
 mod restores;
 mod sessions;
 mod snapshots;
+mod speed;
 mod status;
 mod time;
 mod versions;

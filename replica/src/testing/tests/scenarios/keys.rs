@@ -71,7 +71,7 @@ fn a_revoked_key_is_rejected_through_a_server_that_still_accepts_it() {
     cluster.server(TWO).disk_delay = FOREVER;
     cluster.separate(&[ONE], &[THREE]);
     cluster.run(seconds(3));
-    cluster.write(THREE, [Command::sized(0, 1 << 20)]);
+    cluster.write(THREE, [Command::sized(0, Settings::default().raft.max_inflight_bytes)]);
     cluster.repair();
     rotate(&mut cluster);
     cluster.restart_with(&[THREE], &old);

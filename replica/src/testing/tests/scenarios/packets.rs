@@ -52,6 +52,21 @@ fn mutate(packet: &Packet, random: &mut Rng) -> Packet {
     }
 }
 
+fn request(process: &mut Process, step: u64, random: &mut Rng) {
+    let command = || encode_command::<Recorder>(&Command::from(step).encode()).unwrap();
+    match step {
+        40 => process.inputs.push(Input::Call(step, Call::TransferLeadership(THREE), FOREVER)),
+        80 => process.inputs.push(Input::Call(
+            step,
+            Call::Reconfigure(file([TWO, THREE, FOUR])),
+            FOREVER,
+        )),
+        _ if step % 50 == 20 => _ = process.parts.engine.inquire(Question::CanStop, FOREVER),
+        _ if random.bool() => _ = process.reads.submit(),
+        _ => (0..=step % 3).for_each(|_| _ = process.commands.submit(command()).unwrap()),
+    }
+}
+
 /// Runs a snapshot transfer, a membership change, an election, commands and reads. The network delivers the packets
 /// that `tamper` returns.
 ///
@@ -69,16 +84,7 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
         .map(|(pid, server)| (*pid, server.process.take().unwrap()))
         .collect();
     for step in 0..250 {
-        let request = match step {
-            40 => Input::Call(step, Call::TransferLeadership(THREE), FOREVER),
-            80 => Input::Call(step, Call::Reconfigure(file([TWO, THREE, FOUR])), FOREVER),
-            _ if random.bool() => Input::Read(step),
-            _ => Input::Command(encode_command::<Recorder>(&Command::from(step).encode()).unwrap()),
-        };
-        processes.entry(TWO).and_modify(|process| process.inputs.push(request));
-        if let Some(process) = processes.get_mut(&TWO).filter(|_| step % 50 == 20) {
-            process.parts.engine.inquire(Question::CanStop, FOREVER);
-        }
+        processes.entry(TWO).and_modify(|process| request(process, step, &mut random));
         for from in cluster.pids() {
             let Some(mut process) = processes.remove(&from) else { continue };
             let Some(packets) = turn(&mut process, cluster.now() + millis(20 * step)) else {

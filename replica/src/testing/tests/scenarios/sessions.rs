@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::packet::{Content, Packet, Proposal};
 use crate::entry::OpenSession;
 use crate::id::SessionId;
-use crate::machine::Outcome;
+use crate::machine::NoResponse;
 
 #[test]
 fn a_lost_command_is_soon_retransmitted() {
@@ -92,7 +92,7 @@ fn snapshot_bytes(cluster: &Scenario, server: Pid) -> usize {
 }
 
 #[test]
-fn a_snapshot_delivers_the_latest_responses_within_the_limit() {
+fn a_snapshot_delivers_the_responses_within_the_limit() {
     let mut cluster =
         Scenario::with(3, Settings { response_bytes: 35_000, ..small_log() }, Recorder::default);
     let tickets = cluster.submit_all(THREE, (0..10).map(with_large_response));
@@ -106,9 +106,9 @@ fn a_snapshot_delivers_the_latest_responses_within_the_limit() {
     cluster.repair();
     cluster.write(THREE, [300]);
     assert!(
-        tickets[..7].iter().all(|ticket| cluster.outcome(*ticket) == Some(&Outcome::ResponseLost))
+        tickets[3..].iter().all(|ticket| cluster.outcome(*ticket) == Some(Err(&NoResponse::Lost)))
     );
-    for (id, ticket) in (7..).zip(&tickets[7..]) {
+    for (id, ticket) in (0..).zip(&tickets[..3]) {
         cluster.expect_response(*ticket, with_large_response(id));
     }
     cluster.assert_reads(THREE, 0..301);

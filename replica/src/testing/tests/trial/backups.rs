@@ -62,12 +62,14 @@ pub(super) fn restore(
 fn journal(site: &Site, backup: &[u8]) -> Option<Vec<u64>> {
     let BackupInfo { term, index, .. } = verify(backup).unwrap();
     let checks = site.checks.borrow();
-    let appended = checks.safety.committed_up_to(LogId { term, index })?.filter_map(|entry| {
-        let Payload::Command(command) = &entry.payload else { return None };
-        let Command::Append(id, _) = decode_command(&command.body.bytes).unwrap() else {
-            return None;
-        };
-        Some(id)
-    });
+    let mut appended = Vec::new();
+    for entry in checks.safety.committed_up_to(LogId { term, index })? {
+        let Payload::Command(batch) = &entry.payload else { continue };
+        for command in batch.body.commands() {
+            if let Command::Append(id, _) = decode_command(command).unwrap() {
+                appended.push(id);
+            }
+        }
+    }
     Some(checks.history.inherited().iter().copied().chain(appended).collect())
 }

@@ -19,7 +19,7 @@ pub(super) struct Safety {
     leaders: BTreeMap<u64, (Pid, u64)>,
     /// Every entry that any log has had.
     entries: BTreeMap<LogId, Appended>,
-    /// The committed entries, each with the term in which it was committed.
+    /// The committed entry of each index, with the term in which it was committed.
     committed: Vec<(LogId, u64)>,
     /// The memberships that any log has had, and the committed ones by their versions.
     proposed_memberships: Vec<Arc<Membership>>,
@@ -59,7 +59,7 @@ impl Safety {
     pub(super) fn committed_up_to(&self, last: LogId) -> Option<impl Iterator<Item = &LogEntry>> {
         let committed = self.committed.get(self.inherited as usize..last.index as usize)?;
         (committed.last()?.0 == last)
-            .then(|| committed.iter().map(|(id, _)| &self.entries[id].entry))
+            .then(|| committed.chunk_by(PartialEq::eq).map(|ids| &self.entries[&ids[0].0].entry))
     }
 
     pub(super) fn memberships(&self) -> &[Arc<Membership>] {
@@ -113,7 +113,7 @@ impl Safety {
 
     /// Checks Log Matching by induction: an id determines its entry, and the id before it.
     fn check_entry(&mut self, entry: &LogEntry, log: &Log, now: Duration) {
-        let previous = id_at(log, entry.id.index - 1);
+        let previous = id_at(log, entry.previous_index());
         if let Some(known) = self.entries.get(&entry.id) {
             return assert_eq!((&known.entry, known.previous), (entry, previous), "Log Matching");
         }
@@ -150,10 +150,13 @@ impl Safety {
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: u64) {
-        for index in checked.max(raft.log().start().index).max(self.inherited + 1)..=raft.commit() {
-            let id = id_at(raft.log(), index);
+        let (log, commit) = (raft.log(), id_at(raft.log(), raft.commit()));
+        let later = log.entries_from(checked + 1).map(|entry| entry.id);
+        let ids = [log.start()].into_iter().chain(later.take_while(|id| *id <= commit));
+        for id @ LogId { index, .. } in ids.filter(|id| id.index > self.inherited) {
             if index > self.committed.len() as u64 {
-                self.committed.push((id, raft.term()));
+                assert_eq!(self.entries[&id].previous.index, self.committed.len() as u64);
+                self.committed.resize(index as usize, (id, raft.term()));
                 if let Payload::Membership(membership) = &self.entries[&id].entry.payload {
                     self.memberships.push(Arc::clone(membership));
                 }

@@ -1,0 +1,141 @@
+//! Commands that share one entry of the log.
+
+use std::num::NonZeroU16;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::encoding;
+
+/// The bytes that each index counts for, apart from its content. So limits in bytes also bound the number of commands.
+pub(crate) const INDEX_OVERHEAD: usize = 64;
+
+/// The size of the length before each command, in bytes.
+const PREFIX: usize = size_of::<u32>();
+
+/// Consecutive commands of one process. Only the state machine looks at them one by one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    /// The version that each command requires. Older programs cannot decode them.
+    pub version: u32,
+    count: NonZeroU16,
+    /// The encoded commands, each after its length as a little-endian `u32`.
+    #[serde(with = "encoding::shared")]
+    bytes: Bytes,
+}
+
+impl Batch {
+    pub(crate) fn count(&self) -> u16 {
+        self.count.get()
+    }
+
+    /// Returns how many bytes the batch counts for.
+    pub(crate) fn size(&self) -> usize {
+        size(self.count, &self.bytes)
+    }
+
+    /// Returns the encoded commands. A missing one is empty, so it cannot be decoded.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.bytes[..];
+        (0..self.count()).map(move |_| take_command(&mut rest).unwrap_or(&[]))
+    }
+}
+
+/// A batch that can still grow.
+#[derive(Debug)]
+pub(crate) struct OpenBatch {
+    version: u32,
+    count: NonZeroU16,
+    bytes: Vec<u8>,
+}
+
+impl OpenBatch {
+    /// Returns a batch of the one command that `encode` appends.
+    pub(crate) fn new<E>(
+        version: u32,
+        encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        let mut bytes = Vec::with_capacity(128);
+        bytes.extend([0; PREFIX]);
+        encode(&mut bytes)?;
+        // The caller refuses a command that is so large.
+        let length = u32::try_from(bytes.len() - PREFIX).unwrap_or(u32::MAX);
+        bytes[..PREFIX].copy_from_slice(&length.to_le_bytes());
+        Ok(Self { version, count: NonZeroU16::MIN, bytes })
+    }
+
+    /// Returns how many bytes the batch counts for.
+    pub(crate) fn size(&self) -> usize {
+        size(self.count, &self.bytes)
+    }
+
+    /// Returns how many bytes the commands have.
+    pub(crate) fn content_size(&self) -> usize {
+        self.bytes.len() - PREFIX * usize::from(self.count.get())
+    }
+
+    /// Appends other commands if they fit, and require the same version. Returns the position of the first one.
+    pub(crate) fn append(&mut self, other: &Self, max_size: usize) -> Option<usize> {
+        if self.version != other.version || self.size() + other.size() > max_size {
+            return None;
+        }
+        let position = self.count.get();
+        self.count = other.count.checked_add(position)?;
+        self.bytes.extend_from_slice(&other.bytes);
+        Some(position.into())
+    }
+
+    pub(crate) fn close(self) -> Batch {
+        // The log must not hold spare capacity.
+        Batch {
+            version: self.version,
+            count: self.count,
+            bytes: self.bytes.into_boxed_slice().into(),
+        }
+    }
+}
+
+fn size(count: NonZeroU16, bytes: &[u8]) -> usize {
+    (INDEX_OVERHEAD - PREFIX) * usize::from(count.get()) + bytes.len()
+}
+
+fn take_command<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (command, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *bytes = rest;
+    Some(command)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    impl<B: AsRef<[u8]>> From<B> for OpenBatch {
+        fn from(command: B) -> Self {
+            Self::new(0, |bytes| bytes.write_all(command.as_ref())).unwrap()
+        }
+    }
+
+    impl<B: AsRef<[u8]>> From<B> for Batch {
+        fn from(command: B) -> Self {
+            OpenBatch::from(command).close()
+        }
+    }
+
+    impl Batch {
+        pub(crate) fn of_count(count: u16) -> Self {
+            Self { version: 0, count: count.try_into().unwrap(), bytes: Bytes::new() }
+        }
+    }
+
+    #[test]
+    fn a_batch_takes_commands_of_one_version_up_to_its_size() {
+        let (mut batch, max_size) = (OpenBatch::from("one"), 2 * INDEX_OVERHEAD + 6);
+        assert_eq!(batch.append(&OpenBatch { version: 1, .."new".into() }, max_size), None);
+        assert_eq!(batch.append(&"three".into(), max_size), None);
+        assert_eq!(batch.append(&"two".into(), max_size), Some(1));
+        assert!(batch.close().commands().eq([b"one", b"two"]));
+    }
+}

@@ -1,0 +1,58 @@
+//! The results of a batch of commands.
+
+use std::ops::Range;
+
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+/// The memory that an outcome takes apart from its response, in bytes.
+const OVERHEAD: usize = 40;
+
+/// The encoded response to a command.
+pub(crate) type Outcome<'a> = Result<&'a [u8], &'a NoResponse>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum NoResponse {
+    /// The command was applied, but its response cannot be encoded.
+    Invalid(String),
+    /// A snapshot includes the command, but not its response.
+    Lost,
+    /// The command was not applied, since these servers have an older version.
+    NotUpgraded(Vec<Pid>),
+}
+
+/// The outcomes of the commands of a batch, in order. Missing ones count as lost.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outcomes {
+    ranges: Vec<Result<Range<usize>, NoResponse>>,
+    responses: Vec<u8>,
+}
+
+impl Outcomes {
+    pub(super) fn with_capacity(count: u16) -> Self {
+        Self { ranges: Vec::with_capacity(count.into()), responses: Vec::new() }
+    }
+
+    /// Adds the next outcome. A response is lost if the whole batch would exceed `max_bytes`.
+    pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
+        let room = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
+        self.ranges.push(outcome.and_then(|response| {
+            let range = self.responses.len()..self.responses.len() + response.len();
+            if range.end > room {
+                return Err(NoResponse::Lost);
+            }
+            self.responses.extend_from_slice(response);
+            Ok(range)
+        }));
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Outcome<'_> {
+        let range = self.ranges.get(position).ok_or(&NoResponse::Lost)?.as_ref()?;
+        self.responses.get(range.clone()).ok_or(&NoResponse::Lost)
+    }
+
+    /// Returns about how many bytes the outcomes take.
+    pub(super) fn size(&self) -> usize {
+        OVERHEAD * self.ranges.len() + self.responses.len()
+    }
+}

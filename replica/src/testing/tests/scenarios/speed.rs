@@ -1,0 +1,100 @@
+//! The latency of commands and reads, and the packets that they take.
+
+use super::*;
+
+const QUICK: Duration = Duration::from_micros(200);
+
+/// Lets one client write. Returns the median and the 99th percentile of the latency.
+fn latency(
+    cluster: &mut Scenario,
+    server: Pid,
+    mut prepare: impl FnMut(&mut Scenario),
+) -> [Duration; 2] {
+    let write = |id| {
+        prepare(cluster);
+        cluster.write(server, [id])
+    };
+    let mut times: Vec<Duration> = (0..2_000).map(write).collect();
+    times.sort();
+    [times[1_000], times[1_980]]
+}
+
+fn with_quick_disks(servers: u32) -> Scenario {
+    let mut cluster = Scenario::new(servers);
+    cluster.network.delay = Duration::from_micros(50);
+    cluster.servers.values_mut().for_each(|server| server.disk_delay = QUICK);
+    cluster
+}
+
+#[test]
+fn only_a_quorum_gets_packets_for_each_command_and_read() {
+    for (servers, packets) in [(3, 2), (5, 4)] {
+        let mut cluster = with_quick_disks(servers);
+        cluster.network.messages = 0;
+        latency(&mut cluster, ONE, |cluster| cluster.read(ONE, |_| ()).unwrap());
+        let percent = 100 * cluster.network.messages / (packets * 2 * 2_000);
+        assert!(percent < 120, "{percent} % of the packets that a quorum needs");
+        cluster.run(millis(9));
+        assert!(cluster.pids().into_iter().all(|pid| cluster.count(pid) == 2_000));
+    }
+}
+
+#[test]
+fn the_quorum_avoids_a_disk_that_has_become_slow() {
+    let mut cluster = with_quick_disks(3);
+    for slow in [ONE, TWO, THREE] {
+        cluster.server(slow).disk_delay = 3 * QUICK;
+        let [median, _] = latency(&mut cluster, ONE, |_| ());
+        assert!(median < QUICK * 5 / 2, "{median:?} with a slow disk at server {slow}");
+        cluster.server(slow).disk_delay = QUICK;
+    }
+}
+
+/// One disk at a time stalls, so the quickest quorum of each command is always quick.
+#[test]
+fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
+    for period in [15, 50, 200] {
+        let (mut cluster, mut count) = (with_quick_disks(3), 0);
+        let [_, tail] = latency(&mut cluster, ONE, |cluster| {
+            count += 1;
+            let delay = if count % period == 0 { millis(3) } else { QUICK };
+            cluster.server(Pid::new(1 + count / period % 3)).disk_delay = delay;
+        });
+        assert!(tail < 3 * QUICK, "{tail:?} with a stall after each {period} commands");
+    }
+}
+
+#[test]
+fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
+    let mut cluster = with_quick_disks(3);
+    cluster.server(THREE).disk_delay = 2 * QUICK;
+    let [_, tail] = latency(&mut cluster, THREE, |cluster| {
+        cluster.write(ONE, [0]);
+        let begun = cluster.now();
+        cluster.read(THREE, |_| ()).unwrap();
+        assert!(cluster.now() - begun < millis(1));
+    });
+    assert!(tail < millis(1), "{tail:?}");
+}
+
+#[test]
+fn a_silent_member_of_the_quorum_delays_a_request_only_briefly() {
+    for silent in [TWO, THREE] {
+        let mut cluster = with_quick_disks(3);
+        latency(&mut cluster, ONE, |cluster| cluster.read(ONE, |_| ()).unwrap());
+        cluster.isolate(silent);
+        let begun = cluster.now();
+        cluster.read(ONE, |_| ()).unwrap();
+        cluster.write(ONE, [0]);
+        assert!(cluster.now() - begun < millis(3));
+    }
+}
+
+#[test]
+fn commands_fill_a_link_with_a_round_trip_of_100_ms() {
+    let mut cluster = Scenario::new(3);
+    (cluster.network.delay, cluster.network.rate) = (millis(50), Some(20_000_000));
+    cluster.network.window_bytes = 8 << 20;
+    let time = cluster.write(ONE, (0..400).map(|id| Command::sized(id, 50_000)));
+    assert!(time < millis(1_300), "{time:?} for the bytes of one second");
+}
