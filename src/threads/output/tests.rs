@@ -17,7 +17,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// that it sends.
 fn server(outbox_capacity: usize) -> (Parts, Departures) {
     let now = Duration::ZERO;
-    let window = 1 << 20;
+    let window = 2 << 20;
     let (inlet, waker, _) = MemoryInlet::new();
     let (outlet, departures) = MemoryOutlet::new();
     let plan = Plan {
@@ -69,4 +69,29 @@ fn much_memory_in_the_outboxes_is_reported_once() {
     let [event] = &events(100)[..] else { panic!("not one event") };
     assert!(event.starts_with("about 19") && event.contains("MiB"), "{event}");
     assert_eq!(events(100), [""; 0]);
+}
+
+/// Sends this many empty messages to a server, and lets the thread take them.
+fn flood(server: &mut Parts, to: Pid, messages: usize) {
+    (0..messages).for_each(|_| server.mailbox.outbox.try_send(Envelope::to(to, "")).unwrap());
+    while server.output.turn(HEARTBEAT) == Next::Again {}
+}
+
+#[test]
+fn tiny_returned_messages_get_more_room_only_if_the_application_reads() {
+    let (mut server, _departures) = server(300_000);
+    flood(&mut server, Pid::new(3), 300_000);
+    assert_eq!(server.events.try_iter().count(), 250_000);
+    flood(&mut server, Pid::new(3), 300_000);
+    assert_eq!(server.events.len(), 300_000);
+    assert_eq!(server.counters.snapshot(HEARTBEAT).events_missed, 50_000);
+}
+
+#[test]
+fn all_tiny_messages_of_a_window_return() {
+    let (mut server, _departures) = server(300_000);
+    flood(&mut server, PEER, 300_000);
+    let Setup { peers, events, .. } = &mut server.output.setup;
+    peers.remove(PEER, |peer| peer.retire(HEARTBEAT, events));
+    assert_eq!(server.events.len(), 300_000);
 }
