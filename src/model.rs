@@ -296,27 +296,16 @@ fn in_pieces(upsets: Upsets) -> Scope {
 }
 
 #[test]
-fn link_keeps_its_promises_if_both_servers_restart() {
-    check(scope(Upsets::Restarts));
-}
-
-#[test]
-fn payload_in_fragments_arrives_if_both_servers_are_cut_off() {
-    check(in_pieces(Upsets::Cuts));
-}
-
-#[test]
 fn link_keeps_its_promises_if_both_servers_are_cut_off() {
     check(scope(Upsets::Cuts));
 }
 
 #[test]
-fn link_keeps_its_promises_if_a_late_frame_of_a_replaced_process_arrives() {
+#[ignore = "takes half a minute; `.ci/run` runs it"]
+fn link_keeps_its_promises_under_each_fault() {
+    check(scope(Upsets::Restarts));
+    check(in_pieces(Upsets::Cuts));
     check(Scope { frames: [2, 1], ..scope(Upsets::Late) });
-}
-
-#[test]
-fn server_leaves_in_order_if_its_peer_restarts() {
     check(scope(Upsets::Leaving));
 }
 

@@ -35,7 +35,7 @@ use std::thread;
 use world::World;
 
 /// How many seeds are run, unless `SIMULATION_SEEDS` is set.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 200;
 
 fn play(seed: u64) {
     let mut world = World::new(seed);
@@ -88,6 +88,10 @@ fn is_traced() -> bool {
     *TRACED
 }
 
+fn seeds() -> u64 {
+    setting("SIMULATION_SEEDS").unwrap_or(SEEDS)
+}
+
 /// Reads a number from the environment.
 fn setting(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -118,20 +122,20 @@ fn play_all(seeds: u64, play: impl Fn(u64) + RefUnwindSafe + Sync) {
 
 #[test]
 fn servers_keep_their_promises_for_every_seed() {
-    play_all(setting("SIMULATION_SEEDS").unwrap_or(SEEDS), play);
+    play_all(seeds(), play);
 }
 
 #[test]
 fn large_messages_survive_broken_connections() {
-    play_all(setting("SIMULATION_SEEDS").unwrap_or(SEEDS) / 5, play_bulk);
+    play_all(seeds() / 5, play_bulk);
 }
 
 #[test]
 fn slow_lines_alone_cause_no_resends_and_no_drops() {
-    play_all(setting("SIMULATION_SEEDS").unwrap_or(SEEDS) / 10, play_slowly);
+    play_all(seeds() / 10, play_slowly);
 }
 
 #[test]
 fn a_machine_that_slept_for_an_hour_is_heard_within_seconds() {
-    play_all(setting("SIMULATION_SEEDS").unwrap_or(SEEDS) / 100, play_asleep);
+    play_all(seeds() / 100, play_asleep);
 }

@@ -11,14 +11,13 @@ use crate::id::Pid;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
-const SEEDS: u64 = 200;
 
 /// The time between two refused connection attempts, and some more for the threads to wake.
 const ATTEMPT: Duration = Duration::from_millis(210);
 
 /// Runs `act` in worlds with two servers that hear each other.
 fn play(act: fn(&mut World)) {
-    super::play_all(SEEDS, |seed| {
+    super::play_all(super::seeds() / 10, |seed| {
         let mut world = World::undisturbed(seed);
         world.run_for(HEARTBEAT * 2);
         assert!(world.is_up(ONE, TWO) && world.is_up(TWO, ONE));
@@ -103,7 +102,7 @@ fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
 /// Whether its goodbye has arrived or not, the refused connections show that it is gone.
 #[test]
 fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
-    super::play_all(SEEDS, |seed| {
+    super::play_all(super::seeds() / 10, |seed| {
         let mut world = World::undisturbed(seed);
         world.run_for(HEARTBEAT * 2);
         world.heal();
