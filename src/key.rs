@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl SecretKey {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read or does not contain a key. On Unix, it also fails if other
+    /// Fails if the file cannot be read or does not contain a key. It also fails if other
     /// users can access the file.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, KeyFileError> {
         let path = path.as_ref();
@@ -72,14 +73,15 @@ impl SecretKey {
         text.parse().map_err(|reason| KeyFileError::NotAKey { path: path.to_owned(), reason })
     }
 
-    /// Writes the key to a new file. On Unix, only its owner can read it.
+    /// Writes the key to a new file. Only its owner can read it.
     ///
     /// # Errors
     ///
     /// Fails if the file already exists or cannot be written. No incomplete file is left behind.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), KeyFileError> {
         let path = path.as_ref();
-        let mut file = private().open(path).map_err(|source| match source.kind() {
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+        let mut file = file.map_err(|source| match source.kind() {
             io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.to_owned() },
             _ => KeyFileError::Write { path: path.to_owned(), source },
         })?;
@@ -207,10 +209,7 @@ impl Keyring {
     }
 }
 
-#[cfg(unix)]
 fn refuse_shared(file: &File, path: &Path) -> Result<(), KeyFileError> {
-    use std::os::unix::fs::MetadataExt;
-
     let metadata =
         file.metadata().map_err(|source| KeyFileError::Read { path: path.to_owned(), source })?;
     let mode = metadata.mode() & 0o777;
@@ -225,26 +224,11 @@ fn refuse_shared(file: &File, path: &Path) -> Result<(), KeyFileError> {
 ///
 /// Kubernetes mounts secrets as files of root. Another user can read them only as a member of their
 /// group.
-#[cfg(unix)]
 fn forbidden(owner: u32, user: u32) -> u32 {
     if owner == 0 && user != 0 { 0o037 } else { 0o077 }
 }
 
-#[cfg(not(unix))]
-fn refuse_shared(_file: &File, _path: &Path) -> Result<(), KeyFileError> {
-    Ok(())
-}
-
-/// Returns options that create a new file which only its owner can read.
-fn private() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options
-}
-
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     use super::forbidden;
 

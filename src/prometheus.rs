@@ -11,9 +11,7 @@
 //! use raft_cluster::prometheus::prometheus_client::registry::Registry;
 //! use raft_cluster::{Config, Pid, Server};
 //!
-//! # let folder = tempfile::tempdir()?;
-//! # let url = format!("ipc://{}/1", folder.path().display());
-//! # let config: Config = Config::builder().server(Pid::new(1), &url).build()?;
+//! let config = Config::local(1);
 //! let (mailbox, server) = Server::start(&config, Pid::new(1))?;
 //! let mut registry = Registry::default();
 //! registry.register_collector(Box::new(Collector::new(server.monitor())));

@@ -1,6 +1,6 @@
 //! Creates a configuration in code.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{Config, ConfigError};
 use crate::id::Pid;
@@ -81,19 +81,17 @@ impl ServerEntry {
 
     /// Returns the entry as it would be in a file.
     fn into_json(self) -> Value {
-        let mut fields = Map::new();
-        fields.insert("mypid".to_owned(), json!(self.pid));
-        fields.insert("url".to_owned(), json!(self.url));
-        fields.extend(self.listen.map(|listen| ("listen".to_owned(), json!(listen))));
-        let keys: Vec<_> = self.public_keys.iter().map(PublicKey::to_string).collect();
-        match &keys[..] {
-            [] => {}
-            [key] => drop(fields.insert("public_key".to_owned(), json!(key))),
-            several => drop(fields.insert("public_key".to_owned(), json!(several))),
+        let mut entry = json!({"mypid": self.pid, "url": self.url, "voter": self.is_voter});
+        if let Some(listen) = self.listen {
+            entry["listen"] = listen.into();
         }
-        fields.insert("voter".to_owned(), json!(self.is_voter));
-        fields.extend(self.info.map(|info| ("info".to_owned(), info)));
-        Value::Object(fields)
+        if !self.public_keys.is_empty() {
+            entry["public_key"] = self.public_keys.iter().map(PublicKey::to_string).collect();
+        }
+        if let Some(info) = self.info {
+            entry["info"] = info;
+        }
+        entry
     }
 }
 

@@ -72,8 +72,6 @@ struct Running {
     output_wait: output::Wait,
     input_wait: input::Wait,
     input_due: Option<Duration>,
-    /// Whether frames have arrived since the last turn of the input thread.
-    arrived: bool,
 }
 
 impl Running {
@@ -86,7 +84,6 @@ impl Running {
             output_wait: output::Wait { until: NOW, outbox: true },
             input_wait: input::Wait { timeout: None, room: false },
             input_due: Some(NOW),
-            arrived: false,
         }
     }
 
@@ -109,7 +106,7 @@ impl Running {
         due || if self.input_wait.room {
             !threads.inbox.is_full() && input.has_room()
         } else {
-            self.arrived || !threads.wake_ups.is_empty()
+            threads.arrivals.is_ready()
         }
     }
 }
@@ -247,7 +244,6 @@ impl Recovery {
         for sent in departures.try_iter() {
             if let (Sent::Frame(frame), Some(threads)) = (sent, &to.threads) {
                 threads.arrivals.put(frame);
-                to.arrived = true;
             }
         }
     }
@@ -262,8 +258,7 @@ impl Recovery {
         }
         let Some(threads) = &mut running.threads else { return false };
         let Some(input) = &mut threads.input else { return false };
-        let _ = threads.wake_ups.try_recv();
-        running.arrived = false;
+        threads.arrivals.take_wake_up();
         let before = threads.inbox.len();
         let next = input.turn(now).unwrap();
         let entered: Vec<_> = threads.inbox.try_iter().skip(before).collect();

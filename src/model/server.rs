@@ -7,25 +7,22 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::event::Event;
+use crate::fixtures;
 use crate::id::Incarnation;
-use crate::link::frame::{Acknowledgement, ClusterId, Frame, Silence, Stamp};
+use crate::link::frame::{Acknowledgement, Frame, Silence, Stamp};
 use crate::link::{FrameSizes, Limits, Outgoing, PeerStatus};
 use crate::message::Envelope;
 use crate::model::turns::Turn;
 use crate::model::{NOW, Side};
 use crate::report::PeerReport;
-use crate::server::assembly::{Plan, Ways};
+use crate::server::assembly::Plan;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::lifecycle::{Order, Stage};
 use crate::threads::output::{self, Output};
-use crate::transport::Waker;
-use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Sent};
+use crate::transport::memory::{Arrivals, Departures, Sent};
 
 const MESSAGE: &[u8] = b"some message";
-
-/// More envelopes than the outbox ever holds in the model.
-const OUTBOX: usize = 4;
 
 /// The settings of both servers in a scope.
 #[derive(Clone, Copy, Debug)]
@@ -100,13 +97,13 @@ impl Server {
 
     /// Whether the application knows that the peer has left.
     pub(super) fn has_left(&self) -> bool {
-        self.input.as_ref().is_some_and(|input| input.peer.link.presence().has_left())
+        self.input.as_ref().is_some_and(|input| input.link.presence().has_left())
     }
 
     /// Whether the output thread will not learn something that the input thread knows.
     pub(super) fn withholds_news(&self) -> bool {
         let (Some(output), Some(input)) = (&self.output, &self.input) else { return false };
-        let Some(told) = input.peer.link.told() else { return false };
+        let Some(told) = input.link.told() else { return false };
         let mut output = output.link.clone();
         for status in &self.feedback {
             // False acknowledgements are detected elsewhere.
@@ -178,7 +175,6 @@ pub(super) struct Threads {
     pub(super) events: Receiver<Event>,
     pub(super) departures: Departures,
     pub(super) arrivals: Arrivals,
-    pub(super) wake_ups: Receiver<()>,
     feedback: Receiver<Feedback>,
 }
 
@@ -226,16 +222,8 @@ impl Threads {
         feedback: (Sender<Feedback>, Receiver<Feedback>),
         at: Duration,
     ) -> Self {
-        let (outlet, departures) = MemoryOutlet::new();
-        let (inlet, _, arrivals) = MemoryInlet::new();
-        let (waker, wake_ups) = bounded(1);
-        let ways = Ways {
-            outlets: vec![Box::new(outlet)],
-            inlet: Box::new(inlet),
-            waker: Box::new(ModelWaker(waker)),
-            feedback: feedback.clone(),
-        };
-        let parts = plan(side, incarnation, settings).assemble(ways, at);
+        let plan = plan(side, incarnation, settings);
+        let (parts, departures, arrivals) = fixtures::assemble(plan, feedback.clone(), at);
         Self {
             output: parts.output,
             input: Some(parts.input),
@@ -245,19 +233,8 @@ impl Threads {
             events: parts.events,
             departures,
             arrivals,
-            wake_ups,
             feedback: feedback.1,
         }
-    }
-}
-
-/// Records that the input thread was woken.
-struct ModelWaker(Sender<()>);
-
-impl Waker for ModelWaker {
-    fn wake(&self) {
-        // One pending wake-up is enough.
-        let _ = self.0.try_send(());
     }
 }
 
@@ -265,7 +242,6 @@ fn plan(side: Side, incarnation: u64, settings: Settings) -> Plan {
     Plan {
         own: side.pid(),
         peers: vec![side.other().pid()],
-        cluster: ClusterId::new(None),
         incarnation: Incarnation::from_wire(incarnation).unwrap(),
         limits: Limits {
             window: 1 << 20,
@@ -273,10 +249,9 @@ fn plan(side: Side, incarnation: u64, settings: Settings) -> Plan {
             frames: FrameSizes { min: settings.max_frame, max: settings.max_frame },
             ..Limits::TEST
         },
-        outbox_capacity: OUTBOX,
         inbox_capacity: settings.inbox,
-        idle_timeout: None,
         linger: settings.linger,
+        ..fixtures::plan()
     }
 }
 

@@ -42,9 +42,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// ```
 /// use raft_cluster::{Config, Pid, Server, prometheus};
 ///
-/// # let folder = tempfile::tempdir()?;
-/// # let url = format!("ipc://{}/1", folder.path().display());
-/// # let config: Config = Config::builder().server(Pid::new(1), &url).build()?;
+/// let config = Config::local(1);
 /// let (mailbox, server) = Server::start(&config, Pid::new(1))?;
 /// let metrics = prometheus::serve("127.0.0.1:0", server.monitor())?;
 /// println!("metrics are at http://{}/metrics", metrics.address());

@@ -2,8 +2,8 @@
 
 mod error;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 
@@ -11,13 +11,12 @@ pub use self::error::ReconfigureError;
 use crate::config::Config;
 use crate::id::{Pid, list};
 use crate::key::{Keyring, SecretKey};
+use crate::server::StartError;
 use crate::server::assembly::Workshop;
-use crate::server::keyring;
 use crate::server::routes::Routes;
 use crate::threads::change::Change;
 use crate::threads::clock::Clock;
 use crate::trace::{self, Scope};
-use crate::transport::Outlet;
 
 /// The changes that a [reconfiguration](crate::Server::reconfigure) has made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,9 +75,6 @@ pub(super) struct Membership {
     scope: Scope,
 }
 
-/// New connections to peers.
-type Ways = Vec<(Pid, Box<dyn Outlet>)>;
-
 impl Membership {
     pub(super) fn new(
         own: Pid,
@@ -102,7 +98,7 @@ impl Membership {
         let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
         let secret = secret.or_else(|| listed.secret.clone());
         self.check(&listed, config, secret.as_ref())?;
-        let keys = keyring::gather(config, self.own, secret.as_ref())
+        let keys = keyring(config, self.own, secret.as_ref())
             .map_err(|source| ReconfigureError::Keys { source })?
             .map(Arc::new);
         let changes = self.compare(&listed, config, secret.as_ref());
@@ -157,6 +153,7 @@ impl Membership {
         Changes { added, removed: removed.copied().collect(), changed }
     }
 
+    /// Passes the change to the threads, and blocks until both have applied it.
     fn apply(
         &self,
         old: &Config,
@@ -171,37 +168,24 @@ impl Membership {
         // the threads have removed them.
         let gone = changes.removed.iter().copied();
         let all: Vec<_> = after.iter().copied().chain(gone).collect();
-        let moved = |pid: &&Pid| **pid != self.own && old.url(**pid) != new.url(**pid);
-        let moved: Vec<_> = changes.changed.iter().filter(moved).copied().collect();
-        let to = |pid: &Pid| {
-            (*pid, self.routes.to(*pid, new.url(*pid).unwrap_or_default(), keys.as_ref()))
-        };
-        let added = changes.added.iter().map(to).collect();
-        let rerouted = moved.iter().map(to).collect();
         counters.list(&all);
-        let changed = self.send(&changes.removed, added, rerouted, keys, now);
-        let listed = if changed.is_ok() { &after } else { &before };
-        counters.list(listed);
-        changed
-    }
 
-    /// Passes the change to the threads, and blocks until both have applied it.
-    fn send(
-        &self,
-        removed: &[Pid],
-        added: Ways,
-        rerouted: Ways,
-        keys: Option<Arc<Keyring>>,
-        now: Duration,
-    ) -> Result<(), ReconfigureError> {
+        let outlet = |pid| self.routes.to(pid, new.url(pid).unwrap_or_default(), keys.as_ref());
+        let has_moved = |pid: &Pid| *pid != self.own && old.url(*pid) != new.url(*pid);
+        let moved = changes.changed.iter().copied().filter(has_moved);
+        let added = changes.added.iter().copied();
         let (done, is_done) = bounded(1);
-        let receivers = added.iter().map(|(pid, _)| self.workshop.receiver(*pid, now)).collect();
-        let sender = |(pid, outlet)| self.workshop.sender(pid, outlet, now);
-        let senders = added.into_iter().map(sender).collect();
-        let removed = removed.to_vec();
-        let change = Change { removed, senders, receivers, rerouted, keys, done };
-        self.changes.send(change).map_err(|_| ReconfigureError::Ended)?;
-        is_done.recv().map_err(|_| ReconfigureError::Ended)
+        let change = Change {
+            removed: changes.removed.clone(),
+            senders: added.clone().map(|pid| self.workshop.sender(pid, outlet(pid), now)).collect(),
+            receivers: added.map(|pid| self.workshop.receiver(pid, now)).collect(),
+            rerouted: moved.map(|pid| (pid, outlet(pid))).collect(),
+            keys,
+            done,
+        };
+        let applied = self.changes.send(change).is_ok() && is_done.recv().is_ok();
+        counters.list(if applied { &after } else { &before });
+        applied.then_some(()).ok_or(ReconfigureError::Ended)
     }
 
     /// Returns all servers except this one, in the order of the configuration.
@@ -214,4 +198,29 @@ impl std::fmt::Debug for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Membership").field("own", &self.own).finish_non_exhaustive()
     }
+}
+
+/// Returns the server's secret key and the public keys of its peers, or `None` if the cluster has
+/// no keys.
+pub(super) fn keyring(
+    config: &Config,
+    pid: Pid,
+    secret: Option<&SecretKey>,
+) -> Result<Option<Keyring>, StartError> {
+    let (secret, listed) = match (secret, config.public_keys(pid)) {
+        (None, []) => return Ok(None),
+        _ if !cfg!(feature = "tls") => return Err(StartError::NoTls),
+        (None, _) => return Err(StartError::NoSecretKey { pid }),
+        (Some(_), []) => return Err(StartError::NoPublicKeys { pid }),
+        (Some(secret), listed) => (secret.clone(), listed),
+    };
+    let keys = config.pids().iter().map(|pid| (*pid, config.public_keys(*pid).to_vec()));
+    let mut peers: BTreeMap<_, _> = keys.collect();
+    let actual = secret.public_key();
+    if !listed.contains(&actual) {
+        let owner = peers.iter().find(|(_, keys)| keys.contains(&actual)).map(|(pid, _)| *pid);
+        return Err(StartError::WrongSecretKey { pid, actual, owner });
+    }
+    peers.remove(&pid);
+    Ok(Some(Keyring { secret, peers }))
 }

@@ -1,13 +1,20 @@
-//! The two threads of a server, as its handle sees them.
+//! Starts and joins the two threads of a server.
 
 use std::io;
 use std::mem;
 use std::process;
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use crate::id::Pid;
+use super::assembly::{Plan, Ways};
+use super::membership::{Listed, Membership};
+use super::routes::Access;
+use super::{Mailbox, Monitor, Server};
+use crate::id::{Pid, Session};
+use crate::key::Keyring;
 use crate::report::{Ending, PeerReport};
 use crate::threads::clock::Clock;
+use crate::threads::feedback;
 use crate::threads::idle::Idle;
 use crate::threads::input::Input;
 use crate::threads::output::Output;
@@ -18,6 +25,47 @@ pub(super) type OutputEnd = Vec<PeerReport>;
 
 /// The result of the input thread.
 pub(super) type InputEnd = io::Result<Ending>;
+
+/// Assembles a server that already listens, and starts its threads.
+pub(super) fn spawn(
+    plan: Plan,
+    access: Access,
+    keys: Option<&Arc<Keyring>>,
+    listed: Listed,
+    idle: Idle,
+) -> io::Result<(Mailbox, Server)> {
+    let (pid, session) = (plan.own, Session::of(plan.incarnation));
+    let (clock, scope) = (Clock::start(), Scope::of_server(pid, session));
+    let url = listed.endpoint.clone();
+    scope.within(|| trace::started(&plan.describe(&url, keys.is_some())));
+
+    let Access { routes, inlet, waker, notified } = access;
+    let outlet = |peer: &Pid| routes.to(*peer, listed.config.url(*peer).unwrap_or_default(), keys);
+    let outlets = plan.peers.iter().map(outlet).collect();
+    let feedback = feedback::channel(plan.peers.len());
+    let parts = plan.assemble(Ways { outlets, inlet, waker, notified, feedback }, clock.now());
+
+    let threads = Threads::start(pid, &scope, (parts.input, parts.output), clock, idle)?;
+    let server = Server {
+        monitor: Monitor::new(pid, session, parts.counters, clock),
+        url,
+        outboxes: Arc::new(parts.outboxes),
+        questions: parts.questions,
+        membership: Membership::new(
+            pid,
+            listed,
+            routes,
+            parts.workshop,
+            parts.changes,
+            clock,
+            scope,
+        ),
+        events: parts.events,
+        stop: Some(parts.stop),
+        threads: Some(threads),
+    };
+    Ok((parts.mailbox, server))
+}
 
 /// The threads of a running server.
 #[derive(Debug)]
@@ -31,7 +79,7 @@ pub(super) struct Threads {
 
 impl Threads {
     /// Starts the threads of server `pid`.
-    pub(super) fn start(
+    fn start(
         pid: Pid,
         scope: &Scope,
         (input, output): (Input, Output),

@@ -168,11 +168,11 @@ impl Process {
             outlets,
             inlet: Box::new(inlet),
             waker: Box::new(waker),
+            notified,
             feedback: (feedback, feedback_end),
         };
         let parts = blueprint.assemble(access, now);
-        let Parts { mailbox, outboxes, mut output, input, stop, events, counters, .. } = parts;
-        output.listen_to(notified);
+        let Parts { mailbox, outboxes, output, input, stop, events, counters, .. } = parts;
         network.listen(pid, arrivals.clone(), now);
         let app = Application::new(mailbox, outboxes, parts.questions, stop, events, now);
         Self {
@@ -283,8 +283,9 @@ impl Process {
         let (before, entered) = (self.arrivals.len(), self.app.entered());
         let was_open = input.is_inbox_open();
         let next = input.turn(now).unwrap();
-        for (peer, speaker, presence) in input.speakers() {
-            self.standings.note_speaker(peer, speaker, presence == Presence::Up);
+        for link in input.links() {
+            let speaker = link.speaker().map(Incarnation::to_wire);
+            self.standings.note_speaker(link.ends().peer, speaker, link.presence() == Presence::Up);
         }
         for (peer, process) in self.unread.drain(..before - self.arrivals.len()) {
             self.standings.note_frame(peer, process);

@@ -67,10 +67,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-
-    fn at(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::fixtures::at;
 
     #[test]
     fn a_late_thread_has_paused() {

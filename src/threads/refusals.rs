@@ -48,7 +48,7 @@ impl Refusals {
     }
 
     pub(crate) fn note(&mut self, reason: Rejection, address: Option<IpAddr>) {
-        self.counters.note_rejection(reason);
+        self.counters.update(|stats| stats.rejections.count(reason));
         if !self.count(reason, address) {
             self.count(Rejection::Others, None);
         }

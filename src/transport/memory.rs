@@ -1,10 +1,9 @@
 //! The transport within one process. Frames pass through channels.
 //!
 //! With the feature `testing`, servers run over the [`network`] in real time. The simulation runs them
-//! over the same network in virtual time. The model, the fuzzer and the benchmark of the link hold the
+//! over the same network in virtual time. The model and the unit tests hold the
 //! other ends of the channels themselves, and decide which frames arrive.
 
-#[cfg(any(test, feature = "testing"))]
 pub(crate) mod network;
 
 use std::io;
@@ -151,14 +150,6 @@ impl MemoryInlet {
     pub(crate) fn listening_at(self, address: impl Send + 'static) -> Self {
         Self { _address: Some(Box::new(address)), ..self }
     }
-
-    /// Selects everything that ends a wait.
-    fn select(&self) -> Select<'_> {
-        let mut select = Select::new();
-        select.recv(&self.arrivals);
-        select.recv(&self.wake_ups);
-        select
-    }
 }
 
 impl Arrivals {
@@ -200,7 +191,9 @@ impl Inlet for MemoryInlet {
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let mut select = self.select();
+        let mut select = Select::new();
+        select.recv(&self.arrivals);
+        select.recv(&self.wake_ups);
         match timeout {
             Some(timeout) => drop(select.ready_timeout(timeout)),
             None => drop(select.ready()),

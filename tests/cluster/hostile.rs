@@ -53,6 +53,8 @@ fn malformed_messages_are_rejected() {
         socket.send_multipart(parts, 0).unwrap();
     }
     await_rejection(&servers[0].1, Rejection::Malformed);
+    socket.send("rcl\x02", 0).unwrap();
+    await_rejection(&servers[0].1, Rejection::Version(2));
     assert_serving(&servers);
 }
 

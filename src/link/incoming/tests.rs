@@ -6,62 +6,46 @@ mod streams;
 
 use bytes::Bytes;
 
+use super::presence::Loss;
 use super::*;
+use crate::fixtures::{at, ends, header, pack, pair, process, single};
 use crate::id::Pid;
 use crate::link::FRAME_OVERHEAD;
-use crate::link::frame::{ClusterId, Epoch, Position, Sequence, Stamp};
+use crate::link::frame::{Epoch, Position, Sequence};
 
 const PEER: u64 = 8;
 
-fn at(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
 fn incoming(window: usize) -> Incoming {
-    let ends = Ends {
-        cluster: ClusterId::new(None),
-        own: Pid::new(1),
-        peer: Pid::new(2),
-        incarnation: Incarnation::from_wire(7).unwrap(),
-    };
     let limits = Limits { window, min_backlog: window, max_message: 100, ..Limits::TEST };
-    Incoming::new(ends, limits, at(0))
-}
-
-fn header(incarnation: u64, sequence: u64) -> Header {
-    Header {
-        cluster: ClusterId::new(None),
-        from: Pid::new(2),
-        to: Pid::new(1),
-        incarnation: Incarnation::from_wire(incarnation).unwrap(),
-        stream: StreamId::MAILBOX,
-        position: Position::start_of(Sequence::from_wire(sequence).unwrap()),
-        base: Sequence::FIRST,
-        epoch: Epoch::FIRST,
-        missed: 0,
-        max_message: 100,
-        wants_ack: false,
-        stamp: Stamp::ZERO,
-        settled: false,
-        resumed: false,
-        // The process of the receiver.
-        acknowledgement: Acknowledgement { of: Incarnation::from_wire(7), ..Acknowledgement::NONE },
-    }
+    Incoming::new(ends(), limits, at(0))
 }
 
 fn batch(sequence: u64) -> Frame {
-    let (whole_len, body) = (100, Bytes::from_static(&[0; 100]));
-    let kind = Kind::Batch { envelopes: 2 };
-    let payload = Payload { whole_len, largest: 46, body, ..Payload::empty(kind) };
-    Frame { header: header(PEER, sequence), payload }
+    Frame { header: header(sequence), payload: pair() }
+}
+
+/// Returns a heartbeat of this process of the peer.
+fn from(number: u64) -> Frame {
+    Frame { header: Header { incarnation: process(number), ..header(1) }, ..heartbeat(1) }
 }
 
 fn heartbeat(sequence: u64) -> Frame {
-    Frame { header: header(PEER, sequence), payload: Payload::HEARTBEAT }
+    Frame { header: header(sequence), payload: Payload::HEARTBEAT }
 }
 
 fn urgent(frame: Frame) -> Frame {
     Frame { header: Header { wants_ack: true, ..frame.header }, ..frame }
+}
+
+/// Returns the next status: how urgent it is, the next sequence, and the offset in that payload.
+fn said(incoming: &mut Incoming) -> Option<(AckTiming, u64, u32)> {
+    let heard = incoming.poll_status()?;
+    let Position { sequence, offset } = heard.ack_to_send.streams[StreamId::MAILBOX].next;
+    Some((heard.ack_timing, sequence.to_wire(), offset))
+}
+
+fn nack(incoming: &Incoming) -> Option<Epoch> {
+    incoming.ack_to_send().streams[StreamId::MAILBOX].nack
 }
 
 impl Incoming {
@@ -80,18 +64,10 @@ fn acknowledgements_are_delayed_unless_requested() {
     incoming.pop(at(2));
     assert_eq!(incoming.poll_timeout(), Some(at(12)));
     incoming.handle_timeout(at(12));
-    let heard = incoming.poll_status().unwrap();
-    assert_eq!(
-        (heard.ack_timing, heard.ack_to_send.streams[StreamId::MAILBOX].next.sequence.to_wire()),
-        (AckTiming::Immediate, 2)
-    );
+    assert_eq!(said(&mut incoming), Some((AckTiming::Immediate, 2, 0)));
     assert_eq!(incoming.takes(urgent(batch(2)), 13), None);
     incoming.pop(at(14));
-    let heard = incoming.poll_status().unwrap();
-    assert_eq!(
-        (heard.ack_timing, heard.ack_to_send.streams[StreamId::MAILBOX].next.sequence.to_wire()),
-        (AckTiming::Immediate, 3)
-    );
+    assert_eq!(said(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
 }
 
 #[test]
@@ -113,13 +89,9 @@ fn closed_inbox_still_reports_gaps() {
     incoming.takes(heartbeat(1), 0);
     incoming.close();
     incoming.poll_status();
-    incoming.handle_frame(heartbeat(2), at(1)).unwrap();
-    let heard = incoming.poll_status().unwrap();
-    assert_eq!(
-        (heard.ack_timing, heard.ack_to_send.streams[StreamId::MAILBOX].nack),
-        (AckTiming::Immediate, Some(Epoch::FIRST))
-    );
-    incoming.takes(Frame { header: header(PEER, 1), payload: Payload::GOODBYE }, 2);
+    assert_eq!(incoming.takes(heartbeat(2), 1), Some(AckTiming::Immediate));
+    assert_eq!(nack(&incoming), Some(Epoch::FIRST));
+    incoming.takes(Frame { header: header(1), payload: Payload::GOODBYE }, 2);
     incoming.pop(at(3));
     assert_eq!(incoming.presence(), Presence::Left);
 }
@@ -171,7 +143,7 @@ fn closing_the_inbox_is_reported_immediately_unless_the_peer_has_left() {
     };
     let mut incoming = incoming(10_000);
     assert_eq!(closes(incoming.clone()), Some((AckTiming::Immediate, Intake::Closed)));
-    incoming.takes(Frame { header: header(PEER, 1), payload: Payload::GOODBYE }, 0);
+    incoming.takes(Frame { header: header(1), payload: Payload::GOODBYE }, 0);
     incoming.pop(at(1));
     assert_eq!(closes(incoming), Some((AckTiming::Delayed, Intake::Closed)));
 }
@@ -201,19 +173,14 @@ fn frames_without_room_are_requested_once_half_the_window_is_free() {
     incoming.pop(at(4));
     assert_eq!(incoming.poll_status(), None);
     incoming.pop(at(5));
-    let heard = incoming.poll_status().unwrap();
-    assert_eq!(
-        (heard.ack_timing, heard.ack_to_send.streams[StreamId::MAILBOX].next.sequence.to_wire()),
-        (AckTiming::Immediate, 3)
-    );
-    assert_eq!(heard.ack_to_send.streams[StreamId::MAILBOX].nack, Some(Epoch::FIRST));
+    assert_eq!(said(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
+    assert_eq!(nack(&incoming), Some(Epoch::FIRST));
 }
 
 #[test]
 fn newer_process_replaces_the_current_one_immediately_and_older_one_after_silence() {
     let mut incoming = incoming(10_000);
     incoming.takes(heartbeat(1), 0);
-    let from = |incarnation| Frame { header: header(incarnation, 1), payload: Payload::HEARTBEAT };
     assert_eq!(incoming.handle_frame(from(PEER + 1), at(1)), Ok(Handled::Fresh));
     assert_eq!(incoming.handle_frame(from(PEER), at(2)), Ok(Handled::Known));
     let conflict = Err(Rejection::Conflict(Pid::new(2)));
@@ -232,7 +199,6 @@ fn newer_process_replaces_the_current_one_immediately_and_older_one_after_silenc
 #[test]
 fn late_frames_are_dropped_from_recent_processes_and_rejected_from_older_ones() {
     let mut incoming = incoming(10_000);
-    let from = |incarnation| Frame { header: header(incarnation, 1), payload: Payload::HEARTBEAT };
     let last = PEER + REMEMBERED as u64 + 1;
     for process in PEER..=last {
         incoming.takes(from(process), 0);
@@ -248,7 +214,7 @@ fn replaced_process_continues_where_it_was() {
     let mut incoming = incoming(10_000);
     incoming.takes(batch(1), 0);
     incoming.pop(at(1));
-    let older = Frame { header: header(PEER - 1, 1), payload: Payload::HEARTBEAT };
+    let older = from(PEER - 1);
     assert_eq!(incoming.handle_frame(older, at(5_001)), Ok(Handled::Fresh));
     assert_eq!(incoming.handle_frame(batch(1), at(11_000)), Ok(Handled::Fresh));
     assert_eq!(incoming.next_arrival(), None);

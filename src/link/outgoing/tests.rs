@@ -6,13 +6,11 @@ mod membership;
 mod sight;
 mod streams;
 
-use bytes::Bytes;
-
 use super::*;
+use crate::fixtures::{self, at, ends, pair};
 use crate::id::{Incarnation, Pid};
 use crate::link::FrameSizes;
-use crate::link::frame::{ClusterId, Frame, Kind, Position, Sequence, Silence};
-use crate::message::Delivery;
+use crate::link::frame::{Frame, Position, Sequence, Silence};
 
 const OWN: u64 = 7;
 const PEER: u64 = 8;
@@ -20,25 +18,9 @@ const PEER: u64 = 8;
 const MAILBOX: StreamId = StreamId::MAILBOX;
 const OTHER: StreamId = StreamId::QUESTIONS;
 
-fn at(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
 fn outgoing() -> Outgoing {
-    let ends = Ends {
-        cluster: ClusterId::new(None),
-        own: Pid::new(1),
-        peer: Pid::new(2),
-        incarnation: Incarnation::from_wire(OWN).unwrap(),
-    };
     let limits = Limits { window: 1_000, min_backlog: 1_000, max_message: 100, ..Limits::TEST };
-    Outgoing::new(ends, limits, at(0))
-}
-
-fn batch() -> Payload {
-    let (whole_len, body) = (100, Bytes::from_static(&[0; 100]));
-    let kind = Kind::Batch { envelopes: 2 };
-    Payload { whole_len, largest: 46, body, ..Payload::empty(kind) }
+    Outgoing::new(ends(), limits, at(0))
 }
 
 /// A payload that was dropped because the peer is down.
@@ -83,8 +65,8 @@ fn sent(outgoing: &mut Outgoing, millis: u64) -> Vec<u64> {
 #[test]
 fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
     let mut outgoing = outgoing();
-    outgoing.push(batch(), MAILBOX, None, at(0));
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(outgoing.handle_status(&heard(1, 1)), Ok(()));
     // Both payloads are queued, but not sent.
     let refused = Err(Rejection::FalseAcknowledgement(Pid::new(2)));
@@ -101,8 +83,8 @@ fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
 fn negative_acknowledgements_cause_one_resend_per_epoch() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 2), [1, 2]);
     let mut gap = heard(3, 1);
     gap.received_ack.streams[MAILBOX].nack = Some(outgoing.streams[MAILBOX].epoch);
@@ -117,7 +99,7 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
     while outgoing.room(100, MAILBOX, at(2)) == Room::Yes {
-        outgoing.push(batch(), MAILBOX, None, at(0));
+        outgoing.push(pair(), MAILBOX, None, at(0));
     }
     assert_eq!(outgoing.stats(at(2)).window_bytes, 4 * (100 + FRAME_OVERHEAD as u64));
     assert_eq!(outgoing.room(100, MAILBOX, at(5_000)), Room::Wait);
@@ -134,7 +116,7 @@ fn pause_of_this_process_extends_the_timeout_of_the_peer() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
     while outgoing.room(100, MAILBOX, at(2)) == Room::Yes {
-        outgoing.push(batch(), MAILBOX, None, at(0));
+        outgoing.push(pair(), MAILBOX, None, at(0));
     }
     outgoing.handle_pause(at(60_000));
     assert_eq!(outgoing.room(100, MAILBOX, at(65_000)), Room::Wait);
@@ -145,10 +127,10 @@ fn pause_of_this_process_extends_the_timeout_of_the_peer() {
 #[test]
 fn missed_envelopes_are_reported_with_the_next_frame() {
     let mut outgoing = outgoing();
-    outgoing.push(batch(), MAILBOX, None, at(0));
-    outgoing.refuse(given_up(batch()), MAILBOX);
-    outgoing.push(batch(), MAILBOX, None, at(0));
-    outgoing.refuse(given_up(batch()), MAILBOX);
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    outgoing.refuse(given_up(pair()), MAILBOX);
     outgoing.handle_status(&heard(1, 1)).unwrap();
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let told: Vec<_> =
@@ -160,7 +142,7 @@ fn missed_envelopes_are_reported_with_the_next_frame() {
 fn missed_envelopes_are_added_up_until_the_peer_is_up() {
     let mut outgoing = outgoing();
     for _ in 0..2 {
-        outgoing.refuse(given_up(batch()), MAILBOX);
+        outgoing.refuse(given_up(pair()), MAILBOX);
         sent(&mut outgoing, 0);
     }
     outgoing.handle_status(&heard(1, 1)).unwrap();
@@ -172,8 +154,8 @@ fn missed_envelopes_are_added_up_until_the_peer_is_up() {
 #[test]
 fn missed_envelopes_are_reported_only_if_the_window_has_room() {
     let mut outgoing = outgoing();
-    (0..4).for_each(|_| outgoing.push(batch(), MAILBOX, None, at(0)));
-    outgoing.refuse(given_up(batch()), MAILBOX);
+    (0..4).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
+    outgoing.refuse(given_up(pair()), MAILBOX);
     outgoing.handle_status(&heard(1, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 2), [1, 2, 3, 4]);
     outgoing.handle_status(&heard(3, 2)).unwrap();
@@ -183,8 +165,8 @@ fn missed_envelopes_are_reported_only_if_the_window_has_room() {
 #[test]
 fn frames_that_may_be_lost_are_resent_immediately() {
     let mut outgoing = outgoing();
-    outgoing.push(batch(), MAILBOX, None, at(0));
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     outgoing.handle_status(&heard(1, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 1), [1, 2]);
     // The peer has restarted.
@@ -211,7 +193,7 @@ fn only_probes_request_an_acknowledgement() {
     };
     outgoing.handle_status(&heard(1, 1)).unwrap();
     assert_eq!(wants_ack(&mut outgoing, 1), Some(false));
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 2), [1]);
     // A status without progress does not postpone the probe.
     outgoing.handle_status(&heard(100, 1)).unwrap();
@@ -227,14 +209,14 @@ fn only_probes_request_an_acknowledgement() {
 fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     let mut ended = heard(2, 1);
     ended.received_ack.intake = outgoing.clone().last_words(at(2)).header.acknowledgement.intake;
     outgoing.handle_status(&ended).unwrap();
     let dropped = std::iter::from_fn(|| outgoing.poll_dropped());
     assert_eq!(
         dropped.collect::<Vec<_>>(),
-        [GivenUp { reason: Reason::InboxClosed, ..given_up(batch()) }]
+        [GivenUp { reason: Reason::InboxClosed, ..given_up(pair()) }]
     );
     assert_eq!(outgoing.room(1, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
@@ -242,7 +224,7 @@ fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
     // This ends when the peer restarts.
     let other = PeerStatus { incarnation: Incarnation::from_wire(PEER + 1), ..heard(10_001, 1) };
     outgoing.handle_status(&other).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 10_002), [2]);
 }
 
@@ -268,7 +250,7 @@ fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     let mut outgoing = outgoing();
     outgoing.congestion = CongestionWindow::new(FrameSizes::DEFAULT, 2_060);
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    (0..10).for_each(|_| outgoing.push(batch(), MAILBOX, None, at(0)));
+    (0..10).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let asks: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
     // Each frame takes between a tenth and an eighth of the window, so there is no room for a tenth

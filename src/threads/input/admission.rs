@@ -1,18 +1,23 @@
-//! Decides which frames are accepted.
+//! Adds and removes peers, and accepts only their frames.
 
 use std::time::Duration;
 
-use super::Input;
+use super::{Input, PeerReceiver};
 use crate::event::Rejection;
 use crate::id::Pid;
 use crate::link::wire::DecodeError;
+use crate::threads::change::Change;
+use crate::threads::peers::Peer;
 use crate::transport::{Received, Speaker};
 
 impl Input {
     /// Passes a frame to the peer that sent it. Rejects a frame for another server, or from a
     /// server that is not a peer.
     pub(super) fn accept(&mut self, received: Received, now: Duration) -> Result<(), Rejection> {
-        let frame = received.frame.map_err(rejection)?;
+        let frame = received.frame.map_err(|error| match error {
+            DecodeError::Version(version) => Rejection::Version(version),
+            _ => Rejection::Malformed,
+        })?;
         let header = &frame.header;
         refuse_impostor(received.speaker, header.from)?;
         if header.cluster != self.setup.cluster {
@@ -24,42 +29,45 @@ impl Input {
         let peer = self.setup.peers.get_mut(header.from);
         peer.ok_or(Rejection::UnknownSender(header.from))?.handle_frame(frame, now)
     }
+
+    pub(super) fn take_changes(&mut self, now: Duration) {
+        while let Ok(change) = self.setup.changes.try_recv() {
+            self.change(change, now);
+        }
+    }
+
+    fn change(&mut self, change: Change, now: Duration) {
+        change.removed.into_iter().for_each(|pid| self.remove(pid));
+        change.receivers.into_iter().for_each(|peer| self.add(peer, now));
+        if let Some(keys) = &change.keys {
+            self.setup.inlet.handle_keys(keys);
+        }
+        // The caller may have stopped waiting for the result.
+        let _ = change.done.try_send(());
+    }
+
+    fn add(&mut self, peer: PeerReceiver, now: Duration) {
+        self.setup.questions.add(peer.pid());
+        let peer = self.setup.peers.add(peer, now);
+        if self.setup.inbox.is_none() {
+            peer.close();
+        }
+    }
+
+    fn remove(&mut self, pid: Pid) {
+        self.setup.peers.remove(pid, |mut peer| {
+            peer.link.retire();
+            peer.link
+        });
+        self.setup.questions.remove(pid);
+    }
 }
 
 /// Rejects a frame if its connection belongs to another server than the frame claims.
-pub(super) fn refuse_impostor(speaker: Speaker, claimed: Pid) -> Result<(), Rejection> {
+fn refuse_impostor(speaker: Speaker, claimed: Pid) -> Result<(), Rejection> {
     match speaker {
         Speaker::Unproven => Ok(()),
         Speaker::Proven(actual) if actual == claimed => Ok(()),
         Speaker::Proven(actual) => Err(Rejection::Impostor { claimed, actual }),
-    }
-}
-
-pub(super) fn rejection(error: DecodeError) -> Rejection {
-    match error {
-        DecodeError::Version(version) => Rejection::Version(version),
-        _ => Rejection::Malformed,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OWN: Pid = Pid::new(1);
-    const PEER: Pid = Pid::new(2);
-
-    #[test]
-    fn a_frame_with_a_false_sender_is_rejected() {
-        assert_eq!(refuse_impostor(Speaker::Unproven, PEER), Ok(()));
-        assert_eq!(refuse_impostor(Speaker::Proven(PEER), PEER), Ok(()));
-        let impostor = Rejection::Impostor { claimed: PEER, actual: OWN };
-        assert_eq!(refuse_impostor(Speaker::Proven(OWN), PEER), Err(impostor));
-    }
-
-    #[test]
-    fn an_unknown_version_is_not_reported_as_malformed() {
-        assert_eq!(rejection(DecodeError::Version(2)), Rejection::Version(2));
-        assert_eq!(rejection(DecodeError::Magic), Rejection::Malformed);
     }
 }

@@ -2,17 +2,17 @@
 
 mod bench;
 mod ending;
-mod processes;
 
 use bytes::Bytes;
 use crossbeam_channel::TryRecvError;
 
 use super::*;
 use crate::event::{Event, Rejection};
-use crate::link::frame::{Frame, Header, Kind, Payload};
+use crate::fixtures::{OWN, PEER, at, header, process};
+use crate::link::frame::{Frame, Header, Kind, Payload, Sequence};
 use crate::message::{Delivery, Recipient, Role};
 use crate::transport::{Received, Speaker};
-use bench::{Bench, Bounds, Call, HEARTBEAT, OWN, PEER, at, batch, header};
+use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
 #[test]
 fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
@@ -37,8 +37,7 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
     let mut bench = Bench::new(&Bounds::default());
     for sequence in 1..=GAPS {
         let header = Header { missed: 3, ..header(sequence) };
-        let frame = Ok(Frame { header, payload: batch(&["one"]) });
-        bench.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
+        bench.put_frame(header, batch(&["one"]));
         bench.waits(0);
         bench.inbox.try_recv().unwrap();
         bench.feedback.try_iter().for_each(drop);
@@ -174,8 +173,7 @@ fn a_turn_reads_a_limited_number_of_frames_and_the_next_follows_at_once() {
 fn missed_messages_are_reported_before_the_next_message() {
     let mut bench = Bench::new(&Bounds::default());
     bench.put(1, batch(&["one"]));
-    let frame = Frame { header: Header { missed: 3, ..header(2) }, payload: batch(&["two"]) };
-    bench.frames.send(Received { frame: Ok(frame), speaker: Speaker::Unproven }).unwrap();
+    bench.put_frame(Header { missed: 3, ..header(2) }, batch(&["two"]));
     bench.waits(0);
     let told: Vec<_> = bench.events.try_iter().collect();
     assert_eq!(told, [Event::Up(PEER), Event::Missed { from: PEER, count: 3 }]);
@@ -231,8 +229,7 @@ fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
     (1..=5).for_each(|second| assert!(!bench.is_full(second * 900)));
     let other = Header { to: Pid::new(3), ..header(1) };
     for _ in 0..FRAMES_AT_ONCE {
-        let frame = Ok(Frame { header: other, payload: Payload::HEARTBEAT });
-        bench.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
+        bench.put_frame(other, Payload::HEARTBEAT);
     }
     bench.put(1, Payload::HEARTBEAT);
     bench.events.try_iter().for_each(drop);
@@ -254,8 +251,7 @@ fn a_permanent_flood_does_not_hide_a_silent_peer() {
     for millis in (900..=5_000).step_by(900).chain([4_999, 5_000]) {
         assert!(!is_down(&bench), "before {millis}");
         for _ in 0..=FRAMES_AT_ONCE {
-            let frame = Ok(Frame { header: other, payload: Payload::HEARTBEAT });
-            bench.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
+            bench.put_frame(other, Payload::HEARTBEAT);
         }
         assert_eq!(bench.turn(millis), Next::Again);
     }
@@ -278,4 +274,57 @@ fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
         bench.turn(tick * 900);
     }
     assert!(!bench.input.is_inbox_open());
+}
+
+/// Sends a frame of the process with this number.
+fn speak(bench: &Bench, number: u64, sequence: u64, payload: Payload) {
+    let incarnation = process(number);
+    bench.put_frame(Header { incarnation, ..header(sequence) }, payload);
+}
+
+#[test]
+fn waiting_envelopes_of_a_replaced_process_are_discarded() {
+    let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
+    speak(&bench, 8, 1, batch(&["one", "two"]));
+    bench.waits(0);
+    speak(&bench, 9, 1, batch(&["of the other"]));
+    assert_eq!(bench.inbox.recv().unwrap().msg, "one");
+    bench.waits(1);
+    assert_eq!(bench.inbox.recv().unwrap().msg, "of the other");
+}
+
+#[test]
+fn a_process_that_returns_continues_where_it_was_without_duplicates() {
+    let mut bench = Bench::new(&Bounds { inbox: 2, ..Bounds::default() });
+    let half_entered = || batch(&["one", "two", "three"]);
+    speak(&bench, 8, 1, batch(&["zero"]));
+    speak(&bench, 8, 2, half_entered());
+    bench.waits(0);
+    speak(&bench, 9, 1, Payload::HEARTBEAT);
+    for turn in 0..=6 {
+        bench.waits(1 + turn * 900);
+    }
+    speak(&bench, 8, 2, half_entered());
+    let mut read = Vec::new();
+    for turn in 0..2 {
+        read.extend(bench.inbox.try_iter().map(|envelope| envelope.msg));
+        bench.waits(5_500 + turn);
+    }
+    read.extend(bench.inbox.try_iter().map(|envelope| envelope.msg));
+    assert_eq!(read, ["zero", "one", "two", "three"]);
+}
+
+/// A peer may be up again only after its goodbye has been read, and have more frames behind that.
+#[test]
+fn frames_after_a_goodbye_enter_without_a_wait_if_the_peer_is_back() {
+    let mut bench = Bench::new(&Bounds::default());
+    bench.put(1, Payload::HEARTBEAT);
+    bench.waits(0);
+    bench.put(1, Payload::GOODBYE);
+    let base = Sequence::from_wire(2).unwrap();
+    let resumed = Header { base, resumed: true, ..header(2) };
+    bench.put_frame(resumed, batch(&["back"]));
+    assert_eq!(bench.turn(1), Next::Again);
+    bench.waits(1);
+    assert_eq!(bench.inbox.try_recv().unwrap().msg, "back");
 }

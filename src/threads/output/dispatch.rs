@@ -130,7 +130,8 @@ impl Output {
         let waits = |peer: &PeerSender| {
             peer.link.room(bytes, stream, now) == Room::Wait && !peer.is_too_late_for(envelope)
         };
-        let may_wait = bytes <= self.setup.max_message && !envelope.delivery.waits_for_nobody();
+        let may_wait = bytes <= self.setup.limits.max_message as usize
+            && !envelope.delivery.waits_for_nobody();
         let mut places = addressee.places(self.setup.peers.len());
         if may_wait && places.any(|at| waits(&self.setup.peers[at])) {
             return Dispatched::Waits(Needed::Bytes(bytes));
@@ -147,7 +148,7 @@ impl Output {
         stream: StreamId,
         now: Duration,
     ) {
-        let (max_message, bytes) = (self.setup.max_message, envelope.msg.len());
+        let (limit, bytes) = (self.setup.limits.max_message, envelope.msg.len());
         let Envelope { to, session, msg_id, ref msg, delivery, role, .. } = *envelope;
         for place in addressee.places(self.setup.peers.len()) {
             let peer = &mut self.setup.peers[place];
@@ -155,8 +156,7 @@ impl Output {
             let payload = Payload::single(kind, delivery, msg.clone());
             let bound_to =
                 if delivery.is_bound() { session.process() } else { peer.link.speaker() };
-            if bytes > max_message {
-                let limit = u32::try_from(max_message).unwrap_or(u32::MAX);
+            if bytes > limit as usize {
                 let reason = Reason::TooLarge { limit };
                 peer.link.refuse(GivenUp { payload, reason, bound_to }, stream);
             } else if peer.is_too_late_for(envelope) {

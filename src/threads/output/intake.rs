@@ -12,7 +12,7 @@ use crate::threads::idle::back_off;
 use crate::threads::lifecycle::Step;
 use crate::threads::output::dispatch::Dispatched;
 use crate::threads::output::outbox::{Needed, Outbox};
-use crate::threads::output::sizes::MAX_BATCH;
+use crate::threads::output::packer::MAX_BATCH;
 
 /// A turn with this many envelopes shows that the application sends a stream of them. Then the
 /// outbox is given time to fill.

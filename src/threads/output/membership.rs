@@ -27,11 +27,11 @@ impl Output {
         }
         for (pid, outlet) in mem::take(&mut change.rerouted) {
             if let Some(peer) = peers.get_mut(pid) {
-                peer.reroute(outlet, now);
+                peer.connector.reroute(outlet, now);
             }
         }
         if let Some(keys) = &change.keys {
-            peers.iter_mut().for_each(|peer| peer.handle_keys(keys, now));
+            peers.iter_mut().for_each(|peer| peer.connector.handle_keys(keys, now));
         }
         for peer in mem::take(&mut change.senders) {
             peers.add(peer, now);

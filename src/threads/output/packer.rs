@@ -6,7 +6,13 @@ use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::Payload;
 use crate::link::wire::{Batch, ENVELOPE_OVERHEAD};
 use crate::message::Envelope;
-use crate::threads::output::sizes::{MAX_BATCH, MIN_SINGLE};
+
+/// The largest batch of envelopes in one frame, in bytes.
+pub(crate) const MAX_BATCH: usize = 256 * 1024;
+
+/// The size in bytes from which a message has its own frame. Two smaller messages fit into a batch.
+/// Copying them costs less than another frame, which wakes five threads.
+const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// Packs envelopes into as few batches as their order allows.
 ///

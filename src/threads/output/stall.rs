@@ -59,12 +59,9 @@ impl Stall {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::at;
 
     const PATIENCE: Duration = Duration::from_millis(1_000);
-
-    fn at(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
 
     #[test]
     fn a_stall_and_its_end_are_each_reported_once() {

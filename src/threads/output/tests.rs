@@ -1,43 +1,24 @@
 //! The output thread alone, turn by turn.
 
-use crate::id::Incarnation;
-use crate::link::Limits;
+use super::packer::MAX_BATCH;
+use super::*;
+use crate::event::Reason;
+use crate::fixtures::{PEER, assemble, at, pack, plan};
+use crate::link::frame::StreamId;
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::message::Envelope;
-use crate::server::assembly::{Parts, Plan, Ways};
-use crate::threads::output::sizes::MAX_BATCH;
-use crate::transport::memory::{Departures, MemoryInlet, MemoryOutlet};
+use crate::server::assembly::{Parts, Plan};
+use crate::transport::memory::Departures;
 
-use super::*;
-
-const PEER: Pid = Pid::new(2);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Creates a server with one peer and an outbox for this many envelopes. Also returns the frames
 /// that it sends.
 fn server(outbox_capacity: usize) -> (Parts, Departures) {
-    let now = Duration::ZERO;
-    let window = 2 << 20;
-    let (inlet, waker, _) = MemoryInlet::new();
-    let (outlet, departures) = MemoryOutlet::new();
-    let plan = Plan {
-        own: Pid::new(1),
-        peers: vec![PEER],
-        cluster: crate::link::frame::ClusterId::new(None),
-        incarnation: Incarnation::from_wire(7).unwrap(),
-        limits: Limits { window, min_backlog: window, max_message: 1 << 20, ..Limits::TEST },
-        outbox_capacity,
-        inbox_capacity: 1,
-        idle_timeout: None,
-        linger: HEARTBEAT,
-    };
-    let ways = Ways {
-        outlets: vec![Box::new(outlet)],
-        inlet: Box::new(inlet),
-        waker: Box::new(waker),
-        feedback: crossbeam_channel::unbounded(),
-    };
-    (plan.assemble(ways, now), departures)
+    let limits = Limits { window: 2 << 20, max_message: 1 << 20, ..Limits::TEST };
+    let plan = Plan { limits, outbox_capacity, ..plan() };
+    let (parts, departures, _) = assemble(plan, crossbeam_channel::unbounded(), at(0));
+    (parts, departures)
 }
 
 /// Otherwise an application that sends without pause could keep the thread from all other work.
@@ -94,4 +75,24 @@ fn all_tiny_messages_of_a_window_return() {
     let Setup { peers, events, .. } = &mut server.output.setup;
     peers.remove(PEER, |peer| peer.retire(HEARTBEAT, events));
     assert_eq!(server.events.len(), 300_000);
+}
+
+#[test]
+fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
+    let (mut server, _departures) = server(1);
+    let peer = &mut server.output.setup.peers[0];
+    let batch = pack(&[Envelope::to(PEER, "now or never").or_return()]);
+    peer.push(batch, StreamId::MAILBOX, None, Room::Wait, at(0));
+    let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|given_up| given_up.reason);
+    assert_eq!(reasons.collect::<Vec<_>>(), [Reason::PeerDown]);
+}
+
+#[test]
+fn pauses_of_this_process_do_not_count_as_blocked_time() {
+    let (mut server, _departures) = server(1);
+    let peer = &mut server.output.setup.peers[0];
+    peer.note_stall(true, at(10));
+    peer.handle_pause(at(60_000), at(60_000));
+    peer.publish(at(60_030));
+    assert_eq!(server.counters.snapshot(at(60_030)).peers[0].blocked, at(20));
 }

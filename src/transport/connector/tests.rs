@@ -3,13 +3,10 @@
 use crossbeam_channel::bounded;
 
 use super::*;
+use crate::fixtures::at;
 use crate::transport::memory::{Departures, MemoryOutlet, Owner, Sent};
 
 const LIMITS: Limits = Limits::TEST;
-
-fn at(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// What is at the address of the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

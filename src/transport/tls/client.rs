@@ -59,7 +59,7 @@ impl Client {
     /// Encrypts a frame. The caller must send all of the result, or close the connection.
     pub(crate) fn encrypt(&mut self, frame: Frame) -> io::Result<Vec<u8>> {
         let header = wire::encode_header(&frame.header, &frame.payload);
-        let body = frame.payload.into_body();
+        let body = frame.payload.body;
         let prefix = framing::prefix(&body)?;
         // With a single write, the parts share a record.
         let mut parts = &mut [&prefix[..], &header, &body].map(IoSlice::new)[..];

@@ -104,12 +104,10 @@ impl Attempt {
 
     /// Returns all candidates. Blocks until DNS answers.
     fn look_up(&self) -> Vec<Candidate> {
-        let endpoints = endpoints(&self.url).unwrap_or_else(|error| {
+        let mut candidates = endpoints(&self.url).unwrap_or_else(|error| {
             trace::attempt_failed(self.peer, &self.url, &error);
             Vec::new()
         });
-        let candidate = |(address, url)| Candidate { address, url };
-        let mut candidates: Vec<_> = endpoints.into_iter().map(candidate).collect();
         let first = self.skipped % candidates.len().max(1);
         candidates.rotate_left(first);
         candidates
@@ -128,19 +126,19 @@ impl Attempt {
 
 /// Returns each address of a url, and a url for libzmq that has only this address. Blocks until DNS
 /// answers.
-fn endpoints(url: &str) -> io::Result<Vec<(SockAddr, String)>> {
+fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     if let Some(path) = url.strip_prefix("ipc://") {
         let path = path.strip_prefix('@').map_or(path.into(), |name| format!("\0{name}"));
-        return Ok(vec![(SockAddr::unix(path)?, url.to_owned())]);
+        return Ok(vec![Candidate { address: SockAddr::unix(path)?, url: url.to_owned() }]);
     }
     let addresses = addresses_of(url.strip_prefix("tcp://").unwrap_or(url))?;
-    let endpoint = |address: SocketAddr| (address.into(), format!("tcp://{address}"));
+    let endpoint = |at: SocketAddr| Candidate { address: at.into(), url: format!("tcp://{at}") };
     Ok(addresses.into_iter().map(endpoint).collect())
 }
 
 /// Looks up a `host:port`, and blocks until DNS answers. Returns at least one address. DNS may change
 /// the order each time, so they are sorted. IPv4 addresses come first.
-pub(super) fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
+fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     // The name of the network interface in a link-local address is looked up, too.
     let host = host.trim_matches(['[', ']']);
@@ -185,7 +183,7 @@ mod tests {
     #[test]
     fn libzmq_gets_addresses_only() {
         let urls = |url| -> Vec<_> {
-            endpoints(url).unwrap().into_iter().map(|(_, endpoint)| endpoint).collect()
+            endpoints(url).unwrap().into_iter().map(|candidate| candidate.url).collect()
         };
         assert_eq!(urls("tcp://127.0.0.1:80"), ["tcp://127.0.0.1:80"]);
         assert_eq!(urls("tcp://[::1]:80"), ["tcp://[::1]:80"]);

@@ -83,7 +83,7 @@ impl Connection for PlainConnection {
     /// messages](SEND_AHEAD) or [too many bytes](Held) are waiting.
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         let header = wire::encode_header(&frame.header, &frame.payload);
-        let body = frame.payload.into_body();
+        let body = frame.payload.body;
         if !body.is_empty() && !self.held.admits(body.len()) {
             return Ok(());
         }

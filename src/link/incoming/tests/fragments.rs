@@ -1,23 +1,14 @@
 //! Payloads that arrive in fragments.
 
 use super::*;
-use crate::link::wire::Batch;
-use crate::message::{Delivery, Recipient, Role};
+use crate::message::Envelope;
 
 /// A message of 60 different bytes.
 pub(super) const TEXT: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ12345678";
 
-pub(super) fn single(msg: &'static [u8]) -> Payload {
-    let kind = Kind::Single { to: Recipient::Broadcast, msg_id: 7, role: Role::MESSAGE };
-    Payload::single(kind, Delivery::NONE, Bytes::from_static(msg))
-}
-
 pub(super) fn frame(position: (u64, u32), payload: Payload) -> Frame {
-    let position = Position {
-        offset: position.1,
-        ..Position::start_of(Sequence::from_wire(position.0).unwrap())
-    };
-    Frame { header: Header { position, ..header(PEER, 1) }, payload }
+    let position = Position { offset: position.1, ..header(position.0).position };
+    Frame { header: Header { position, ..header(1) }, payload }
 }
 
 /// A frame with these bytes of a payload, which has this sequence.
@@ -26,15 +17,8 @@ pub(super) fn piece(sequence: u64, of: &Payload, bytes: std::ops::Range<usize>) 
     frame((sequence, offset), of.piece(bytes.start, bytes.len()))
 }
 
-/// Returns the next status: how urgent it is, the next sequence, and the offset in that payload.
-fn said(incoming: &mut Incoming) -> Option<(AckTiming, u64, u32)> {
-    let heard = incoming.poll_status()?;
-    let Position { sequence, offset } = heard.ack_to_send.streams[StreamId::MAILBOX].next;
-    Some((heard.ack_timing, sequence.to_wire(), offset))
-}
-
-fn nack(incoming: &Incoming) -> Option<Epoch> {
-    incoming.ack_to_send().streams[StreamId::MAILBOX].nack
+fn offset(incoming: &Incoming) -> u32 {
+    incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset
 }
 
 pub(super) fn arrived(incoming: &mut Incoming) -> Option<&Payload> {
@@ -83,10 +67,7 @@ fn missing_fragment_is_requested() {
     let whole = single(TEXT);
     incoming.takes(piece(1, &whole, 0..20), 0);
     assert_eq!(incoming.takes(piece(1, &whole, 40..60), 1), Some(AckTiming::Immediate));
-    assert_eq!(
-        (nack(&incoming), incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset),
-        (Some(Epoch::FIRST), 20)
-    );
+    assert_eq!((nack(&incoming), offset(&incoming)), (Some(Epoch::FIRST), 20));
     incoming.takes(piece(1, &whole, 20..40), 2);
     assert_eq!(nack(&incoming), None);
     // A heartbeat contains the position of the next frame, so it reveals a gap too.
@@ -101,10 +82,7 @@ fn payload_that_replaces_another_starts_from_its_beginning() {
     let (one, other) = (single(TEXT), single(&TEXT[..50]));
     incoming.takes(piece(1, &one, 0..40), 0);
     assert_eq!(incoming.takes(piece(1, &other, 20..40), 1), Some(AckTiming::Immediate));
-    assert_eq!(
-        (nack(&incoming), incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset),
-        (Some(Epoch::FIRST), 0)
-    );
+    assert_eq!((nack(&incoming), offset(&incoming)), (Some(Epoch::FIRST), 0));
     incoming.takes(piece(1, &other, 0..20), 2);
     incoming.takes(piece(1, &other, 20..50), 3);
     assert_eq!(arrived(&mut incoming), Some(&other));
@@ -118,7 +96,7 @@ fn restarted_peer_starts_its_payload_from_the_beginning() {
     let mut other = piece(1, &whole, 0..20);
     other.header.incarnation = Incarnation::from_wire(PEER + 1).unwrap();
     incoming.takes(other, 1);
-    assert_eq!(incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset, 20);
+    assert_eq!(offset(&incoming), 20);
 }
 
 #[test]
@@ -128,15 +106,12 @@ fn messages_above_the_limit_are_rejected() {
     let refused = Err(Rejection::TooLarge(Pid::new(2)));
     assert_eq!(incoming.handle_frame(piece(1, &too_large, 0..10), at(0)), refused);
     assert_eq!(incoming.handle_frame(frame((1, 0), too_large), at(1)), refused);
-    let mut batch = Batch::default();
-    batch.push(&crate::Envelope::broadcast("small"));
-    batch.push(&crate::Envelope::broadcast(vec![0; 101]));
-    let batch = batch.take();
+    let batch = pack(&[Envelope::broadcast("small"), Envelope::broadcast(vec![0; 101])]);
     assert_eq!(incoming.handle_frame(frame((1, 0), batch.clone()), at(2)), refused);
     incoming.takes(piece(1, &batch, 0..60), 3);
     assert_eq!(incoming.handle_frame(piece(1, &batch, 60..batch.len()), at(4)), refused);
     assert_eq!(arrived(&mut incoming), None);
-    assert_eq!(incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset, 0);
+    assert_eq!(offset(&incoming), 0);
 }
 
 fn part_of_batch(whole_len: u32, body: Bytes) -> Payload {
@@ -161,7 +136,7 @@ fn fragments_that_do_not_form_their_payload_are_malformed() {
     let last = frame((1, 30), of(30..60));
     assert_eq!(incoming.handle_frame(last, at(1)), Err(Rejection::Malformed));
     assert_eq!(arrived(&mut incoming), None);
-    assert_eq!(incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset, 0);
+    assert_eq!(offset(&incoming), 0);
 }
 
 #[test]

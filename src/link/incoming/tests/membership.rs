@@ -9,18 +9,14 @@ fn base(sequence: u64) -> Sequence {
 }
 
 fn goodbye(sequence: u64) -> Frame {
-    let header = Header { base: base(sequence), ..header(PEER, sequence) };
+    let header = Header { base: base(sequence), ..header(sequence) };
     Frame { header, payload: Payload::GOODBYE }
 }
 
 /// A heartbeat from a peer that continues after its goodbye.
 fn resumed(sequence: u64) -> Frame {
-    let header = Header { base: base(sequence), resumed: true, ..header(PEER, sequence) };
+    let header = Header { base: base(sequence), resumed: true, ..header(sequence) };
     Frame { header, payload: Payload::HEARTBEAT }
-}
-
-fn sightings(incoming: &mut Incoming) -> Vec<Sighting> {
-    std::iter::from_fn(|| incoming.poll_sighting()).collect()
 }
 
 #[test]

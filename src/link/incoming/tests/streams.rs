@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::fragments::{TEXT, arrived, frame, piece, single};
+use super::fragments::{TEXT, arrived, frame, piece};
 use super::*;
 
 const OTHER: StreamId = StreamId::ANSWERS;

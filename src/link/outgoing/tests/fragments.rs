@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::link::wire::{Batch, Envelopes};
-use crate::message::{Envelope, Recipient, Role};
+use crate::message::Envelope;
 
 /// A link with frames of 100 bytes. Several of them can be in flight.
 pub(super) fn outgoing_in_pieces() -> Outgoing {
@@ -12,8 +12,7 @@ pub(super) fn outgoing_in_pieces() -> Outgoing {
 }
 
 pub(super) fn single(bytes: usize) -> Payload {
-    let kind = Kind::Single { to: Recipient::Broadcast, msg_id: 0, role: Role::MESSAGE };
-    Payload::single(kind, Delivery::NONE, vec![7; bytes].into())
+    fixtures::single(&vec![7; bytes])
 }
 
 /// A status of a peer that accepts large messages and has everything before this position.

@@ -11,9 +11,9 @@ fn dropped(outgoing: &mut Outgoing) -> Vec<Reason> {
 fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 2), [1]);
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     let frames = outgoing.retire(at(3));
     let [goodbye, last_words] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!((&goodbye.payload, goodbye.header.base.to_wire()), (&Payload::GOODBYE, 3));
@@ -30,7 +30,7 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
 #[test]
 fn silent_peer_is_removed_without_a_frame() {
     let mut outgoing = outgoing();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert!(outgoing.retire(at(1)).is_empty());
     assert_eq!(dropped(&mut outgoing), [Reason::Removed]);
 }
@@ -39,7 +39,7 @@ fn silent_peer_is_removed_without_a_frame() {
 fn peer_that_is_added_again_continues_after_the_goodbye() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     sent(&mut outgoing, 2);
     outgoing.retire(at(3));
     dropped(&mut outgoing);
@@ -48,7 +48,7 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(outgoing.is_reachable(at(14_999)), "the peer timeout starts again");
     let frame = outgoing.poll_transmit(at(10_001)).unwrap();
     assert!(frame.header.resumed && frame.payload == Payload::HEARTBEAT);
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 10_002), [0; 0], "the peer is not heard yet");
     outgoing.handle_status(&heard(10_003, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 10_004), [3]);

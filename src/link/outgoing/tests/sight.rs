@@ -9,7 +9,7 @@ use crate::message::Envelope;
 use crate::stats::PeerState;
 
 fn ask(outgoing: &mut Outgoing, millis: u64) -> Vec<bool> {
-    outgoing.push(batch(), MAILBOX, None, at(millis));
+    outgoing.push(pair(), MAILBOX, None, at(millis));
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(millis)));
     frames.map(|frame| frame.header.wants_ack).collect()
 }
@@ -111,8 +111,8 @@ fn dropped_envelopes_do_not_count_as_oldest() {
     let mut mixed = bound("too");
     mixed.push(&Envelope::to(Pid::new(2), "for anybody"));
     outgoing.push(mixed.take(), MAILBOX, speaker, at(20));
-    outgoing.refuse(given_up(batch()), MAILBOX);
-    outgoing.push(batch(), MAILBOX, None, at(30));
+    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.push(pair(), MAILBOX, None, at(30));
     assert_eq!(oldest(&outgoing, 100), Some(at(90)));
     let other = PeerStatus { incarnation: Incarnation::from_wire(PEER + 1), ..heard(40, 1) };
     outgoing.handle_status(&other).unwrap();
@@ -188,7 +188,7 @@ fn link_is_finished_once_both_servers_have_left_and_know_it() {
 fn peer_that_is_down_is_asked_for_an_acknowledgement() {
     let mut outgoing = outgoing();
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(batch(), MAILBOX, None, at(0));
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 2), [1]);
     outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..heard(3, 1) }).unwrap();
     let heartbeat = outgoing.poll_transmit(at(1_002)).unwrap();

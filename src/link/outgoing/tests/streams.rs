@@ -172,7 +172,7 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
         window.on_ack(&Acknowledgement { streams, ..Acknowledgement::NONE }, used, at(1));
     }
     assert!(flight_at(&mut outgoing, 1) > 50_000);
-    outgoing.push(single(10), OTHER, None, at(0));
+    outgoing.push(single(10), OTHER, None, at(2));
     assert!((4_000..=5_000).contains(&flight_at(&mut outgoing, 2)));
     assert!((4_000..=5_000).contains(&flight_at(&mut outgoing, 21)));
     assert!(flight_at(&mut outgoing, 22) > 50_000);

@@ -5,25 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crossbeam_channel::{bounded, unbounded};
 
-use crate::id::Incarnation;
-use crate::link::frame::{Acknowledgement, Epoch, Position, Sequence, Stamp, StreamId};
-use crate::link::wire::Batch;
-use crate::link::{Ends, Incoming, Limits};
-use crate::message::Envelope;
-use crate::threads::counters::Counters;
-use crate::threads::events::EventChannel;
-use crate::threads::questions::Questions;
-
 use super::*;
+use crate::fixtures::{assemble, pack, plan};
+use crate::link::Limits;
+use crate::message::Envelope;
+use crate::server::assembly::{Parts, Plan};
 
-pub(super) const OWN: Pid = Pid::new(1);
-pub(super) const PEER: Pid = Pid::new(2);
 pub(super) const HEARTBEAT: Duration = at(1_000);
-pub(super) const LINGER: Duration = at(3_000);
-
-pub(super) const fn at(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// An inlet that returns prepared frames and rejections, and records its calls.
 pub(super) struct Script {
@@ -97,58 +85,31 @@ impl Default for Bounds {
     }
 }
 
-fn incoming(window: usize) -> Incoming {
-    let ends = Ends {
-        cluster: ClusterId::new(None),
-        own: OWN,
-        peer: PEER,
-        incarnation: Incarnation::from_wire(7).unwrap(),
-    };
-    let limits = Limits { window, min_backlog: window, ..Limits::TEST };
-    Incoming::new(ends, limits, at(0))
-}
-
 impl Bench {
     pub(super) fn new(bounds: &Bounds) -> Self {
+        let Bounds { inbox, window, idle_timeout, heartbeat, .. } = *bounds;
+        let limits = Limits { window, heartbeat, ..Limits::TEST };
+        let plan = Plan { limits, inbox_capacity: inbox, idle_timeout, ..plan() };
+        let (feedback_end, feedback) = bounded(bounds.feedback);
+        let (parts, ..) = assemble(plan, (feedback_end, feedback.clone()), at(0));
+        let Parts { mut input, mailbox, events, counters, .. } = parts;
+
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();
-        let (inbox_end, inbox) = bounded(bounds.inbox);
-        let (feedback_end, feedback) = bounded(bounds.feedback);
         let (control, control_end) = bounded(4);
-        let counters = Arc::new(Counters::new(&[PEER]));
-        let questions = Questions::new(&[PEER]);
-        let (channel, events) = EventChannel::new(Arc::clone(&counters));
-        let link = incoming(bounds.window);
         let refused = Rejected { reason: Rejection::Stranger, address: None };
         let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
-        let setup = Setup {
-            own: OWN,
-            cluster: ClusterId::new(None),
-            peers: Peers::new(vec![PeerReceiver::new(
-                link,
-                &channel,
-                Arc::clone(&questions),
-                counters.of(PEER).unwrap(),
-            )]),
-            inlet: Box::new(Script { frames: arrivals, rejections, calls: calls_end }),
-            inbox: Some(BoundedInbox::new(inbox_end, bounds.window, Arc::clone(&questions))),
-            changes: crossbeam_channel::never(),
-            feedback: feedback_end,
-            refused: crossbeam_channel::never(),
-            control: control_end,
-            refusals: Refusals::new(channel.refusals(), Arc::clone(&counters)),
-            counters: Arc::clone(&counters),
-            questions,
-            linger: LINGER,
-            idle_timeout: bounds.idle_timeout,
-            heartbeat: bounds.heartbeat,
-        };
-        let input = Input::new(setup, at(0));
-        Self { input, frames, calls, inbox, feedback, control, events, counters }
+        input.setup.inlet = Box::new(Script { frames: arrivals, rejections, calls: calls_end });
+        input.setup.control = control_end;
+        Self { input, frames, calls, inbox: mailbox.inbox, feedback, control, events, counters }
     }
 
     pub(super) fn put(&self, sequence: u64, payload: Payload) {
-        let frame = Ok(Frame { header: header(sequence), payload });
+        self.put_frame(header(sequence), payload);
+    }
+
+    pub(super) fn put_frame(&self, header: Header, payload: Payload) {
+        let frame = Ok(Frame { header, payload });
         self.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
     }
 
@@ -175,29 +136,6 @@ impl Bench {
     }
 }
 
-pub(super) fn header(sequence: u64) -> Header {
-    Header {
-        cluster: ClusterId::new(None),
-        from: PEER,
-        to: OWN,
-        incarnation: Incarnation::from_wire(8).unwrap(),
-        stream: StreamId::MAILBOX,
-        position: Position::start_of(Sequence::from_wire(sequence).unwrap()),
-        base: Sequence::FIRST,
-        epoch: Epoch::FIRST,
-        missed: 0,
-        max_message: 1_000,
-        wants_ack: false,
-        stamp: Stamp::ZERO,
-        settled: false,
-        resumed: false,
-        // The process that receives the frames.
-        acknowledgement: Acknowledgement { of: Incarnation::from_wire(7), ..Acknowledgement::NONE },
-    }
-}
-
 pub(super) fn batch(messages: &[&'static str]) -> Payload {
-    let mut batch = Batch::default();
-    messages.iter().for_each(|message| batch.push(&Envelope::to(OWN, *message)));
-    batch.take()
+    pack(&messages.iter().map(|message| Envelope::to(OWN, *message)).collect::<Vec<_>>())
 }

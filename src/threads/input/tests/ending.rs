@@ -67,10 +67,7 @@ fn the_end_waits_briefly_for_parting_peers() {
     assert_eq!(bench.turn(11_000), Next::End);
 
     let mut bench = parting();
-    let settled =
-        Frame { header: Header { settled: true, ..header(2) }, payload: Payload::HEARTBEAT };
-    let speaker = Speaker::Unproven;
-    bench.frames.send(Received { frame: Ok(settled), speaker }).unwrap();
+    bench.put_frame(Header { settled: true, ..header(2) }, Payload::HEARTBEAT);
     assert_eq!(bench.turn(20), Next::End);
 }
 

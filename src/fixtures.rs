@@ -1,0 +1,111 @@
+//! Values that the unit tests share. Process 7 of server [`OWN`] talks to process 8 of [`PEER`].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, never};
+
+use crate::id::{Incarnation, Pid};
+use crate::link::frame::{
+    Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Position, Sequence, Stamp, StreamId,
+};
+use crate::link::wire::Batch;
+use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits};
+use crate::message::{Delivery, Envelope, Recipient, Role};
+use crate::server::assembly::{Parts, Plan, Ways};
+use crate::threads::feedback::Feedback;
+use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
+
+pub(crate) const OWN: Pid = Pid::new(1);
+pub(crate) const PEER: Pid = Pid::new(2);
+
+impl Limits {
+    /// The limits that most unit tests use.
+    pub(crate) const TEST: Self = Self {
+        window: 10_000,
+        min_backlog: 10_000,
+        frames: FrameSizes::DEFAULT,
+        max_message: 1_000,
+        large_message: LARGE_MESSAGE,
+        heartbeat: Duration::from_secs(1),
+        peer_timeout: Duration::from_secs(5),
+        reconnect_grace: Duration::from_millis(500),
+    };
+}
+
+pub(crate) const fn at(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+pub(crate) fn process(number: u64) -> Incarnation {
+    Incarnation::from_wire(number).unwrap()
+}
+
+pub(crate) fn ends() -> Ends {
+    Ends { cluster: ClusterId::new(None), own: OWN, peer: PEER, incarnation: process(7) }
+}
+
+/// Returns the header of a frame from the peer.
+pub(crate) fn header(sequence: u64) -> Header {
+    Header {
+        cluster: ClusterId::new(None),
+        from: PEER,
+        to: OWN,
+        incarnation: process(8),
+        stream: StreamId::MAILBOX,
+        position: Position::start_of(Sequence::from_wire(sequence).unwrap()),
+        base: Sequence::FIRST,
+        epoch: Epoch::FIRST,
+        missed: 0,
+        max_message: 1_000,
+        wants_ack: false,
+        stamp: Stamp::ZERO,
+        settled: false,
+        resumed: false,
+        // The process that receives the frames.
+        acknowledgement: Acknowledgement { of: Some(process(7)), ..Acknowledgement::NONE },
+    }
+}
+
+pub(crate) fn pack(envelopes: &[Envelope]) -> Payload {
+    let mut batch = Batch::default();
+    envelopes.iter().for_each(|envelope| batch.push(envelope));
+    batch.take()
+}
+
+/// Returns a batch of two envelopes, which has 100 bytes.
+pub(crate) fn pair() -> Payload {
+    pack(&vec![Envelope::broadcast(vec![0; 46]); 2])
+}
+
+pub(crate) fn single(msg: &[u8]) -> Payload {
+    let kind = Kind::Single { to: Recipient::Broadcast, msg_id: 7, role: Role::MESSAGE };
+    Payload::single(kind, Delivery::NONE, Bytes::copy_from_slice(msg))
+}
+
+pub(crate) fn plan() -> Plan {
+    Plan {
+        own: OWN,
+        peers: vec![PEER],
+        cluster: ClusterId::new(None),
+        incarnation: process(7),
+        limits: Limits::TEST,
+        outbox_capacity: 4,
+        inbox_capacity: 10,
+        idle_timeout: None,
+        linger: at(3_000),
+    }
+}
+
+/// Assembles a server with one peer. Also returns the network's ends of its outlet and its inlet.
+pub(crate) fn assemble(
+    plan: Plan,
+    feedback: (Sender<Feedback>, Receiver<Feedback>),
+    now: Duration,
+) -> (Parts, Departures, Arrivals) {
+    let (outlet, departures) = MemoryOutlet::new();
+    let (inlet, waker, arrivals) = MemoryInlet::new();
+    let (inlet, waker) = (Box::new(inlet), Box::new(waker));
+    let ways = Ways { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
+    (plan.assemble(ways, now), departures, arrivals)
+}
