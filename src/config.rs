@@ -267,7 +267,7 @@ impl Config {
         for (index, server) in servers.into_iter().enumerate() {
             config.add(server, place.server(index + 1, server))?;
         }
-        config.refuse_half_of_the_keys(place)?;
+        config.require_all_keys_or_none(place)?;
         Ok(config)
     }
 

@@ -12,7 +12,7 @@ use crate::link::frame::{
 use crate::link::wire::Batch;
 use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits};
 use crate::message::{Delivery, Envelope, Recipient, Role};
-use crate::server::assembly::{Parts, Plan, Ways};
+use crate::server::assembly::{Parts, Plan, Transport};
 use crate::threads::feedback::Feedback;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
 
@@ -106,6 +106,7 @@ pub(crate) fn assemble(
     let (outlet, departures) = MemoryOutlet::new();
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let (inlet, waker) = (Box::new(inlet), Box::new(waker));
-    let ways = Ways { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
-    (plan.assemble(ways, now), departures, arrivals)
+    let transport =
+        Transport { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
+    (plan.assemble(transport, now), departures, arrivals)
 }

@@ -40,7 +40,7 @@ const LINGER: Duration = Duration::from_secs(2);
 const ACKNOWLEDGED: Duration = Duration::from_millis(10);
 
 /// When a connection is replaced because the peer confirms nothing.
-const RENEWED: Duration = Duration::from_secs(3);
+const RECONNECTED: Duration = Duration::from_secs(3);
 
 /// How long an ending server waits for its peers to leave.
 const PARTED: Duration = Duration::from_secs(1);
@@ -60,12 +60,12 @@ struct Scope {
     settings: Settings,
     /// Whether the receiver's application reads at once. Otherwise it reads at any time.
     reads_at_once: bool,
-    upsets: Upsets,
+    faults: Faults,
 }
 
 /// The faults and changes that happen to the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Upsets {
+enum Faults {
     /// Each server restarts at most once.
     Restarts,
     /// Each server hears nothing for the peer timeout or has its connection replaced, at most once.
@@ -147,28 +147,28 @@ impl Search {
         if input.parting {
             actions.push(Action::Input(side, PARTED));
         }
-        let places = 0..state.arriving[side as usize].len();
-        actions.extend(places.map(|place| Action::Deliver(side, place, Duration::ZERO)));
+        let indices = 0..state.arriving[side as usize].len();
+        actions.extend(indices.map(|place| Action::Deliver(side, place, Duration::ZERO)));
     }
 
-    fn upsets(&self, side: Side, state: &State, actions: &mut Vec<Action>) {
-        let fresh = !state.upset[side as usize];
-        match (self.scope.upsets, side) {
-            (Upsets::Leaving, Side::Sender) => Self::endings(side, state, actions),
-            (Upsets::Restarts, _)
-            | (Upsets::Leaving, Side::Receiver)
-            | (Upsets::Late, Side::Sender)
+    fn faults(&self, side: Side, state: &State, actions: &mut Vec<Action>) {
+        let fresh = !state.faulted[side as usize];
+        match (self.scope.faults, side) {
+            (Faults::Leaving, Side::Sender) => Self::endings(side, state, actions),
+            (Faults::Restarts, _)
+            | (Faults::Leaving, Side::Receiver)
+            | (Faults::Late, Side::Sender)
                 if fresh =>
             {
                 actions.push(Action::Restart(side));
             }
-            (Upsets::Cuts, _) if fresh => {
-                actions.push(Action::Output(side, RENEWED));
+            (Faults::Cuts, _) if fresh => {
+                actions.push(Action::Output(side, RECONNECTED));
                 actions.push(Action::Input(side, PEER_TIMEOUT));
             }
-            (Upsets::Late, Side::Receiver) if fresh => {
-                let places = 0..state.arriving[side as usize].len();
-                actions.extend(places.map(|place| Action::Deliver(side, place, PEER_TIMEOUT)));
+            (Faults::Late, Side::Receiver) if fresh => {
+                let indices = 0..state.arriving[side as usize].len();
+                actions.extend(indices.map(|place| Action::Deliver(side, place, PEER_TIMEOUT)));
             }
             _ => {}
         }
@@ -185,8 +185,8 @@ impl Search {
     }
 
     /// Whether a turn that is this late counts as a fault, which happens at most once.
-    fn is_upset(&self, after: Duration) -> bool {
-        [RENEWED, PEER_TIMEOUT].contains(&after)
+    fn is_fault(&self, after: Duration) -> bool {
+        [RECONNECTED, PEER_TIMEOUT].contains(&after)
     }
 }
 
@@ -208,7 +208,7 @@ impl Model for Search {
         }
         for side in Side::BOTH {
             Self::turns(side, state, actions);
-            self.upsets(side, state, actions);
+            self.faults(side, state, actions);
         }
     }
 
@@ -222,15 +222,15 @@ impl Model for Search {
                 });
             }
             Action::Output(side, after) => {
-                next.upset[side as usize] |= self.is_upset(after);
+                next.faulted[side as usize] |= self.is_fault(after);
                 next.turn_output(side, after, self);
             }
             Action::Input(side, after) => {
-                next.upset[side as usize] |= self.is_upset(after);
+                next.faulted[side as usize] |= self.is_fault(after);
                 next.turn_input(side, None, after, self);
             }
             Action::Deliver(side, place, after) => {
-                next.upset[side as usize] |= self.is_upset(after);
+                next.faulted[side as usize] |= self.is_fault(after);
                 let frame = next.arriving[side as usize][place].clone();
                 next.turn_input(side, Some(frame), after, self);
             }
@@ -253,8 +253,8 @@ impl Model for Search {
                 search.recoveries.recovers(state, &search.scope)
             }),
             Property::sometimes("all acknowledged after all faults", |search, state: &State| {
-                let [sender, receiver] = state.upset;
-                let left = search.scope.upsets == Upsets::Leaving && state.sender.output.is_none();
+                let [sender, receiver] = state.faulted;
+                let left = search.scope.faults == Faults::Leaving && state.sender.output.is_none();
                 let acknowledged = state.audit.acknowledged == search.scope.envelopes as u64;
                 acknowledged && receiver && (sender || left)
             }),
@@ -283,50 +283,50 @@ fn check(scope: Scope) {
 
 /// One envelope per process, at most two processes per server, and one frame in flight per
 /// direction.
-fn scope(upsets: Upsets) -> Scope {
+fn scope(faults: Faults) -> Scope {
     let settings = Settings { inbox: 1, feedback: 1, linger: LINGER, max_frame: 1 << 20 };
     let (envelopes, frames, epochs) = (1, [1, 1], 2);
-    Scope { envelopes, frames, epochs, settings, reads_at_once: true, upsets }
+    Scope { envelopes, frames, epochs, settings, reads_at_once: true, faults }
 }
 
 /// The same scope, but each envelope travels in two fragments.
-fn in_pieces(upsets: Upsets) -> Scope {
-    let scope = Scope { frames: [2, 1], ..scope(upsets) };
+fn in_pieces(faults: Faults) -> Scope {
+    let scope = Scope { frames: [2, 1], ..scope(faults) };
     Scope { settings: Settings { max_frame: PIECE, ..scope.settings }, ..scope }
 }
 
 #[test]
 fn link_keeps_its_promises_if_both_servers_are_cut_off() {
-    check(scope(Upsets::Cuts));
+    check(scope(Faults::Cuts));
 }
 
 #[test]
 #[ignore = "takes half a minute; `.ci/run` runs it"]
 fn link_keeps_its_promises_under_each_fault() {
-    check(scope(Upsets::Restarts));
-    check(in_pieces(Upsets::Cuts));
-    check(Scope { frames: [2, 1], ..scope(Upsets::Late) });
-    check(scope(Upsets::Leaving));
+    check(scope(Faults::Restarts));
+    check(in_pieces(Faults::Cuts));
+    check(Scope { frames: [2, 1], ..scope(Faults::Late) });
+    check(scope(Faults::Leaving));
 }
 
 #[test]
 #[ignore = "takes more than a minute"]
 fn link_keeps_its_promises_in_a_wider_scope() {
-    check(Scope { envelopes: 2, ..scope(Upsets::Cuts) });
-    check(Scope { frames: [2, 1], reads_at_once: false, ..scope(Upsets::Late) });
-    check(Scope { frames: [2, 1], ..scope(Upsets::Restarts) });
-    check(Scope { epochs: 3, reads_at_once: false, ..scope(Upsets::Restarts) });
-    check(Scope { frames: [2, 2], reads_at_once: false, ..scope(Upsets::Cuts) });
-    check(Scope { envelopes: 2, epochs: 3, reads_at_once: false, ..scope(Upsets::Cuts) });
-    check(Scope { envelopes: 2, frames: [2, 1], ..scope(Upsets::Late) });
-    check(Scope { frames: [1, 2], reads_at_once: false, ..scope(Upsets::Leaving) });
-    check(Scope { frames: [1, 2], ..scope(Upsets::Restarts) });
-    for upsets in [Upsets::Restarts, Upsets::Late, Upsets::Leaving] {
-        check(in_pieces(upsets));
+    check(Scope { envelopes: 2, ..scope(Faults::Cuts) });
+    check(Scope { frames: [2, 1], reads_at_once: false, ..scope(Faults::Late) });
+    check(Scope { frames: [2, 1], ..scope(Faults::Restarts) });
+    check(Scope { epochs: 3, reads_at_once: false, ..scope(Faults::Restarts) });
+    check(Scope { frames: [2, 2], reads_at_once: false, ..scope(Faults::Cuts) });
+    check(Scope { envelopes: 2, epochs: 3, reads_at_once: false, ..scope(Faults::Cuts) });
+    check(Scope { envelopes: 2, frames: [2, 1], ..scope(Faults::Late) });
+    check(Scope { frames: [1, 2], reads_at_once: false, ..scope(Faults::Leaving) });
+    check(Scope { frames: [1, 2], ..scope(Faults::Restarts) });
+    for faults in [Faults::Restarts, Faults::Late, Faults::Leaving] {
+        check(in_pieces(faults));
     }
-    for upsets in [Upsets::Restarts, Upsets::Cuts, Upsets::Late, Upsets::Leaving] {
+    for faults in [Faults::Restarts, Faults::Cuts, Faults::Late, Faults::Leaving] {
         // Here the feedback channel holds two statuses. With one, a full channel delays the others.
-        let scope = scope(upsets);
+        let scope = scope(faults);
         check(Scope { settings: Settings { feedback: 2, ..scope.settings }, ..scope });
     }
 }

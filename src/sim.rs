@@ -22,9 +22,9 @@ mod faults;
 mod message;
 mod network;
 mod pauses;
+mod peer_state;
 mod plan;
 mod process;
-mod standing;
 mod world;
 
 use std::num::NonZero;
@@ -39,46 +39,46 @@ const SEEDS: u64 = 200;
 
 fn play(seed: u64) {
     let mut world = World::new(seed);
-    world.rage();
+    world.run_with_faults();
     world.heal();
     world.idle();
-    world.inquire();
-    world.chat();
+    world.check_questions();
+    world.check_delivery();
     world.leave();
 }
 
-/// Runs a seed with slow lines and no faults.
+/// Runs a seed with slow links and no faults.
 fn play_slowly(seed: u64) {
     let mut world = World::with_slow_lines(seed);
-    world.rage();
-    world.assert_untroubled();
+    world.run_with_faults();
+    world.assert_no_drops_or_resends();
     world.heal();
     world.idle();
-    world.inquire();
+    world.check_questions();
     world.leave();
 }
 
 /// Runs a seed with large messages beside short ones, and with connections that break.
 fn play_bulk(seed: u64) {
     let mut world = World::with_bulk(seed);
-    world.rage();
+    world.run_with_faults();
     world.heal();
     world.idle();
-    world.chat();
+    world.check_delivery();
     world.leave();
 }
 
 /// Runs a seed in which one machine sleeps for an hour. Apart from that, only the network has
 /// faults.
 fn play_asleep(seed: u64) {
-    let mut world = World::at_peace(seed);
-    world.rage();
+    let mut world = World::without_server_faults(seed);
+    world.run_with_faults();
     world.heal();
     world.sleep();
     world.heal();
     world.idle();
-    world.inquire();
-    world.chat();
+    world.check_questions();
+    world.check_delivery();
     world.leave();
 }
 
@@ -131,7 +131,7 @@ fn large_messages_survive_broken_connections() {
 }
 
 #[test]
-fn slow_lines_alone_cause_no_resends_and_no_drops() {
+fn slow_links_alone_cause_no_resends_and_no_drops() {
     play_all(seeds() / 10, play_slowly);
 }
 

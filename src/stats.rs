@@ -42,7 +42,7 @@ pub struct Stats {
     pub inbox_blocked: Duration,
     /// The total time in which the input thread was ready to run and did not, without delays below
     /// 50 ms. Reasons are a stopped process, a machine that slept or is overloaded, and an
-    /// exhausted processor quota. On systems other than Linux, this is a lower bound.
+    /// exhausted CPU quota. On systems other than Linux, this is a lower bound.
     pub paused: Duration,
     /// The statistics of each peer, in the order of the configuration.
     pub peers: Vec<PeerStats>,

@@ -212,12 +212,12 @@ impl Network {
         Server::builder(config, pid).network(self).start()
     }
 
-    /// Cuts the line between two servers in both directions, until it is [healed](Self::heal).
+    /// Cuts the link between two servers in both directions, until it is [healed](Self::heal).
     pub fn cut(&self, a: Pid, b: Pid) {
         self.change(&[(a, b), (b, a)], |faults| faults.cut_until = Duration::MAX);
     }
 
-    /// Cuts the line from one server to another, but not the way back.
+    /// Cuts the link from one server to another, but not the way back.
     pub fn cut_one_way(&self, from: Pid, to: Pid) {
         self.change(&[(from, to)], |faults| faults.cut_until = Duration::MAX);
     }

@@ -16,4 +16,4 @@ pub(crate) mod output;
 pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod questions;
-pub(crate) mod refusals;
+pub(crate) mod rejections;

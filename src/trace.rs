@@ -28,14 +28,14 @@ use crate::report::Ending;
 use crate::stats::ConnectionFailure;
 
 #[cfg(not(feature = "tracing"))]
-mod silence {
+mod disabled {
     macro_rules! nothing {
         ($($said:tt)*) => {{}};
     }
     pub(super) use {nothing as debug, nothing as error, nothing as info, nothing as warn};
 }
 #[cfg(not(feature = "tracing"))]
-use silence::{debug, error, info, warn};
+use disabled::{debug, error, info, warn};
 
 #[cfg(feature = "tracing")]
 mod target {
@@ -258,7 +258,7 @@ pub(crate) fn resent(peer: Pid, messages: u64) {
 }
 
 /// Logs rejected frames or connections. `count` is their number since the last such event.
-pub(crate) fn refused(reason: Rejection, address: Option<IpAddr>, count: u64) {
+pub(crate) fn rejected(reason: Rejection, address: Option<IpAddr>, count: u64) {
     #[cfg(feature = "tracing")]
     let address = address.map(tracing::field::display);
     warn!(target: target::REFUSAL, cause = %reason, address, count, "rejected");

@@ -54,7 +54,7 @@ pub(crate) trait Outlet: Send {
 
     /// Notes that the last connection did not lead to the peer. If the peer has several addresses,
     /// the next attempt begins with another one.
-    fn handle_dead_end(&mut self) {}
+    fn skip_address(&mut self) {}
 
     /// Sets the keys of the cluster. Returns whether a new connection is necessary.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) -> bool {
@@ -124,17 +124,8 @@ pub(crate) trait Waker: Send {
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) frame: Result<Frame, DecodeError>,
-    pub(crate) speaker: Speaker,
-}
-
-/// The sender of a frame, as far as the transport knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speaker {
-    /// The cluster has no keys, so the sender is the one that the frame names.
-    Unproven,
-    /// This peer, which has proved to have its key.
-    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only TLS proves a sender"))]
-    Proven(Pid),
+    /// The peer whose key the connection has. `None` if the cluster has no keys.
+    pub(crate) authenticated: Option<Pid>,
 }
 
 /// A connection that the inlet has closed.

@@ -68,7 +68,7 @@ impl Config {
 
     /// Rejects a configuration where only some servers have a key. Servers with and without keys
     /// cannot connect to each other.
-    pub(super) fn refuse_half_of_the_keys(&self, place: ConfigPlace) -> Result<(), ConfigError> {
+    pub(super) fn require_all_keys_or_none(&self, place: ConfigPlace) -> Result<(), ConfigError> {
         let has_none = |pid: &&Pid| self.public_keys(**pid).is_empty();
         let without: Vec<_> = self.pids.iter().filter(has_none).copied().collect();
         if without.is_empty() || without.len() == self.pids.len() {

@@ -17,7 +17,7 @@ impl Role {
     pub(crate) const ANSWER: Self = Self(1 << 7);
 
     const TO_SEND: u8 = Self::QUESTION.0 | Self::ANSWER.0;
-    const HAS_COME: u32 = 2;
+    const RECEIVED_SHIFT: u32 = 2;
 
     /// Returns the two highest bits. They are zero for a received envelope.
     #[inline]
@@ -42,7 +42,7 @@ impl Role {
     /// Returns the role that the receiver sees.
     #[inline]
     pub(crate) const fn received(self) -> Self {
-        Self(self.0 >> Self::HAS_COME)
+        Self(self.0 >> Self::RECEIVED_SHIFT)
     }
 
     pub(super) const fn is_question(self) -> bool {
@@ -98,7 +98,7 @@ impl Delivery {
         self.has_any_of(Self::BOUND)
     }
 
-    pub(crate) const fn waits_for_nobody(self) -> bool {
+    pub(crate) const fn never_waits(self) -> bool {
         self.has_any_of(Self::OR_RETURN)
     }
 

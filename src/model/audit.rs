@@ -31,7 +31,7 @@ pub(super) enum Verdict {
     /// entering an inbox.
     Loss,
     /// An envelope was dropped without a reason.
-    GivenUp,
+    Returned,
     /// An acknowledgement was rejected as false.
     FalseAcknowledgement,
     /// Envelopes that may be lost were not resent immediately.
@@ -76,11 +76,11 @@ impl Audit {
         self.entered.insert(writer, number);
     }
 
-    /// Records how many envelopes of the sender are acknowledged. `spoken` is `true` if only the
+    /// Records how many envelopes of the sender are acknowledged. `is_current` is `true` if only the
     /// current receiver has sent acknowledgements since the last call.
-    pub(super) fn acknowledge(&mut self, acknowledged: u64, sender: u64, spoken: bool) {
+    pub(super) fn acknowledge(&mut self, acknowledged: u64, sender: u64, is_current: bool) {
         let entered = self.entered.get(&sender).map_or(0, |last| last + 1);
-        if spoken && acknowledged > self.acknowledged.max(entered) {
+        if is_current && acknowledged > self.acknowledged.max(entered) {
             self.verdict = Verdict::Loss;
         }
         self.acknowledged = acknowledged;
@@ -96,7 +96,7 @@ impl Audit {
 
     pub(super) fn note(&mut self, event: &Event) {
         match event {
-            Event::Missed { .. } | Event::Undeliverable { .. } => self.verdict = Verdict::GivenUp,
+            Event::Missed { .. } | Event::Undeliverable { .. } => self.verdict = Verdict::Returned,
             Event::Rejected { reason: Rejection::FalseAcknowledgement(_), .. } => {
                 self.verdict = Verdict::FalseAcknowledgement;
             }

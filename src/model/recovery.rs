@@ -13,7 +13,7 @@ use crate::model::audit::{Audit, Verdict};
 use crate::model::interned::Interned;
 use crate::model::server::{Server, Settings, Threads, pending};
 use crate::model::state::State;
-use crate::model::{HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side, Upsets};
+use crate::model::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::threads::{input, output};
 use crate::transport::memory::Sent;
 
@@ -41,7 +41,7 @@ impl Recoveries {
             let mut recovery = Recovery::new(state, scope.settings);
             // A late frame can make the receiver accept a dead process until the peer timeout is
             // over.
-            let late = scope.upsets == Upsets::Late;
+            let late = scope.faults == Faults::Late;
             let time = if late { PEER_TIMEOUT + HEARTBEAT * 4 } else { HEARTBEAT * 4 };
             recovery.completes_within(time) && recovery.ends()
         })
@@ -151,11 +151,11 @@ impl Recovery {
         };
         sender.outbox = None;
         receiver.outbox = None;
-        let vain = [sender, receiver].iter().any(|it| it.output.has_given_up());
-        let time = if vain { PEER_TIMEOUT + HEARTBEAT } else { HEARTBEAT / 2 };
+        let gave_up = [sender, receiver].iter().any(|it| it.output.has_given_up());
+        let time = if gave_up { PEER_TIMEOUT + HEARTBEAT } else { HEARTBEAT / 2 };
         let over = |it: &Self| it.sender.threads.is_none() && it.receiver.threads.is_none();
         let ended = self.runs_until(self.now + time, over);
-        ended && self.audit.is_complete() && (vain || self.left == [true; 2])
+        ended && self.audit.is_complete() && (gave_up || self.left == [true; 2])
     }
 
     fn running(&mut self, side: Side) -> &mut Running {
@@ -198,7 +198,7 @@ impl Recovery {
         let listener = threads.output.link().listener();
         let next = threads.output.turn(now);
         let same = threads.output.link().listener() == listener;
-        let speaker = listener.filter(|_| same).map(Incarnation::to_wire);
+        let peer_process = listener.filter(|_| same).map(Incarnation::to_wire);
         let departures = threads.departures.clone();
         let events: Vec<_> = threads.events.try_iter().collect();
         let unsent = threads.outbox.as_ref().map_or(0, |outbox| outbox.len() as u64);
@@ -210,7 +210,7 @@ impl Recovery {
         }
         events.iter().for_each(|event| self.audit.note(event));
         if side == Side::Sender {
-            self.settle(unsettled, speaker);
+            self.settle(unsettled, peer_process);
         }
         if next == output::Next::End {
             return self.end(side);
@@ -220,9 +220,9 @@ impl Recovery {
         true
     }
 
-    fn settle(&mut self, unsettled: u64, speaker: Option<u64>) {
+    fn settle(&mut self, unsettled: u64, peer_process: Option<u64>) {
         let acknowledged = self.audit.pushed - unsettled;
-        let present = speaker == Some(self.receiver.incarnation);
+        let present = peer_process == Some(self.receiver.incarnation);
         self.audit.acknowledge(acknowledged, self.sender.incarnation, present);
     }
 

@@ -18,7 +18,7 @@ use crate::report::PeerReport;
 use crate::server::assembly::Plan;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
-use crate::threads::lifecycle::{Order, Stage};
+use crate::threads::lifecycle::{Command, Stage};
 use crate::threads::output::{self, Output};
 use crate::transport::memory::{Arrivals, Departures, Sent};
 
@@ -103,7 +103,7 @@ impl Server {
     /// Whether the output thread will not learn something that the input thread knows.
     pub(super) fn withholds_news(&self) -> bool {
         let (Some(output), Some(input)) = (&self.output, &self.input) else { return false };
-        let Some(told) = input.link.told() else { return false };
+        let Some(told) = input.link.reported() else { return false };
         let mut output = output.link.clone();
         for status in &self.feedback {
             // False acknowledgements are detected elsewhere.
@@ -171,7 +171,7 @@ pub(super) struct Threads {
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
     pub(super) inbox: Receiver<Envelope>,
-    stop: Option<Sender<Order>>,
+    stop: Option<Sender<Command>>,
     pub(super) events: Receiver<Event>,
     pub(super) departures: Departures,
     pub(super) arrivals: Arrivals,

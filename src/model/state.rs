@@ -20,7 +20,7 @@ pub(super) struct State {
     /// the receiver.
     pub(super) arriving: [VecDeque<Interned<Frame>>; 2],
     /// Whether the one fault of the sender and the one of the receiver have happened.
-    pub(super) upset: [bool; 2],
+    pub(super) faulted: [bool; 2],
     pub(super) audit: Audit,
 }
 
@@ -31,7 +31,7 @@ impl State {
             sender: start(Side::Sender),
             receiver: start(Side::Receiver),
             arriving: [VecDeque::new(), VecDeque::new()],
-            upset: [false; 2],
+            faulted: [false; 2],
             audit: Audit::new(),
         }
     }
@@ -63,28 +63,28 @@ impl State {
     }
 
     /// Whether the sender still has to read a status from a previous process of the receiver.
-    pub(super) fn former_spoke(&self) -> bool {
-        self.sender.heard().any(|spoke| spoke != Some(self.receiver.incarnation))
+    pub(super) fn has_stale_status(&self) -> bool {
+        self.sender.heard().any(|process| process != Some(self.receiver.incarnation))
     }
 
     pub(super) fn turn_output(&mut self, side: Side, after: Duration, search: &Search) {
-        let former_spoke = self.former_spoke();
+        let has_stale_status = self.has_stale_status();
         let listener = self.server(side).listener();
-        let made = search.turns.make(self.server(side), Turn::Output(after));
-        self.server_mut(side).clone_from(&made.server);
-        let outcome = &made.outcome;
-        if self.server(side).listener() != listener || outcome.sent.iter().any(is_renewal) {
+        let transition = search.turns.make(self.server(side), Turn::Output(after));
+        self.server_mut(side).clone_from(&transition.server);
+        let outcome = &transition.outcome;
+        if self.server(side).listener() != listener || outcome.sent.iter().any(is_reconnect) {
             self.check_sent_again(side, outcome);
         }
         outcome.events.iter().for_each(|event| self.audit.note(event));
         if side == Side::Sender {
             let acknowledged = self.audit.pushed - outcome.unsettled;
-            self.audit.acknowledge(acknowledged, self.sender.incarnation, !former_spoke);
+            self.audit.acknowledge(acknowledged, self.sender.incarnation, !has_stale_status);
         }
         if let (Side::Sender, Some(report)) = (side, &outcome.report) {
             self.audit.report(report.undelivered.len() as u64);
         }
-        for frame in &made.frames {
+        for frame in &transition.frames {
             self.carry(side.other(), frame, search);
         }
     }
@@ -125,11 +125,11 @@ impl State {
         after: Duration,
         search: &Search,
     ) {
-        let made = search.turns.make(self.server(side), Turn::Input(after, frame));
-        self.server_mut(side).clone_from(&made.server);
-        let outcome = &made.outcome;
+        let transition = search.turns.make(self.server(side), Turn::Input(after, frame));
+        self.server_mut(side).clone_from(&transition.server);
+        let outcome = &transition.outcome;
         outcome.events.iter().for_each(|event| self.audit.note(event));
-        if made.withheld {
+        if transition.withheld {
             self.audit.verdict = Verdict::NewsWithheld;
         }
         for envelope in &outcome.entered {
@@ -141,7 +141,7 @@ impl State {
     }
 
     pub(super) fn restart(&mut self, side: Side, search: &Search) {
-        self.upset[side as usize] = true;
+        self.faulted[side as usize] = true;
         self.server_mut(side).clone_from(&search.restarted[side as usize]);
         match side {
             Side::Sender => self.audit.restart_sender(),
@@ -150,6 +150,6 @@ impl State {
     }
 }
 
-fn is_renewal(sent: &Sent) -> bool {
+fn is_reconnect(sent: &Sent) -> bool {
     matches!(sent, Sent::Connect)
 }

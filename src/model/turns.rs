@@ -17,11 +17,11 @@ pub(super) struct Turns {
     settings: Settings,
     servers: Pool<Server>,
     frames: Pool<Frame>,
-    made: Mutex<Known>,
+    transition: Mutex<Known>,
 }
 
 /// The effects of each turn, by the state of the server and the turn.
-type Known = HashMap<(Interned<Server>, Turn), Arc<Made>>;
+type Known = HashMap<(Interned<Server>, Turn), Arc<Transition>>;
 
 /// One turn of a thread, with the time since its last turn.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +33,7 @@ pub(super) enum Turn {
 
 /// The server after a turn, and the effects of the turn.
 #[derive(Debug)]
-pub(super) struct Made {
+pub(super) struct Transition {
     pub(super) server: Interned<Server>,
     pub(super) frames: Vec<Interned<Frame>>,
     pub(super) outcome: Outcome,
@@ -43,21 +43,21 @@ pub(super) struct Made {
 
 impl Turns {
     pub(super) fn new(settings: Settings) -> Self {
-        let (servers, frames, made) = Default::default();
-        Self { settings, servers, frames, made }
+        let (servers, frames, transition) = Default::default();
+        Self { settings, servers, frames, transition }
     }
 
     pub(super) fn intern(&self, server: Server) -> Interned<Server> {
         self.servers.intern(server)
     }
 
-    pub(super) fn make(&self, server: &Interned<Server>, turn: Turn) -> Arc<Made> {
-        let mut made = self.made.lock().unwrap();
-        let entry = made.entry((server.clone(), turn));
+    pub(super) fn make(&self, server: &Interned<Server>, turn: Turn) -> Arc<Transition> {
+        let mut transition = self.transition.lock().unwrap();
+        let entry = transition.entry((server.clone(), turn));
         Arc::clone(entry.or_insert_with_key(|(server, turn)| Arc::new(self.run(server, turn))))
     }
 
-    fn run(&self, server: &Server, turn: &Turn) -> Made {
+    fn run(&self, server: &Server, turn: &Turn) -> Transition {
         let mut server = server.clone();
         let outcome = server.turn(turn, self.settings);
         let frames = outcome.sent.iter().filter_map(|sent| match sent {
@@ -65,11 +65,11 @@ impl Turns {
             Sent::Connect => None,
         });
         let (frames, withheld) = (frames.collect(), server.withholds_news());
-        Made { server: self.intern(server), frames, outcome, withheld }
+        Transition { server: self.intern(server), frames, outcome, withheld }
     }
 
     /// How many turns were run.
     pub(super) fn count(&self) -> usize {
-        self.made.lock().unwrap().len()
+        self.transition.lock().unwrap().len()
     }
 }

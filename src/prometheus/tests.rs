@@ -26,7 +26,7 @@ fn exported(stats: Stats) -> String {
     exported
 }
 
-fn told_of(stats: Stats) -> Vec<String> {
+fn samples_of(stats: Stats) -> Vec<String> {
     let exported = exported(stats);
     let samples = exported.lines().filter(|line| !line.starts_with('#'));
     samples.map(|line| line.trim_start_matches("raft_cluster_").to_owned()).collect()
@@ -99,21 +99,24 @@ fn stats_of_different_numbers() -> Stats {
 
 #[test]
 fn each_number_of_the_statistics_has_one_series() {
-    let told = told_of(stats_of_different_numbers());
+    let samples = samples_of(stats_of_different_numbers());
     let values: Vec<_> =
-        told.iter().map(|line| line.rsplit_once(' ').unwrap().1.to_owned()).collect();
+        samples.iter().map(|line| line.rsplit_once(' ').unwrap().1.to_owned()).collect();
     let server = (3..=5).chain(7..=10).chain(61..=73);
     let peer = (11..=16).chain(21..=28).chain(31..=36).chain(41..=44).chain(51..=56);
     let expected = server.chain(peer);
     for number in expected {
         let found = |value: &&String| value.parse() == Ok(f64::from(number));
-        assert_eq!(values.iter().filter(found).count(), 1, "{number} in {told:#?}");
+        assert_eq!(values.iter().filter(found).count(), 1, "{number} in {samples:#?}");
     }
     let version = env!("CARGO_PKG_VERSION");
-    assert_eq!(told[0], format!(r#"server_info{{pid="1",version="{version}"}} 1"#));
-    assert!(told.contains(&r#"peer_sent_messages_total{peer="2"} 26.0"#.to_owned()), "{told:#?}");
+    assert_eq!(samples[0], format!(r#"server_info{{pid="1",version="{version}"}} 1"#));
+    assert!(
+        samples.contains(&r#"peer_sent_messages_total{peer="2"} 26.0"#.to_owned()),
+        "{samples:#?}"
+    );
     let too_large = r#"peer_dropped_messages_total{peer="2",reason="too_large"} 11.0"#;
-    assert!(told.contains(&too_large.to_owned()), "{told:#?}");
+    assert!(samples.contains(&too_large.to_owned()), "{samples:#?}");
 }
 
 /// Returns a different number for each reason, beginning with this one.
@@ -139,40 +142,41 @@ fn rejections_from(first: u64) -> Rejections {
 fn the_total_of_rejections_includes_every_reason() {
     let all = rejections_from(1);
     assert_eq!(all.total(), (1..=13).sum::<u64>());
-    let told = told_of(Stats { rejections: all, ..Stats::default() });
+    let samples = samples_of(Stats { rejections: all, ..Stats::default() });
     for line in [
         r#"rejected_total{reason="other_cluster"} 3.0"#,
         r#"rejected_total{reason="handshake"} 13.0"#,
     ] {
-        assert!(told.contains(&line.to_owned()), "{told:#?}");
+        assert!(samples.contains(&line.to_owned()), "{samples:#?}");
     }
 }
 
 #[test]
 fn a_peer_is_in_exactly_one_state() {
     for (state, name) in STATES {
-        let told = told_of(stats(vec![PeerStats { state, ..peer(2) }]));
-        let told: Vec<_> = told.iter().filter(|line| line.starts_with("peer_state")).collect();
+        let samples = samples_of(stats(vec![PeerStats { state, ..peer(2) }]));
+        let samples: Vec<_> =
+            samples.iter().filter(|line| line.starts_with("peer_state")).collect();
         let is = format!(r#"peer_state{{peer="2",state="{name}"}} 1.0"#);
-        assert_eq!(told.iter().filter(|line| line.ends_with(" 1.0")).count(), 1, "{told:#?}");
-        assert!(told.len() == 5 && told.contains(&&is), "{told:#?}");
+        assert_eq!(samples.iter().filter(|line| line.ends_with(" 1.0")).count(), 1, "{samples:#?}");
+        assert!(samples.len() == 5 && samples.contains(&&is), "{samples:#?}");
     }
 }
 
 #[test]
 fn unknown_times_have_no_series() {
-    let told = told_of(stats(vec![peer(2), peer(3)]));
-    let of = |name: &str| told.iter().filter(|line| line.starts_with(name)).count();
+    let samples = samples_of(stats(vec![peer(2), peer(3)]));
+    let of = |name: &str| samples.iter().filter(|line| line.starts_with(name)).count();
     assert_eq!((of("peer_last_heard"), of("peer_rtt")), (0, 0));
     let ages =
         [2, 3].map(|pid| format!(r#"peer_oldest_unacknowledged_seconds{{peer="{pid}"}} 0.0"#));
-    assert!(ages.iter().all(|line| told.contains(line)), "{told:#?}");
+    assert!(ages.iter().all(|line| samples.contains(line)), "{samples:#?}");
 }
 
 #[test]
 fn a_server_without_peers_has_only_its_own_series() {
-    let told = told_of(stats(Vec::new()));
-    assert_eq!(told.len(), 21, "{told:#?}");
+    let samples = samples_of(stats(Vec::new()));
+    assert_eq!(samples.len(), 21, "{samples:#?}");
 }
 
 /// Returns the names of the metrics in a text.

@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::id::{Pid, list};
 use crate::key::{Keyring, SecretKey};
 use crate::server::StartError;
-use crate::server::assembly::Workshop;
+use crate::server::assembly::PeerFactory;
 use crate::server::routes::Routes;
 use crate::threads::change::Change;
 use crate::threads::clock::Clock;
@@ -52,7 +52,7 @@ impl std::fmt::Display for Changes {
 }
 
 /// The configuration and the secret key that the server uses.
-pub(super) struct Listed {
+pub(super) struct Current {
     pub(super) config: Config,
     pub(super) secret: Option<SecretKey>,
     /// Where the server listens. This never changes.
@@ -66,9 +66,9 @@ pub(super) struct Listed {
 pub(super) struct Membership {
     own: Pid,
     /// Locked during a change, so that another one waits.
-    listed: Mutex<Listed>,
+    listed: Mutex<Current>,
     routes: Box<dyn Routes>,
-    workshop: Workshop,
+    factory: PeerFactory,
     /// Passes changes to the output thread.
     changes: Sender<Change>,
     clock: Clock,
@@ -78,14 +78,14 @@ pub(super) struct Membership {
 impl Membership {
     pub(super) fn new(
         own: Pid,
-        listed: Listed,
+        listed: Current,
         routes: Box<dyn Routes>,
-        workshop: Workshop,
+        factory: PeerFactory,
         changes: Sender<Change>,
         clock: Clock,
         scope: Scope,
     ) -> Self {
-        Self { own, listed: Mutex::new(listed), routes, workshop, changes, clock, scope }
+        Self { own, listed: Mutex::new(listed), routes, factory, changes, clock, scope }
     }
 
     /// Applies a configuration, and a secret key if there is one. Blocks until both threads use
@@ -114,7 +114,7 @@ impl Membership {
     /// Rejects a configuration that changes something which must not change while the server runs.
     fn check(
         &self,
-        before: &Listed,
+        before: &Current,
         config: &Config,
         secret: Option<&SecretKey>,
     ) -> Result<(), ReconfigureError> {
@@ -138,7 +138,7 @@ impl Membership {
         Ok(())
     }
 
-    fn compare(&self, before: &Listed, config: &Config, secret: Option<&SecretKey>) -> Changes {
+    fn compare(&self, before: &Current, config: &Config, secret: Option<&SecretKey>) -> Changes {
         let old = &before.config;
         let is_other = |pid: &Pid| {
             old.url(*pid) != config.url(*pid) || old.public_keys(*pid) != config.public_keys(*pid)
@@ -163,7 +163,7 @@ impl Membership {
     ) -> Result<(), ReconfigureError> {
         let now = self.clock.now();
         let (before, after) = (self.peers_of(old), self.peers_of(new));
-        let counters = self.workshop.counters();
+        let counters = self.factory.counters();
         // New peers need counters before their first frame arrives. Removed ones need them until
         // the threads have removed them.
         let gone = changes.removed.iter().copied();
@@ -177,8 +177,8 @@ impl Membership {
         let (done, is_done) = bounded(1);
         let change = Change {
             removed: changes.removed.clone(),
-            senders: added.clone().map(|pid| self.workshop.sender(pid, outlet(pid), now)).collect(),
-            receivers: added.map(|pid| self.workshop.receiver(pid, now)).collect(),
+            senders: added.clone().map(|pid| self.factory.sender(pid, outlet(pid), now)).collect(),
+            receivers: added.map(|pid| self.factory.receiver(pid, now)).collect(),
             rerouted: moved.map(|pid| (pid, outlet(pid))).collect(),
             keys,
             done,

@@ -35,7 +35,7 @@ impl Access {
         limits: Limits,
     ) -> io::Result<Self> {
         let contexts = Contexts::new();
-        let (inlet, waker) = zmq::listen(contexts.home(), url, limits.frames.max, keys)?;
+        let (inlet, waker) = zmq::listen(contexts.slot(), url, limits.frames.max, keys)?;
         let (notify, notified) = bounded(1);
         Ok(Self {
             routes: Box::new(ZmqRoutes { contexts, notify, limits }),
@@ -55,8 +55,8 @@ struct ZmqRoutes {
 
 impl Routes for ZmqRoutes {
     fn to(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
-        let (home, max_held) = (self.contexts.home(), self.limits.max_held());
-        let attempt = Attempt::new(peer, home, url.to_owned(), keys.cloned(), max_held);
+        let (slot, max_held) = (self.contexts.slot(), self.limits.max_held());
+        let attempt = Attempt::new(peer, slot, url.to_owned(), keys.cloned(), max_held);
         Box::new(ZmqOutlet::new(attempt, self.notify.clone()))
     }
 }

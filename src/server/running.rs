@@ -6,8 +6,8 @@ use std::process;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use super::assembly::{Plan, Ways};
-use super::membership::{Listed, Membership};
+use super::assembly::{Plan, Transport};
+use super::membership::{Current, Membership};
 use super::routes::Access;
 use super::{Mailbox, Monitor, Server};
 use crate::id::{Pid, Session};
@@ -31,7 +31,7 @@ pub(super) fn spawn(
     plan: Plan,
     access: Access,
     keys: Option<&Arc<Keyring>>,
-    listed: Listed,
+    listed: Current,
     idle: Idle,
 ) -> io::Result<(Mailbox, Server)> {
     let (pid, session) = (plan.own, Session::of(plan.incarnation));
@@ -43,7 +43,7 @@ pub(super) fn spawn(
     let outlet = |peer: &Pid| routes.to(*peer, listed.config.url(*peer).unwrap_or_default(), keys);
     let outlets = plan.peers.iter().map(outlet).collect();
     let feedback = feedback::channel(plan.peers.len());
-    let parts = plan.assemble(Ways { outlets, inlet, waker, notified, feedback }, clock.now());
+    let parts = plan.assemble(Transport { outlets, inlet, waker, notified, feedback }, clock.now());
 
     let threads = Threads::start(pid, &scope, (parts.input, parts.output), clock, idle)?;
     let server = Server {
@@ -55,7 +55,7 @@ pub(super) fn spawn(
             pid,
             listed,
             routes,
-            parts.workshop,
+            parts.factory,
             parts.changes,
             clock,
             scope,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::event::Reason;
 use crate::id::{Incarnation, Pid};
 use crate::sim::audit::questions::QuestionAudit;
-use crate::sim::message::{Record, Wish};
+use crate::sim::message::{Mode, Record};
 use crate::stats::{Dropped, PeerStats};
 
 /// Identifies a process by its incarnation.
@@ -40,8 +40,8 @@ struct Entry {
     serial: u64,
     /// The number of the outbox that it was sent through.
     lane: u32,
-    wish: Wish,
-    fate: Fate,
+    mode: Mode,
+    outcome: Outcome,
     /// The process that must never receive it, since it was returned.
     barred: Option<ProcessId>,
     /// The processes whose applications have read it.
@@ -51,7 +51,7 @@ struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Pending,
     Acknowledged {
         by: ProcessId,
@@ -82,11 +82,19 @@ impl Audit {
     }
 
     /// Records that an envelope was put in an outbox.
-    pub(super) fn put(&mut self, to: Pid, record: Record, lane: u32, wish: Wish) {
+    pub(super) fn put(&mut self, to: Pid, record: Record, lane: u32, mode: Mode) {
         let stream = self.stream(record.writer, to);
         stream.pending.insert(stream.entries.len());
-        let (serial, fate, entered) = (record.serial, Fate::Pending, Vec::new());
-        stream.entries.push(Entry { serial, lane, wish, fate, barred: None, entered, told: None });
+        let (serial, outcome, entered) = (record.serial, Outcome::Pending, Vec::new());
+        stream.entries.push(Entry {
+            serial,
+            lane,
+            mode,
+            outcome,
+            barred: None,
+            entered,
+            told: None,
+        });
     }
 
     /// Records that the sender counts an envelope as acknowledged by this process.
@@ -95,15 +103,15 @@ impl Audit {
         let by = by.expect("a process of the peer has acknowledged it");
         let place = stream.place(record);
         assert!(stream.pending.remove(&place), "{record:?} is acknowledged, but was not pending");
-        stream.entries[place].fate = Fate::Acknowledged { by };
+        stream.entries[place].outcome = Outcome::Acknowledged { by };
         stream.acknowledged += 1;
     }
 
     /// Records that the sender reports an envelope as undeliverable. If it is too large for the
     /// sender itself (`own`), the recipient does not learn of a gap.
-    pub(super) fn give_up(
+    pub(super) fn return_to_sender(
         &mut self,
-        (to, speaker): (Pid, Option<ProcessId>),
+        (to, peer_process): (Pid, Option<ProcessId>),
         record: Record,
         reason: Reason,
         own: bool,
@@ -114,26 +122,26 @@ impl Audit {
         }
         let place = stream.place(record);
         assert!(stream.pending.remove(&place), "{record:?} is dropped, but was not pending");
-        let wish = stream.entries[place].wish;
+        let mode = stream.entries[place].mode;
         let dropped = &mut stream.dropped;
-        let (count, fate) = match reason {
-            Reason::TooLarge { .. } if own => (&mut dropped.too_large, Fate::Settled),
-            Reason::TooLarge { .. } => (&mut dropped.too_large, Fate::Missed),
-            Reason::PeerDown => (&mut dropped.peer_down, Fate::Missed),
+        let (count, outcome) = match reason {
+            Reason::TooLarge { .. } if own => (&mut dropped.too_large, Outcome::Settled),
+            Reason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
+            Reason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
             Reason::WindowFull => {
-                assert_eq!(wish, Wish::OrReturn, "{record:?} should have waited for room");
-                (&mut dropped.window_full, Fate::Missed)
+                assert_eq!(mode, Mode::OrReturn, "{record:?} should have waited for room");
+                (&mut dropped.window_full, Outcome::Missed)
             }
             Reason::Restarted => {
-                assert_ne!(wish, Wish::None, "{record:?} was for any process");
-                (&mut dropped.restarted, Fate::Settled)
+                assert_ne!(mode, Mode::None, "{record:?} was for any process");
+                (&mut dropped.restarted, Outcome::Settled)
             }
-            _ => (&mut dropped.inbox_closed, Fate::Settled),
+            _ => (&mut dropped.inbox_closed, Outcome::Settled),
         };
         *count += 1;
-        stream.entries[place].fate = fate;
+        stream.entries[place].outcome = outcome;
         if reason == Reason::Restarted {
-            stream.entries[place].barred = speaker;
+            stream.entries[place].barred = peer_process;
         }
     }
 
@@ -148,7 +156,7 @@ impl Audit {
     pub(super) fn unlist(&mut self, from: ProcessId, to: Pid) {
         let stream = self.stream(from, to);
         for place in std::mem::take(&mut stream.pending) {
-            stream.entries[place].fate = Fate::Settled;
+            stream.entries[place].outcome = Outcome::Settled;
         }
         stream.closed_at = stream.entries.len();
     }
@@ -165,8 +173,8 @@ impl Audit {
     pub(super) fn check_stats(&mut self, (from, to): (ProcessId, Pid), stats: &PeerStats) {
         let stream = self.stream(from, to);
         assert_eq!(stats.acknowledged, stream.acknowledged, "{from} to {to}: acknowledged");
-        let places = stats.acknowledged + stats.dropped.total() + stats.queued + stats.in_flight;
-        assert_eq!(stats.accepted, places, "{from} to {to}: the counts do not add up: {stats:?}");
+        let indices = stats.acknowledged + stats.dropped.total() + stats.queued + stats.in_flight;
+        assert_eq!(stats.accepted, indices, "{from} to {to}: the counts do not add up: {stats:?}");
         assert_eq!(stats.dropped, stream.dropped, "{from} to {to}: dropped");
         let unacknowledged = stats.queued + stats.in_flight > 0;
         let told = stats.oldest_unacknowledged.is_some();
@@ -182,16 +190,16 @@ impl Audit {
     pub(super) fn enter(&mut self, (at, to): (ProcessId, Pid), record: Record) {
         let stream = self.stream(record.writer, to);
         let place = stream.place(record);
-        let Entry { lane, wish, barred, .. } = stream.entries[place];
+        let Entry { lane, mode, barred, .. } = stream.entries[place];
         let last = stream.listeners.entry(at).or_default().last.get(&lane).copied();
         assert!(last.is_none_or(|last| last < place), "{at} got {record:?} after {last:?}");
         stream.account_for_all_until(place, at, lane);
         stream.listeners.entry(at).or_default().last.insert(lane, place);
         let entered = &mut stream.entries[place].entered;
-        let fits = match wish {
-            Wish::None => true,
-            Wish::OrReturn => entered.is_empty(),
-            Wish::ForSession(session) => session.process().map(Incarnation::to_wire) == Some(at),
+        let fits = match mode {
+            Mode::None => true,
+            Mode::OrReturn => entered.is_empty(),
+            Mode::ForSession(session) => session.process().map(Incarnation::to_wire) == Some(at),
         };
         assert!(fits && barred != Some(at), "{at} got {record:?}, which was not for it");
         entered.push(at);
@@ -226,7 +234,7 @@ impl Audit {
     pub(super) fn check_acknowledged(&self, at: ProcessId) {
         for ((from, to), stream) in &self.streams {
             for entry in &stream.entries {
-                let acknowledged = entry.fate == Fate::Acknowledged { by: at };
+                let acknowledged = entry.outcome == Outcome::Acknowledged { by: at };
                 let entered = entry.entered.contains(&at);
                 let Entry { serial, .. } = entry;
                 assert!(
@@ -258,8 +266,11 @@ impl Stream {
         let Ok(place) = found else { return };
         self.pending.remove(&place);
         let entry = &mut self.entries[place];
-        assert!(matches!(entry.fate, Fate::Pending | Fate::Settled), "{record:?} returned twice");
-        entry.fate = Fate::Settled;
+        assert!(
+            matches!(entry.outcome, Outcome::Pending | Outcome::Settled),
+            "{record:?} returned twice"
+        );
+        entry.outcome = Outcome::Settled;
     }
 
     fn place(&self, record: Record) -> usize {
@@ -302,8 +313,8 @@ impl Stream {
             if entry.lane != lane {
                 continue;
             }
-            match entry.fate {
-                Fate::Missed => {
+            match entry.outcome {
+                Outcome::Missed => {
                     let known = entry.told.is_some() || !entry.entered.is_empty();
                     if known || others_told || place < self.closed_at {
                         excused += 1;
@@ -312,11 +323,11 @@ impl Stream {
                     }
                     entry.told = Some(at);
                 }
-                Fate::Acknowledged { by } => {
+                Outcome::Acknowledged { by } => {
                     assert_ne!(by, at, "{at} acknowledged {} without reading it", entry.serial);
                 }
-                Fate::Settled => {}
-                Fate::Pending => panic!("{at} skipped {}, which is pending", entry.serial),
+                Outcome::Settled => {}
+                Outcome::Pending => panic!("{at} skipped {}, which is pending", entry.serial),
             }
         }
         self.listeners.entry(at).or_default().excused += excused;

@@ -1,7 +1,7 @@
 //! Tests how soon a dead process is detected, and that no live process counts as down.
 //!
 //! Only the tests themselves cause faults here. Under other faults, the
-//! [`standing`](super::standing) of each peer checks that no live process counts as down.
+//! [`peer_state`](super::peer_state) of each peer checks that no live process counts as down.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn play(act: fn(&mut World)) {
 fn killed_process_is_down_after_the_grace_period() {
     play(|world| {
         let killed = world.now;
-        world.bury(TWO, killed + HEARTBEAT * 3);
+        world.kill(TWO, killed + HEARTBEAT * 3);
         world.run_for(RECONNECT_GRACE - HEARTBEAT / 100);
         assert!(world.is_up(ONE, TWO));
         world.run_for(ATTEMPT);
@@ -43,7 +43,7 @@ fn killed_process_is_down_after_the_grace_period() {
 fn process_that_restarts_within_the_grace_period_is_never_down() {
     play(|world| {
         let downs = world.downs();
-        world.bury(TWO, world.now + RECONNECT_GRACE - ATTEMPT);
+        world.kill(TWO, world.now + RECONNECT_GRACE - ATTEMPT);
         world.run_for(HEARTBEAT * 3);
         assert_eq!(world.downs(), downs);
     });
@@ -109,7 +109,7 @@ fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
         world.part(TWO);
         let soon = up_to(&mut world.rng, HEARTBEAT / 50);
         world.run_for(soon);
-        world.bury(TWO, world.now);
+        world.kill(TWO, world.now);
         world.part(ONE);
         world.end_within(RECONNECT_GRACE + ATTEMPT);
     });

@@ -14,8 +14,8 @@ const FLOOD: Duration = Duration::from_millis(100);
 
 impl World {
     /// Causes the next fault.
-    pub(super) fn strike(&mut self) {
-        self.next_fault = self.now + up_to(&mut self.rng, self.plan.lull);
+    pub(super) fn inject_fault(&mut self) {
+        self.next_fault = self.now + up_to(&mut self.rng, self.plan.fault_interval);
         let Some(fault) = self.rng.choice(self.plan.faults.iter().copied()) else { return };
         let a = self.rng.u32(..self.plan.servers);
         let b = (a + self.rng.u32(1..self.plan.servers)) % self.plan.servers;
@@ -34,7 +34,7 @@ impl World {
                 let routes = both(a, b).into_iter();
                 routes.for_each(|route| self.network.network.reset(route, loss));
             }
-            _ => self.strike_process(fault, a, b, until),
+            _ => self.inject_process_fault(fault, a, b, until),
         }
     }
 
@@ -44,18 +44,18 @@ impl World {
         }
     }
 
-    fn strike_process(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Duration) {
+    fn inject_process_fault(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Duration) {
         let Some(at) = self.newest(pid) else { return };
         let process = &mut self.processes[at];
         match fault {
             Fault::Stick => {
-                let way = process.ways.iter_mut().find(|way| way.peer == peer);
-                way.unwrap().stuck = true;
+                let link = process.links.iter_mut().find(|link| link.peer == peer);
+                link.unwrap().stuck = true;
             }
-            Fault::Kill => self.bury(pid, until),
-            Fault::Usurp => self.start(pid),
+            Fault::Kill => self.kill(pid, until),
+            Fault::TakeOver => self.start(pid),
             Fault::Pause => process.pause(until, self.now),
-            Fault::StopReading => process.app.leisure_until = until,
+            Fault::StopReading => process.app.busy_until = until,
             Fault::DropInbox => process.drop_inbox(&mut self.audit),
             Fault::Leave => process.leave(&mut self.audit),
             Fault::Unlist => process.change(peer, Change::Unlist(until), self.now),

@@ -8,7 +8,7 @@ use crate::message::{Envelope, Recipient, Role};
 use crate::sim::plan::Plan;
 
 /// A pid that no server has.
-const NOBODY: Pid = Pid::new(99);
+const UNLISTED: Pid = Pid::new(99);
 
 /// Identifies an envelope by the process that wrote it, and by its number among all envelopes of
 /// this process.
@@ -26,7 +26,7 @@ impl Record {
         let mut msg = &envelope.msg[..];
         let record = Self { writer: msg.get_u64(), serial: msg.get_u64() };
         let id = envelope.msg_id;
-        let other = envelope.is_question() || is_answer(envelope) || is_sent_on(envelope);
+        let other = envelope.is_question() || is_answer(envelope) || is_forwarded(envelope);
         assert!(other || id == 0 || id as u64 == record.serial, "{record:?} has the id {id}");
         record
     }
@@ -69,19 +69,19 @@ impl QuestionId {
 }
 
 /// Replaces the asker in a forwarded question, which no longer counts as a question.
-const NOBODY_ASKS: u64 = u64::MAX;
+const NO_ASKER: u64 = u64::MAX;
 
 /// Forwards a question to a peer, as an ordinary message with this length in bytes.
-pub(super) fn sent_on(question: &Envelope, to: Pid, record: Record, bytes: usize) -> Envelope {
-    let id = QuestionId { asker: NOBODY_ASKS, number: 0 };
+pub(super) fn forwarded(question: &Envelope, to: Pid, record: Record, bytes: usize) -> Envelope {
+    let id = QuestionId { asker: NO_ASKER, number: 0 };
     let mut envelope = question.clone();
     (envelope.to, envelope.msg) = (to.into(), id.write(record, bytes));
     envelope
 }
 
 /// Whether an envelope is a forwarded question.
-pub(super) fn is_sent_on(envelope: &Envelope) -> bool {
-    envelope.msg.len() >= QuestionId::LEN && QuestionId::of(envelope).asker == NOBODY_ASKS
+pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
+    envelope.msg.len() >= QuestionId::LEN && QuestionId::of(envelope).asker == NO_ASKER
 }
 
 /// Whether an envelope is an answer, sent or received.
@@ -91,7 +91,7 @@ pub(super) fn is_answer(envelope: &Envelope) -> bool {
 
 /// The delivery options of an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Mode {
     /// It waits for room, and any process of the peer may receive it.
     None,
     /// It returns instead of waiting.
@@ -100,10 +100,10 @@ pub(super) enum Wish {
     ForSession(Session),
 }
 
-impl Wish {
+impl Mode {
     pub(super) fn of(envelope: &Envelope) -> Self {
         match envelope.delivery {
-            delivery if delivery.waits_for_nobody() => Self::OrReturn,
+            delivery if delivery.never_waits() => Self::OrReturn,
             delivery if delivery.is_bound() => Self::ForSession(envelope.session),
             _ => Self::None,
         }
@@ -130,7 +130,7 @@ pub(super) fn draw(
     let servers = plan.servers;
     let other = (own.as_u32() - 1 + rng.u32(1..servers)) % servers + 1;
     let to = match rng.u32(..60) {
-        0 => Recipient::Peer(NOBODY),
+        0 => Recipient::Peer(UNLISTED),
         1..20 => Recipient::Broadcast,
         _ => Recipient::Peer(Pid::new(other)),
     };
@@ -154,7 +154,7 @@ pub(super) fn draw(
 
 /// Whether a message is not mixed with another one: all bytes after the record are equal.
 pub(super) fn is_whole(envelope: &Envelope) -> bool {
-    let is_other = envelope.is_question() || is_sent_on(envelope);
+    let is_other = envelope.is_question() || is_forwarded(envelope);
     let rest = &envelope.msg[Record::LEN..];
     is_other || rest.iter().all(|byte| *byte == rest[0])
 }
@@ -174,6 +174,6 @@ pub(super) fn is_for(envelope: &Envelope, peer: Pid) -> bool {
 }
 
 /// Whether the recipient of an envelope exists.
-pub(super) fn is_for_anybody(envelope: &Envelope) -> bool {
-    envelope.to != Recipient::Peer(NOBODY)
+pub(super) fn has_listed_recipient(envelope: &Envelope) -> bool {
+    envelope.to != Recipient::Peer(UNLISTED)
 }

@@ -30,11 +30,11 @@ fn refusals_before_and_after_a_pause_do_not_add_up() {
     super::play_all(SEEDS, |seed| {
         let mut world = World::undisturbed(seed);
         world.run_for(HEARTBEAT * 2);
-        world.bury(TWO, world.now + RECONNECT_GRACE / 2);
+        world.kill(TWO, world.now + RECONNECT_GRACE / 2);
         world.run_for(RECONNECT_GRACE / 4);
         world.processes[0].pause(world.now + HEARTBEAT * 3, world.now);
         world.run_for(HEARTBEAT * 3 - HEARTBEAT / 100);
-        world.bury(TWO, world.now + RECONNECT_GRACE * 9 / 10);
+        world.kill(TWO, world.now + RECONNECT_GRACE * 9 / 10);
         world.run_for(HEARTBEAT);
         assert_eq!(world.downs(), 0);
     });

@@ -30,7 +30,7 @@ pub(super) enum Fault {
     Stick,
     Kill,
     /// A new process takes over an address. The old one keeps running, but hears nothing.
-    Usurp,
+    TakeOver,
     /// The process does not run for a while.
     Pause,
     /// The application does not read for a while.
@@ -58,7 +58,7 @@ const FAULTS: [Fault; 16] = [
     Fault::Reset,
     Fault::Stick,
     Fault::Kill,
-    Fault::Usurp,
+    Fault::TakeOver,
     Fault::Pause,
     Fault::StopReading,
     Fault::DropInbox,
@@ -105,7 +105,7 @@ pub(super) struct Plan {
     /// How long faults happen.
     pub(super) chaos: Duration,
     /// The longest time from one fault to the next.
-    pub(super) lull: Duration,
+    pub(super) fault_interval: Duration,
     /// The faults that can happen. Each seed has only some of them, so that each also occurs
     /// without the others.
     pub(super) faults: Vec<Fault>,
@@ -120,7 +120,7 @@ pub(super) struct Plan {
     /// The longest transit time of a frame.
     pub(super) delay: Duration,
     /// The longest time for which an application ignores its channels.
-    pub(super) leisure: Duration,
+    pub(super) think_time: Duration,
     /// Whether all servers have the same window.
     pub(super) windows: Windows,
     /// The capacity of an outbox, in envelopes.
@@ -135,14 +135,14 @@ pub(super) struct Plan {
     pub(super) frames: FrameSizes,
     /// The largest message that any server accepts, in bytes.
     pub(super) largest: u32,
-    /// The capacity of each line in bytes per second, if it is limited.
+    /// The capacity of each link in bytes per second, if it is limited.
     pub(super) rate: Option<u64>,
     /// If set, half of the messages have this length in bytes, like the chunks of a file.
     pub(super) chunk: Option<usize>,
     /// Whether the applications open additional outboxes, each for one peer.
     pub(super) lanes: bool,
     /// Whether some envelopes are for one process only, or return instead of waiting.
-    pub(super) picky: bool,
+    pub(super) delivery_options: bool,
     /// Whether the applications ask each other questions.
     pub(super) questions: bool,
     /// The capacity of the channel between the threads of a server.
@@ -158,14 +158,14 @@ impl Plan {
         Self {
             servers: pick(rng, &[2, 2, 2, 3, 3, 4]),
             chaos: millis(rng, &[2_000, 8_000, 15_000]),
-            lull: millis(rng, &[300, 1_000, 4_000]),
+            fault_interval: millis(rng, &[300, 1_000, 4_000]),
             faults: FAULTS.into_iter().filter(|_| rng.u32(..3) == 0).collect(),
             clock: if rng.u32(..6) == 0 { WallClock::SetBack } else { WallClock::Steady },
             loss: pick(rng, &[0, 0, 2, 10, 30]),
             repeats: pick(rng, &[0, 0, 5, 20]),
             detours: pick(rng, &[0, 0, 5, 30]),
             delay: millis(rng, &[1, 10, 200]),
-            leisure: millis(rng, &[50, 200, 1_000]),
+            think_time: millis(rng, &[50, 200, 1_000]),
             windows: if rng.u32(..4) == 0 {
                 Windows::Various
             } else {
@@ -179,7 +179,7 @@ impl Plan {
             frames: FRAMES[rng.usize(..FRAMES.len())],
             largest: LARGEST,
             lanes: rng.bool(),
-            picky: rng.bool(),
+            delivery_options: rng.bool(),
             rate: [None, None, None, Some(100_000), Some(10_000)][rng.usize(..5)],
             // Another generator is used, so that the other parameters of each seed stay the same.
             questions: Rng::with_seed(!rng.get_seed()).u32(..3) == 0,
@@ -191,7 +191,7 @@ impl Plan {
 }
 
 impl Plan {
-    /// Replaces all faults with slow lines.
+    /// Replaces all faults with slow links.
     pub(super) fn slowed_down(self, rng: &mut Rng) -> Self {
         Self {
             faults: Vec::new(),
@@ -201,7 +201,7 @@ impl Plan {
             detours: 0,
             windows: Windows::Same(draw_window(rng)),
             idle_timeout: None,
-            picky: false,
+            delivery_options: false,
             rate: Some([3_000, 10_000, 100_000][rng.usize(..3)]),
             ..self
         }
@@ -214,13 +214,13 @@ impl Plan {
         Self {
             servers: 2,
             faults: vec![Fault::Reset, Fault::Stick],
-            lull: Duration::from_millis(300),
+            fault_interval: Duration::from_millis(300),
             windows: Windows::Same(60_000),
             frames: FRAMES[0],
             largest: BULK,
             outbox: 8,
             inbox: 1_000,
-            leisure: Duration::from_millis(50),
+            think_time: Duration::from_millis(50),
             lanes: true,
             chunk: None,
             rate: Some([100_000, 1_000_000][rng.usize(..2)]),
@@ -233,7 +233,7 @@ impl Plan {
     }
 
     /// Removes the faults of the servers. The network keeps its faults.
-    pub(super) fn at_peace(self) -> Self {
+    pub(super) fn without_server_faults(self) -> Self {
         Self { faults: Vec::new(), clock: WallClock::Steady, idle_timeout: None, ..self }
     }
 }
@@ -241,8 +241,8 @@ impl Plan {
 impl Plan {
     /// Two servers that send all the time, without faults.
     pub(super) fn undisturbed(self, rng: &mut Rng) -> Self {
-        let leisure = Duration::from_millis(50);
-        Self { servers: 2, leisure, rate: None, ..self.slowed_down(rng) }
+        let think_time = Duration::from_millis(50);
+        Self { servers: 2, think_time, rate: None, ..self.slowed_down(rng) }
     }
 }
 

@@ -20,17 +20,17 @@ use crate::id::{Incarnation, Pid};
 use crate::link::frame::{ClusterId, Header};
 use crate::link::{Limits, Presence};
 use crate::message::Envelope;
-use crate::server::assembly::{Parts, Plan as Blueprint, Ways, Workshop};
+use crate::server::assembly::{Parts, PeerFactory, Plan as ServerPlan, Transport};
 use crate::sim::audit::ProcessId;
 use crate::sim::message::{self, QuestionId, Record};
 use crate::sim::network::SimNetwork;
+use crate::sim::peer_state::PeerStates;
 use crate::sim::plan::{HEARTBEAT, LINGER, Plan, up_to};
 use crate::sim::process::application::Application;
 use crate::sim::process::feedback_wire::FeedbackWire;
-use crate::sim::process::membership::Amendment;
 pub(super) use crate::sim::process::membership::Change;
-use crate::sim::standing::Standings;
-use crate::sim::world::Surroundings;
+use crate::sim::process::membership::PendingChange;
+use crate::sim::world::Context;
 use crate::stats::Stats;
 use crate::threads::change::Change as ThreadChange;
 use crate::threads::counters::Counters;
@@ -61,11 +61,11 @@ pub(super) struct Process {
     input: Thread<Input, input::Wait>,
     feedback: FeedbackWire,
     pub(super) app: Application,
-    pub(super) ways: Vec<Way>,
+    pub(super) links: Vec<Connection>,
     arrivals: Arrivals,
     /// The senders of the frames that have arrived and are not read yet.
     unread: VecDeque<(Pid, ProcessId)>,
-    pub(super) standings: Standings,
+    pub(super) peer_states: PeerStates,
     pub(super) paused_until: Duration,
     pub(super) started: Duration,
     /// When the process must have ended, if this is limited.
@@ -74,9 +74,9 @@ pub(super) struct Process {
     lingered: Option<Duration>,
     ran_at: Duration,
     counters: Arc<Counters>,
-    workshop: Workshop,
+    factory: PeerFactory,
     changes: Sender<ThreadChange>,
-    amendment: Option<Amendment>,
+    pending_change: Option<PendingChange>,
 }
 
 /// The logic of a thread, and when its next turn is due.
@@ -95,7 +95,7 @@ impl<T, W> Thread<T, W> {
 }
 
 /// The connection to one peer.
-pub(super) struct Way {
+pub(super) struct Connection {
     pub(super) peer: Pid,
     departures: Departures,
     pub(super) connection: ConnectionId,
@@ -111,7 +111,7 @@ pub(super) struct Way {
     listed: Duration,
 }
 
-impl Way {
+impl Connection {
     /// Also returns the outlet of the server.
     fn new(
         peer: Pid,
@@ -121,9 +121,9 @@ impl Way {
     ) -> (Self, Box<dyn Outlet>) {
         let (outlet, departures) = MemoryOutlet::simulated(events.clone());
         let (stuck, unlisted, was_unlisted, listed) = (false, None, false, now);
-        let way =
+        let link =
             Self { peer, departures, connection, events, stuck, unlisted, was_unlisted, listed };
-        (way, Box::new(outlet))
+        (link, Box::new(outlet))
     }
 
     /// Returns another outlet, which replaces the last one.
@@ -146,14 +146,14 @@ impl Process {
         let peers: Vec<_> = (1..=plan.servers).map(Pid::new).filter(|peer| *peer != pid).collect();
         let (inlet, waker, arrivals) = MemoryInlet::new();
         let (notify, notified) = crossbeam_channel::bounded(1);
-        let way = |peer: &Pid| {
+        let link = |peer: &Pid| {
             let (owner, events) = Owner::new(notify.clone());
-            Way::new(*peer, network.add((pid, *peer), owner), events, now)
+            Connection::new(*peer, network.add((pid, *peer), owner), events, now)
         };
-        let (ways, outlets) = peers.iter().map(way).unzip();
+        let (links, outlets) = peers.iter().map(link).unzip();
         let (feedback, from_input) = crossbeam_channel::bounded(plan.feedback);
         let (to_output, feedback_end) = unbounded();
-        let blueprint = Blueprint {
+        let server_plan = ServerPlan {
             own: pid,
             peers: peers.clone(),
             cluster: ClusterId::new(None),
@@ -164,14 +164,14 @@ impl Process {
             idle_timeout: plan.idle_timeout,
             linger: LINGER,
         };
-        let access = Ways {
+        let access = Transport {
             outlets,
             inlet: Box::new(inlet),
             waker: Box::new(waker),
             notified,
             feedback: (feedback, feedback_end),
         };
-        let parts = blueprint.assemble(access, now);
+        let parts = server_plan.assemble(access, now);
         let Parts { mailbox, outboxes, output, input, stop, events, counters, .. } = parts;
         network.listen(pid, arrivals.clone(), now);
         let app = Application::new(mailbox, outboxes, parts.questions, stop, events, now);
@@ -186,22 +186,22 @@ impl Process {
                 from_input,
                 held: None,
                 to_output: Some(to_output),
-                speakers: BTreeMap::new(),
+                peer_processes: BTreeMap::new(),
             },
             app,
-            ways,
+            links,
             arrivals,
             unread: VecDeque::new(),
-            standings: Standings::new(&peers, plan.idle_timeout, now),
+            peer_states: PeerStates::new(&peers, plan.idle_timeout, now),
             paused_until: Duration::ZERO,
             started: now,
             end_by: None,
             lingered: None,
             ran_at: now,
             counters,
-            workshop: parts.workshop,
+            factory: parts.factory,
             changes: parts.changes,
-            amendment: None,
+            pending_change: None,
         }
     }
 
@@ -233,7 +233,7 @@ impl Process {
     }
 
     pub(super) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {
-        self.ways.iter().map(|way| way.peer)
+        self.links.iter().map(|link| link.peer)
     }
 
     /// Records that a frame has reached the process.
@@ -244,7 +244,7 @@ impl Process {
     }
 
     /// Runs the threads that are due, and decides when the others wake.
-    pub(super) fn run(&mut self, world: &mut Surroundings<'_>) {
+    pub(super) fn run(&mut self, world: &mut Context<'_>) {
         if self.input.due <= world.now && self.input.logic.is_some() {
             self.run_input(world);
         }
@@ -258,7 +258,7 @@ impl Process {
     }
 
     /// Wakes a waiting thread soon after the event that it waits for.
-    fn wake_threads(&mut self, world: &mut Surroundings<'_>) {
+    fn wake_threads(&mut self, world: &mut Context<'_>) {
         let soon = world.now + up_to(world.rng, WAKES_WITHIN);
         if let (Some(input), Some(wait)) = (&self.input.logic, self.input.wait) {
             let ready = if wait.room { input.has_room() } else { self.arrivals.is_ready() };
@@ -274,21 +274,25 @@ impl Process {
         }
     }
 
-    fn run_input(&mut self, world: &mut Surroundings<'_>) {
+    fn run_input(&mut self, world: &mut Context<'_>) {
         let now = world.now;
         let Some(input) = &mut self.input.logic else { return };
         self.input.wait = None;
         self.arrivals.take_wake_up();
-        self.standings.wake(now);
+        self.peer_states.wake(now);
         let (before, entered) = (self.arrivals.len(), self.app.entered());
         let was_open = input.is_inbox_open();
         let next = input.turn(now).unwrap();
         for link in input.links() {
-            let speaker = link.speaker().map(Incarnation::to_wire);
-            self.standings.note_speaker(link.ends().peer, speaker, link.presence() == Presence::Up);
+            let peer_process = link.peer_process().map(Incarnation::to_wire);
+            self.peer_states.note_process(
+                link.ends().peer,
+                peer_process,
+                link.presence() == Presence::Up,
+            );
         }
         for (peer, process) in self.unread.drain(..before - self.arrivals.len()) {
-            self.standings.note_frame(peer, process);
+            self.peer_states.note_frame(peer, process);
         }
         let ended = was_open && !input.is_inbox_open();
         match next {
@@ -302,20 +306,20 @@ impl Process {
                 self.input.due = NEVER;
             }
         }
-        self.note_whole();
+        self.note_input_change();
         self.read_events(world);
-        self.hear_answers(world);
-        self.standings.check_silence(self.id);
+        self.check_answers(world);
+        self.peer_states.check_silence(self.id);
         if ended && self.app.inbox.is_some() && self.app.stop.is_some() {
             assert!(!self.app.has_outbox(), "{}: the inbox ends before the outboxes", self.id);
-            self.standings.check_end_of_inbox(self.id);
+            self.peer_states.check_end_of_inbox(self.id);
         }
         if self.app.entered() > entered || self.app.has_outbox() {
-            self.standings.note_activity();
+            self.peer_states.note_activity();
         }
     }
 
-    fn run_output(&mut self, world: &mut Surroundings<'_>) {
+    fn run_output(&mut self, world: &mut Context<'_>) {
         let now = world.now;
         self.output.wait = None;
         let away = now - std::mem::replace(&mut self.ran_at, now);
@@ -328,19 +332,19 @@ impl Process {
             output::Next::Wait(wait) => {
                 self.output.due = wait.until.max(now);
                 self.output.wait = Some(wait);
-                self.check_patience(world);
+                self.check_blocking(world);
             }
             output::Next::End => return self.end(world),
         }
         let acknowledged = self.output.logic.as_mut().map(Output::take_acknowledged);
-        self.take_stock(acknowledged.unwrap_or_default(), world);
+        self.check_output(acknowledged.unwrap_or_default(), world);
     }
 
     /// Checks the effects of a turn of the output thread.
-    fn take_stock(&mut self, acknowledged: Vec<(Pid, Envelope)>, world: &mut Surroundings<'_>) {
+    fn check_output(&mut self, acknowledged: Vec<(Pid, Envelope)>, world: &mut Context<'_>) {
         for (peer, envelope) in acknowledged {
             world.network.traffic.acknowledged_bytes += envelope.msg.len() as u64;
-            let by = self.feedback.speakers.get(&peer).copied().flatten();
+            let by = self.feedback.peer_processes.get(&peer).copied().flatten();
             world.audit.acknowledge(peer, Record::of(&envelope), by);
             if message::is_answer(&envelope) {
                 world.audit.questions.acknowledge(QuestionId::of(&envelope), by);
@@ -348,23 +352,23 @@ impl Process {
         }
         self.depart(world);
         self.read_events(world);
-        self.hear_answers(world);
-        self.note_half(world);
+        self.check_answers(world);
+        self.note_output_change(world);
         self.check_accounts(world);
     }
 
     /// Passes the frames that were sent to the network.
-    fn depart(&mut self, world: &mut Surroundings<'_>) {
-        for way in &mut self.ways {
-            for (count, sent) in way.departures.try_iter().enumerate() {
-                assert!(count < 1_000, "{} to {}: sends endlessly", self.id, way.peer);
+    fn depart(&mut self, world: &mut Context<'_>) {
+        for link in &mut self.links {
+            for (count, sent) in link.departures.try_iter().enumerate() {
+                assert!(count < 1_000, "{} to {}: sends endlessly", self.id, link.peer);
                 match sent {
                     Sent::Connect => {
-                        way.stuck = false;
-                        world.network.connect(way.connection, world.now);
+                        link.stuck = false;
+                        world.network.connect(link.connection, world.now);
                     }
-                    Sent::Frame(_) if way.stuck => {}
-                    Sent::Frame(frame) => world.network.send(way.connection, &frame, world.now),
+                    Sent::Frame(_) if link.stuck => {}
+                    Sent::Frame(frame) => world.network.send(link.connection, &frame, world.now),
                 }
             }
         }
@@ -375,7 +379,7 @@ impl Process {
     }
 
     /// Wakes both threads, since one of them may wait for a channel that was dropped.
-    fn notice_end(&mut self) {
+    fn wake_both(&mut self) {
         self.input.due = self.input.due.min(self.started);
         self.output.due = self.output.due.min(self.started);
     }

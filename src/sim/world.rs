@@ -1,6 +1,6 @@
 //! The servers, the network between them, and the faults of both.
 
-mod acts;
+mod phases;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,11 +36,11 @@ pub(super) struct World {
     /// The smallest and the largest incarnation so far.
     ids: (ProcessId, ProcessId),
     pub(super) next_fault: Duration,
-    mood: Mood,
+    phase: Phase,
 }
 
 /// The parts of the world that a process uses.
-pub(super) struct Surroundings<'a> {
+pub(super) struct Context<'a> {
     pub(super) now: Duration,
     pub(super) rng: &'a mut Rng,
     pub(super) network: &'a mut SimNetwork,
@@ -49,7 +49,7 @@ pub(super) struct Surroundings<'a> {
 
 /// What the applications do, and whether faults happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mood {
+enum Phase {
     Chaos,
     /// There are no more faults, and the applications only read.
     Calm,
@@ -76,9 +76,9 @@ impl World {
         Self::with_plan(plan, rng)
     }
 
-    pub(super) fn at_peace(seed: u64) -> Self {
+    pub(super) fn without_server_faults(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng).at_peace();
+        let plan = Plan::draw(&mut rng).without_server_faults();
         Self::with_plan(plan, rng)
     }
 
@@ -107,12 +107,12 @@ impl World {
             started: BTreeSet::new(),
             ids: (1_000, 1_000),
             next_fault: Duration::ZERO,
-            mood: Mood::Chaos,
+            phase: Phase::Chaos,
         }
     }
 
     /// Whether all servers run, and none is leaving.
-    fn all_well(&self) -> bool {
+    fn all_healthy(&self) -> bool {
         self.processes.len() == self.plan.servers as usize
             && self.processes.iter().all(Process::is_open)
     }
@@ -152,12 +152,12 @@ impl World {
             self.processes[at].note_arrival(&header);
         }
         if self.now >= self.next_fault {
-            self.strike();
+            self.inject_fault();
         }
         for at in 0..self.processes.len() {
             self.run_process(at);
         }
-        self.bury_ended();
+        self.remove_ended();
     }
 
     /// Returns the index of the newest process of a server, which has its address.
@@ -165,12 +165,12 @@ impl World {
         self.processes.iter().rposition(|process| process.pid == pid)
     }
 
-    fn bury_ended(&mut self) {
+    fn remove_ended(&mut self) {
         for pid in (1..=self.plan.servers).map(Pid::new) {
             let newest = self.newest(pid).map(|at| &self.processes[at]);
             if newest.is_some_and(Process::has_ended) {
                 let late = up_to(&mut self.rng, LONGEST);
-                self.bury(pid, self.now + late);
+                self.kill(pid, self.now + late);
             }
         }
         self.remove(Process::has_ended);
@@ -178,20 +178,20 @@ impl World {
 
     /// Removes processes and closes their connections. The frames that they sent still arrive.
     fn remove(&mut self, is_gone: impl Fn(&Process) -> bool) {
-        for way in self.processes.iter().filter(|it| is_gone(it)).flat_map(|it| &it.ways) {
-            self.network.network.remove(way.connection);
+        for link in self.processes.iter().filter(|it| is_gone(it)).flat_map(|it| &it.links) {
+            self.network.network.remove(link.connection);
         }
         self.processes.retain(|process| !is_gone(process));
     }
 
     /// Ends all processes of a server. The server starts again later, unless all is calm.
-    pub(super) fn bury(&mut self, pid: Pid, start: Duration) {
+    pub(super) fn kill(&mut self, pid: Pid, start: Duration) {
         for process in self.processes.iter_mut().filter(|process| process.pid == pid) {
-            process.bury(&mut self.audit);
+            process.kill(&mut self.audit);
         }
         self.remove(|process| process.pid == pid);
         self.network.stop_listening(pid, self.now);
-        if self.mood == Mood::Chaos {
+        if self.phase == Phase::Chaos {
             self.starts.push((pid, start));
         }
     }
@@ -201,17 +201,17 @@ impl World {
         if process.is_paused(self.now) {
             return;
         }
-        let mut surroundings = Surroundings {
+        let mut context = Context {
             now: self.now,
             rng: &mut self.rng,
             network: &mut self.network,
             audit: &mut self.audit,
         };
         if process.next_look() <= self.now {
-            process.use_channels(&self.plan, self.mood == Mood::Calm, &mut surroundings);
+            process.use_channels(&self.plan, self.phase == Phase::Calm, &mut context);
         }
-        process.relist(self.mood == Mood::Calm, self.now);
-        process.run(&mut surroundings);
+        process.relist(self.phase == Phase::Calm, self.now);
+        process.run(&mut context);
     }
 
     fn start_due(&mut self) {
@@ -232,7 +232,7 @@ impl World {
         let network = &mut self.network;
         let mut process = Process::start(pid, id, limits, &self.plan, network, self.now);
         process.has_predecessor = !self.started.insert(pid);
-        if self.mood == Mood::Calm {
+        if self.phase == Phase::Calm {
             process.app.calm_down(self.now);
         }
         self.processes.push(process);
@@ -252,7 +252,7 @@ impl World {
     }
 
     /// Removes all processes of each server except the newest.
-    fn remove_usurped(&mut self) {
+    fn remove_replaced(&mut self) {
         let newest: Vec<_> =
             (1..=self.plan.servers).filter_map(|pid| self.newest(Pid::new(pid))).collect();
         let newest: Vec<_> = newest.into_iter().map(|at| self.processes[at].id).collect();
@@ -283,7 +283,7 @@ impl World {
 
     fn is_quiet(&self) -> bool {
         let listening = |(from, to): (&Process, &Process)| {
-            !from.is_open() || !to.is_open() || to.standings.up(from.pid) == Some(from.id)
+            !from.is_open() || !to.is_open() || to.peer_states.up(from.pid) == Some(from.id)
         };
         self.starts.is_empty()
             && self.unsent() == 0
@@ -297,8 +297,12 @@ impl World {
         for from in &*processes {
             for to in processes.iter().filter(|to| to.pid != from.pid) {
                 let staying = from.is_open() && to.is_open();
-                let speaker = to.standings.up(from.pid);
-                assert!(!staying || speaker == Some(from.id), "{} hears {speaker:?}", to.id);
+                let peer_process = to.peer_states.up(from.pid);
+                assert!(
+                    !staying || peer_process == Some(from.id),
+                    "{} hears {peer_process:?}",
+                    to.id
+                );
                 if to.is_inbox_open() {
                     audit.check_quiet(from.id, to.pid, to.id);
                 }
@@ -309,7 +313,7 @@ impl World {
     fn describe(&self) -> String {
         let describe = |from: &Process| {
             let peers = from.peers().map(|peer| {
-                let (pending, up) = (self.audit.pending(from.id, peer), from.standings.up(peer));
+                let (pending, up) = (self.audit.pending(from.id, peer), from.peer_states.up(peer));
                 format!("[{peer}: {pending} pending, hears {up:?}]")
             });
             format!("{} {}\n", from.describe(), peers.collect::<String>())

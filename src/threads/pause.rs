@@ -24,7 +24,7 @@ pub(crate) struct PauseDetector {
 }
 
 /// Only longer delays count as lost time. A thread on a busy machine gets a processor sooner than
-/// this. A process that has used up its processor quota waits longer: Linux renews the quota ten
+/// this. A process that has used up its CPU quota waits longer: Linux renews the quota ten
 /// times per second.
 const NOTICEABLE: Duration = Duration::from_millis(50);
 

@@ -31,7 +31,7 @@ pub(crate) struct Peers<P: Peer> {
     /// When each peer is due. These times are in one place, since each turn looks at all of them.
     due: Vec<Duration>,
     /// The index of each peer, sorted by pid.
-    places: Vec<(Pid, usize)>,
+    indices: Vec<(Pid, usize)>,
     /// The links of removed peers.
     former: BTreeMap<Pid, P::Link>,
 }
@@ -39,27 +39,27 @@ pub(crate) struct Peers<P: Peer> {
 impl<P: Peer> Peers<P> {
     pub(crate) fn new(peers: Vec<P>) -> Self {
         let due = vec![Duration::ZERO; peers.len()];
-        let mut peers = Self { peers, due, places: Vec::new(), former: BTreeMap::new() };
-        peers.find_places();
+        let mut peers = Self { peers, due, indices: Vec::new(), former: BTreeMap::new() };
+        peers.index_peers();
         peers
     }
 
-    fn find_places(&mut self) {
-        let place = |(at, peer): (usize, &P)| (peer.pid(), at);
-        self.places = self.peers.iter().enumerate().map(place).collect();
-        self.places.sort_unstable();
+    fn index_peers(&mut self) {
+        let position = |(at, peer): (usize, &P)| (peer.pid(), at);
+        self.indices = self.peers.iter().enumerate().map(position).collect();
+        self.indices.sort_unstable();
     }
 
     /// Returns the index of a peer. This happens for each envelope. With a few peers, a binary
     /// search is faster than a hash.
     #[inline]
-    pub(crate) fn place(&self, pid: Pid) -> Option<usize> {
-        let found = self.places.binary_search_by_key(&pid, |(pid, _)| *pid).ok()?;
-        Some(self.places[found].1)
+    pub(crate) fn position(&self, pid: Pid) -> Option<usize> {
+        let found = self.indices.binary_search_by_key(&pid, |(pid, _)| *pid).ok()?;
+        Some(self.indices[found].1)
     }
 
     pub(crate) fn get_mut(&mut self, pid: Pid) -> Option<&mut P> {
-        let at = self.place(pid)?;
+        let at = self.position(pid)?;
         Some(&mut self[at])
     }
 
@@ -81,17 +81,17 @@ impl<P: Peer> Peers<P> {
         let at = self.peers.len();
         self.peers.push(peer);
         self.due.push(Duration::ZERO);
-        self.find_places();
+        self.index_peers();
         &mut self.peers[at]
     }
 
     /// Removes a peer. `retire` returns its link, which is kept.
     pub(crate) fn remove(&mut self, pid: Pid, retire: impl FnOnce(P) -> P::Link) {
-        let Some(at) = self.place(pid) else { return };
+        let Some(at) = self.position(pid) else { return };
         self.due.remove(at);
         let link = retire(self.peers.remove(at));
         self.former.insert(pid, link);
-        self.find_places();
+        self.index_peers();
     }
 
     /// Returns whether a server was a peer and has been removed.

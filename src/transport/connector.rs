@@ -16,7 +16,7 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 /// The longest time between two attempts.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
-/// How often the patience with a silent connection doubles at most. A connection that is broken for
+/// How often the timeout of a silent connection doubles at most. A connection that is broken for
 /// good must not stay long.
 const DOUBLINGS: u32 = 2;
 
@@ -32,15 +32,15 @@ pub(crate) struct Connector {
     outlet: Box<dyn Outlet>,
     state: State,
     /// How long the peer may confirm nothing before its connection is replaced.
-    patience: Duration,
+    silence_timeout: Duration,
     /// How long it took to make the connection. The peer may need as long for its own one, and can
     /// confirm nothing before.
     setup_time: Duration,
     reconnect_grace: Duration,
     /// How many attempts and connections in a row did not reach the peer.
     failures: u32,
-    /// How many connections in a row the peer has not confirmed at all. Each doubles the patience:
-    /// the line may just be slow, and then a new connection only sends the same frames again.
+    /// How many connections in a row the peer has not confirmed at all. Each doubles the timeout:
+    /// the link may just be slow, and then a new connection only sends the same frames again.
     silent: u32,
     /// Since when the peer has refused connections, after its side closed one that worked.
     refuses_since: Option<Duration>,
@@ -67,9 +67,9 @@ impl Connector {
     /// Connects as soon as it is [polled](Self::poll). The seed spreads the attempts of servers that
     /// fail at the same time.
     pub(crate) fn new(outlet: Box<dyn Outlet>, limits: &Limits, seed: u64, now: Duration) -> Self {
-        let patience = (limits.heartbeat * 3).max(limits.peer_timeout * 3 / 5);
+        let silence_timeout = (limits.heartbeat * 3).max(limits.peer_timeout * 3 / 5);
         Self {
-            patience: patience.max(outlet.repair_time()),
+            silence_timeout: silence_timeout.max(outlet.repair_time()),
             outlet,
             state: State::Waiting { tried: now, until: now },
             setup_time: Duration::ZERO,
@@ -86,26 +86,32 @@ impl Connector {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Does what is due. Returns the next change of the connection, if there is one. `evidence` is the last sign
+    /// Does what is due. Returns the next change of the connection, if there is one. `confirmed_at` is the last sign
     /// that a connection works: the peer heard this server, or began to be heard.
-    pub(crate) fn poll(&mut self, evidence: Duration, now: Duration) -> Option<ConnectionEvent> {
+    pub(crate) fn poll(
+        &mut self,
+        confirmed_at: Duration,
+        now: Duration,
+    ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(now),
             // A peer that has just connected to this server can be reached, too. The last attempt may
             // still wait for DNS.
-            State::Waiting { tried: since, .. } | State::Trying { since } if evidence > since => {
+            State::Waiting { tried: since, .. } | State::Trying { since }
+                if confirmed_at > since =>
+            {
                 self.connect(now);
             }
             State::Waiting { .. } => return None,
             State::Trying { .. } => {}
             State::Connected { since } => {
-                if evidence > since {
+                if confirmed_at > since {
                     (self.failures, self.silent) = (0, 0);
                 }
-                if now >= self.silent_at(since, evidence) {
-                    if evidence <= since {
+                if now >= self.silent_at(since, confirmed_at) {
+                    if confirmed_at <= since {
                         self.silent += 1;
-                        self.outlet.handle_dead_end();
+                        self.outlet.skip_address();
                     }
                     return Some(self.fail(ConnectionFailure::Silent, since, now));
                 }
@@ -115,7 +121,7 @@ impl Connector {
         match (event, self.state) {
             (ConnectionEvent::Made, state) => {
                 if let State::Trying { since } = state {
-                    let longest = self.patience * (1 << DOUBLINGS);
+                    let longest = self.silence_timeout * (1 << DOUBLINGS);
                     self.setup_time = now.saturating_sub(since).min(longest);
                 }
                 self.refuses_since = None;
@@ -124,17 +130,17 @@ impl Connector {
             (ConnectionEvent::Failed(cause), State::Trying { since }) => {
                 return Some(self.fail(cause, since, now));
             }
-            (ConnectionEvent::Lost, State::Connected { since }) if evidence > since => {
+            (ConnectionEvent::Lost, State::Connected { since }) if confirmed_at > since => {
                 self.refuses_since = Some(now);
                 self.state = State::Waiting { tried: now, until: now };
             }
             // Other programs accept connections and close them, too.
             (ConnectionEvent::Lost, State::Connected { since }) => {
-                self.outlet.handle_dead_end();
+                self.outlet.skip_address();
                 return Some(self.fail(ConnectionFailure::Handshake, since, now));
             }
             // This is a late event of the last connection. There may be another one.
-            _ => return self.poll(evidence, now),
+            _ => return self.poll(confirmed_at, now),
         }
         Some(event)
     }
@@ -173,9 +179,10 @@ impl Connector {
         doubled.min(LONGEST_WAIT) * (8 + (self.random >> 61) as u32) / 16
     }
 
-    /// Returns when to replace a connection if `evidence` remains the last sign that it works.
-    fn silent_at(&self, since: Duration, evidence: Duration) -> Duration {
-        evidence.max(since + self.setup_time) + self.patience * (1 << self.silent.min(DOUBLINGS))
+    /// Returns when to replace a connection if `confirmed_at` remains the last sign that it works.
+    fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
+        confirmed_at.max(since + self.setup_time)
+            + self.silence_timeout * (1 << self.silent.min(DOUBLINGS))
     }
 
     /// Returns how long the peer has refused connections since it closed a working one.
@@ -184,11 +191,11 @@ impl Connector {
     }
 
     /// Returns when to [poll](Self::poll) again if nothing happens before.
-    pub(crate) fn poll_timeout(&self, evidence: Duration) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self, confirmed_at: Duration) -> Option<Duration> {
         let due = match self.state {
             State::Waiting { until, .. } => Some(until),
             State::Trying { .. } => None,
-            State::Connected { since } => Some(self.silent_at(since, evidence)),
+            State::Connected { since } => Some(self.silent_at(since, confirmed_at)),
         };
         [due, self.outlet.poll_timeout()].into_iter().flatten().min()
     }

@@ -14,7 +14,7 @@ use crossbeam_channel::{Receiver, Select, Sender, TrySendError, bounded, unbound
 
 use crate::link::frame::Frame;
 use crate::link::wire;
-use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Rejected, Speaker, Waker};
+use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Rejected, Waker};
 
 /// What a server passes to the network for one peer.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ impl MemoryOutlet {
         let (owner, events) = Owner::new(notify);
         let send = move |sent| {
             if matches!(sent, Sent::Connect) {
-                owner.tell(ConnectionEvent::Made);
+                owner.report(ConnectionEvent::Made);
             }
             sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
         };
@@ -84,7 +84,7 @@ impl Owner {
     }
 
     /// Reports an event of the connection. The server may have ended.
-    pub(crate) fn tell(&self, event: ConnectionEvent) {
+    pub(crate) fn report(&self, event: ConnectionEvent) {
         let _ = self.events.send(event);
         let _ = self.notify.try_send(());
     }
@@ -155,7 +155,7 @@ impl MemoryInlet {
 impl Arrivals {
     /// Delivers a frame. The frame is lost if the server has ended.
     pub(crate) fn put(&self, frame: Frame) {
-        let _ = self.frames.send(Received { frame: Ok(frame), speaker: Speaker::Unproven });
+        let _ = self.frames.send(Received { frame: Ok(frame), authenticated: None });
     }
 
     /// Returns the number of unread frames.

@@ -49,16 +49,16 @@ const KEEPALIVE_PROBES: i32 = 3;
 /// How many peers share one context of libzmq. A context has room for 1,023 sockets, and the crate
 /// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
 /// replaced.
-const PEERS_IN_ONE: usize = 256;
+const PEERS_PER_CONTEXT: usize = 256;
 
 /// The libzmq contexts of one server: as many as its peers need.
 #[derive(Clone)]
-pub(crate) struct Contexts(Arc<Mutex<Vec<Home>>>);
+pub(crate) struct Contexts(Arc<Mutex<Vec<ContextSlot>>>);
 
 /// The context for the sockets of one peer, or for those of the inlet. The clones of `count` show
 /// how many use it.
 #[derive(Clone)]
-pub(crate) struct Home {
+pub(crate) struct ContextSlot {
     context: zmq::Context,
     count: Arc<()>,
 }
@@ -70,19 +70,19 @@ impl Contexts {
     }
 
     /// Returns a context with room for the sockets of another peer.
-    pub(crate) fn home(&self) -> Home {
-        let mut homes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_room = |home: &&Home| Arc::strong_count(&home.count) <= PEERS_IN_ONE;
-        if let Some(home) = homes.iter().find(has_room) {
-            return home.clone();
+    pub(crate) fn slot(&self) -> ContextSlot {
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_room = |slot: &&ContextSlot| Arc::strong_count(&slot.count) <= PEERS_PER_CONTEXT;
+        if let Some(slot) = slots.iter().find(has_room) {
+            return slot.clone();
         }
-        let home = Home { context: zmq::Context::new(), count: Arc::default() };
-        homes.push(home.clone());
-        home
+        let slot = ContextSlot { context: zmq::Context::new(), count: Arc::default() };
+        slots.push(slot.clone());
+        slot
     }
 }
 
-impl Home {
+impl ContextSlot {
     fn socket(&self, kind: zmq::SocketType) -> io::Result<zmq::Socket> {
         Ok(self.context.socket(kind)?)
     }
@@ -91,7 +91,7 @@ impl Home {
 /// Listens on `endpoint` for frames whose bodies have up to `max_body` bytes. If there are `keys`, the
 /// inlet accepts only connections with one of them.
 pub(crate) fn listen(
-    home: Home,
+    slot: ContextSlot,
     endpoint: &str,
     max_body: usize,
     keys: Option<&Arc<Keyring>>,
@@ -99,11 +99,11 @@ pub(crate) fn listen(
     match keys {
         #[cfg(feature = "tls")]
         Some(keys) => {
-            let (inlet, waker) = stream::TlsInlet::bind(home, endpoint, max_body, keys)?;
+            let (inlet, waker) = stream::TlsInlet::bind(slot, endpoint, max_body, keys)?;
             Ok((Box::new(inlet), waker))
         }
         _ => {
-            let (inlet, waker) = ZmqInlet::bind(home, endpoint, max_body)?;
+            let (inlet, waker) = ZmqInlet::bind(slot, endpoint, max_body)?;
             Ok((Box::new(inlet), waker))
         }
     }

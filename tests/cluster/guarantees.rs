@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_cluster::{Envelope, Event, Idle, Mailbox, Pid, Reason, Recipient};
 
 use crate::support::{
-    Cluster, Line, ONE, THREE, TWO, await_connection, await_event, await_returned, config, join,
+    Cluster, ONE, Proxy, THREE, TWO, await_connection, await_event, await_returned, config, join,
     receive, shut_down, start, until_end,
 };
 
@@ -73,8 +73,8 @@ fn broken_connections_neither_lose_nor_repeat_messages() {
     const MESSAGES: i64 = 50;
     let cluster = Cluster::over_tcp(2);
     let url = |pid| cluster.config.url(pid).unwrap().to_owned();
-    let line = Line::to(&url(TWO));
-    let (one, server_one) = start(&config([url(ONE), line.url.clone()]), ONE, |builder| builder);
+    let proxy = Proxy::to(&url(TWO));
+    let (one, server_one) = start(&config([url(ONE), proxy.url.clone()]), ONE, |builder| builder);
     let (two, server_two) = cluster.start(TWO);
     for cut in 0..CUTS {
         let ids = cut * MESSAGES..(cut + 1) * MESSAGES;
@@ -85,7 +85,7 @@ fn broken_connections_neither_lose_nor_repeat_messages() {
             assert_eq!(receive(&two).msg_id, id);
             // The other messages are still in flight.
             if id == cut * MESSAGES {
-                assert!(line.cut());
+                assert!(proxy.cut());
             }
         }
     }

@@ -8,7 +8,7 @@ use raft_cluster::{
 };
 
 use crate::support::{
-    self, BOUND, Cluster, Line, ONE, THREE, TWO, await_connection, await_event, await_rejection,
+    self, BOUND, Cluster, ONE, Proxy, THREE, TWO, await_connection, await_event, await_rejection,
     await_stats, config, join, receive,
 };
 
@@ -35,10 +35,10 @@ fn start(config: &Config, pid: Pid, key: &SecretKey) -> (Mailbox, Server) {
 }
 
 /// Returns a proxy before server 2, and the configuration in which server 1 uses it.
-fn behind_proxy(plain: &Config) -> (Line, Config) {
-    let line = Line::to(plain.url(TWO).unwrap());
-    let config = config([plain.url(ONE).unwrap().to_owned(), line.url.clone()]);
-    (line, config)
+fn behind_proxy(plain: &Config) -> (Proxy, Config) {
+    let proxy = Proxy::to(plain.url(TWO).unwrap());
+    let config = config([plain.url(ONE).unwrap().to_owned(), proxy.url.clone()]);
+    (proxy, config)
 }
 
 fn assert_delivers(from: &Mailbox, to: &Mailbox) {
@@ -99,29 +99,29 @@ fn messages_of_all_sizes_arrive() {
 #[test]
 fn a_capture_shows_messages_only_without_keys() {
     let plain = Cluster::over_tcp(2).config;
-    let (line, proxied) = behind_proxy(&plain);
+    let (proxy, proxied) = behind_proxy(&plain);
     let [two, one] = [(&plain, TWO), (&proxied, ONE)]
         .map(|(config, pid)| support::start(config, pid, |builder| builder));
     assert_delivers(&one.0, &two.0);
-    assert!(line.has_carried(CONFIDENTIAL) && line.has_carried("rcl\x03"));
+    assert!(proxy.has_carried(CONFIDENTIAL) && proxy.has_carried("rcl\x03"));
 
     let (plain, [a, b]) = (Cluster::over_tcp(2).config, &keys());
-    let (line, proxied) = behind_proxy(&plain);
+    let (proxy, proxied) = behind_proxy(&plain);
     let two = start(&with_keys(&plain, &[(ONE, a), (TWO, b)]), TWO, b);
     let one = start(&with_keys(&proxied, &[(ONE, a), (TWO, b)]), ONE, a);
     assert_delivers(&one.0, &two.0);
-    assert!(!line.has_carried(CONFIDENTIAL) && !line.has_carried("rcl\x03"));
+    assert!(!proxy.has_carried(CONFIDENTIAL) && !proxy.has_carried("rcl\x03"));
 }
 
 #[test]
 fn broken_connections_lose_no_messages() {
     let (plain, [a, b]) = (Cluster::over_tcp(2).config, &keys());
-    let (line, proxied) = behind_proxy(&plain);
+    let (proxy, proxied) = behind_proxy(&plain);
     let (two, _server_two) = start(&with_keys(&plain, &[(ONE, a), (TWO, b)]), TWO, b);
     let (one, server_one) = start(&with_keys(&proxied, &[(ONE, a), (TWO, b)]), ONE, a);
     under_load([&one, &two], || {
         for _ in 0..5 {
-            line.cut();
+            proxy.cut();
             await_progress(&server_one);
         }
     });

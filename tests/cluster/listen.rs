@@ -3,7 +3,7 @@
 
 use raft_cluster::{Config, ConfigBuilder, Envelope, ReconfigureError, Server, ServerEntry};
 
-use crate::support::{Line, ONE, TWO, free_url, receive, start};
+use crate::support::{ONE, Proxy, TWO, free_url, receive, start};
 
 /// Returns a configuration of servers 1 and 2 with these urls and these addresses to listen on.
 fn config(urls: [&str; 2], listen: [&str; 2]) -> Config {
@@ -15,7 +15,7 @@ fn config(urls: [&str; 2], listen: [&str; 2]) -> Config {
 #[test]
 fn servers_behind_a_router_use_the_same_configuration() {
     let listen = [free_url(), free_url()];
-    let routers = listen.each_ref().map(|address| Line::to(address));
+    let routers = listen.each_ref().map(|address| Proxy::to(address));
     let urls = routers.each_ref().map(|router| router.url.as_str());
     let config = config(urls, listen.each_ref().map(String::as_str));
     let [(one, server_one), (two, _server_two)] =
@@ -29,7 +29,7 @@ fn servers_behind_a_router_use_the_same_configuration() {
 #[test]
 fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
     let listen = [free_url(), free_url()];
-    let [before, after] = [Line::to(&listen[0]), Line::to(&listen[0])];
+    let [before, after] = [Proxy::to(&listen[0]), Proxy::to(&listen[0])];
     let addresses = listen.each_ref().map(String::as_str);
     let [old, new] = [&before, &after].map(|router| config([&router.url, &listen[1]], addresses));
     let (one, server_one) = start(&old, ONE, |builder| builder);

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, unused_imports, reason = "each test program uses its own part of this")]
 
-mod line;
+mod proxy;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
 
-pub use line::Line;
+pub use proxy::Proxy;
 
 pub const ONE: Pid = Pid::new(1);
 pub const TWO: Pid = Pid::new(2);

@@ -37,9 +37,9 @@ impl Presence {
 
 /// A change of [`Presence`], or related news about the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Sighting {
+pub(crate) enum PeerEvent {
     Up,
-    Down(Loss),
+    Down(DownCause),
     Restarted,
     Left,
     /// The peer was not heard within the first peer timeout.
@@ -50,14 +50,14 @@ pub(crate) enum Sighting {
 
 /// Why a peer counts as down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Loss {
+pub(crate) enum DownCause {
     /// It was silent for the peer timeout.
     Silent,
     /// It closed the connection and refuses new ones.
     Refusing,
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for DownCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Silent => "it was silent for the peer timeout",
@@ -79,10 +79,10 @@ impl Incoming {
     pub(super) fn come_up(&mut self, now: Duration) {
         self.presence = Presence::Up;
         self.announced = false;
-        self.sightings.push_back(Sighting::Up);
+        self.events.push_back(PeerEvent::Up);
         self.hears_at = now;
         self.one_way = false;
-        self.tell(AckTiming::Immediate);
+        self.schedule_status(AckTiming::Immediate);
     }
 
     /// Records when the peer last heard this server.
@@ -93,7 +93,7 @@ impl Incoming {
         let up = self.presence == Presence::Up;
         if up && self.one_way && now < self.hears_at + self.limits.peer_timeout {
             self.one_way = false;
-            self.sightings.push_back(Sighting::Up);
+            self.events.push_back(PeerEvent::Up);
         }
     }
 
@@ -105,18 +105,18 @@ impl Incoming {
 
     pub(crate) fn handle_timeout(&mut self, now: Duration) {
         if self.down_at().is_some_and(|due| now >= due) {
-            self.go_down(Loss::Silent);
+            self.go_down(DownCause::Silent);
         }
         if self.absent_at().is_some_and(|due| now >= due) {
             self.absent = true;
-            self.sightings.push_back(Sighting::Absent);
+            self.events.push_back(PeerEvent::Absent);
         }
         if self.one_way_at().is_some_and(|due| now >= due) {
             self.one_way = true;
-            self.sightings.push_back(Sighting::OneWay);
+            self.events.push_back(PeerEvent::OneWay);
         }
         if self.acknowledge_at.is_some_and(|due| now >= due) {
-            self.tell(AckTiming::Immediate);
+            self.schedule_status(AckTiming::Immediate);
         }
     }
 
@@ -128,24 +128,24 @@ impl Incoming {
         let silence = now.saturating_sub(self.heard_at);
         let silent = || silence.saturating_add(grace / 2) >= refused_for;
         if self.presence.listens() && refused_for >= grace && silent() {
-            self.go_down(Loss::Refusing);
+            self.go_down(DownCause::Refusing);
         }
     }
 
-    fn go_down(&mut self, loss: Loss) {
+    fn go_down(&mut self, cause: DownCause) {
         if self.presence == Presence::Left {
             self.presence = Presence::Gone;
         } else {
             self.presence = Presence::Down;
-            self.sightings.push_back(Sighting::Down(loss));
+            self.events.push_back(PeerEvent::Down(cause));
         }
-        self.tell(AckTiming::Delayed);
+        self.schedule_status(AckTiming::Delayed);
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
-        let standing = [self.down_at(), self.absent_at(), self.one_way_at()];
-        standing.into_iter().flatten().chain(self.acknowledge_at).min()
+        let deadlines = [self.down_at(), self.absent_at(), self.one_way_at()];
+        deadlines.into_iter().flatten().chain(self.acknowledge_at).min()
     }
 
     /// When the peer counts as down or gone, unless it is heard before.
@@ -162,9 +162,9 @@ impl Incoming {
     /// When to report that the peer does not hear this server.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // This excludes a line that is cut in both directions. There the peer is silent too.
-        let is_deaf = self.heard_at >= self.hears_at + self.limits.heartbeat * 2;
-        (two_way && is_deaf).then(|| self.hears_at + self.limits.peer_timeout)
+        // This excludes a link that is cut in both directions. There the peer is silent too.
+        let is_one_way = self.heard_at >= self.hears_at + self.limits.heartbeat * 2;
+        (two_way && is_one_way).then(|| self.hears_at + self.limits.peer_timeout)
     }
 
     /// Whether the peer was not heard within the peer timeout after it was listed.
@@ -175,10 +175,10 @@ impl Incoming {
     /// Handles the removal of the peer. Discards what has not entered the inbox, but remembers what
     /// has, in case the peer is added again.
     pub(crate) fn retire(&mut self) {
-        self.turn_back();
+        self.discard_pending();
         self.presence = Presence::Awaited;
-        self.sightings.clear();
-        self.news = None;
+        self.events.clear();
+        self.pending_status = None;
         self.announced = true;
         self.acknowledge_at = None;
         self.unacknowledged = 0;
@@ -186,13 +186,13 @@ impl Incoming {
 
     /// Waits for the peer again, since it was added again.
     pub(crate) fn revive(&mut self, now: Duration) {
-        (self.heard_at, self.hears_at, self.told_at) = (now, now, now);
+        (self.heard_at, self.hears_at, self.reported_at) = (now, now, now);
         (self.one_way, self.absent) = (false, false);
     }
 
     /// Marks a peer that had left as up again if it has resumed its streams. Such a peer had
     /// removed this server and has added it again.
-    pub(super) fn look_for_return(&mut self, now: Duration) {
+    pub(super) fn check_resumed(&mut self, now: Duration) {
         let returned = |process: &Process| process.resumed > process.goodbye;
         if self.presence == Presence::Left && self.process.as_ref().is_some_and(returned) {
             self.come_up(now);

@@ -6,7 +6,7 @@ mod streams;
 
 use bytes::Bytes;
 
-use super::presence::Loss;
+use super::presence::DownCause;
 use super::*;
 use crate::fixtures::{at, ends, header, pack, pair, process, single};
 use crate::id::Pid;
@@ -120,19 +120,19 @@ fn half_a_window_is_acknowledged_immediately() {
 
 #[test]
 fn changed_header_fields_are_reported() {
-    let news = |change: fn(&mut Header)| {
+    let pending_status = |change: fn(&mut Header)| {
         let mut incoming = incoming(10_000);
         incoming.takes(heartbeat(1), 0);
         let mut frame = batch(1);
         change(&mut frame.header);
         incoming.takes(frame, 1)
     };
-    assert_eq!(news(|_| {}), None);
+    assert_eq!(pending_status(|_| {}), None);
     let next =
         |header: &mut Header| header.acknowledgement.streams[StreamId::MAILBOX].next.offset += 1;
-    assert_eq!(news(next), Some(AckTiming::Delayed));
-    assert_eq!(news(|header| header.settled = true), Some(AckTiming::Delayed));
-    assert_eq!(news(|header| header.max_message += 1), Some(AckTiming::Delayed));
+    assert_eq!(pending_status(next), Some(AckTiming::Delayed));
+    assert_eq!(pending_status(|header| header.settled = true), Some(AckTiming::Delayed));
+    assert_eq!(pending_status(|header| header.max_message += 1), Some(AckTiming::Delayed));
 }
 
 #[test]
@@ -191,9 +191,9 @@ fn newer_process_replaces_the_current_one_immediately_and_older_one_after_silenc
     assert_eq!(incoming.handle_frame(from(PEER + 1), at(10_001)), Ok(Handled::Fresh));
     assert_eq!(incoming.handle_frame(from(PEER + 1), at(12_000)), Ok(Handled::Known));
     assert_eq!(incoming.handle_frame(from(PEER - 1), at(15_001)), conflict);
-    let sightings: Vec<_> = std::iter::from_fn(|| incoming.poll_sighting()).collect();
-    let other = [Sighting::Restarted, Sighting::Up];
-    assert_eq!(sightings, [&[Sighting::Up][..], &other, &other, &other].concat());
+    let events: Vec<_> = std::iter::from_fn(|| incoming.poll_event()).collect();
+    let other = [PeerEvent::Restarted, PeerEvent::Up];
+    assert_eq!(events, [&[PeerEvent::Up][..], &other, &other, &other].concat());
 }
 
 #[test]
@@ -231,8 +231,8 @@ fn hears(silence: Option<u64>, sequence: u64) -> Frame {
     frame
 }
 
-fn sightings(incoming: &mut Incoming) -> Vec<Sighting> {
-    std::iter::from_fn(|| incoming.poll_sighting()).collect()
+fn events(incoming: &mut Incoming) -> Vec<PeerEvent> {
+    std::iter::from_fn(|| incoming.poll_event()).collect()
 }
 
 #[test]
@@ -240,13 +240,13 @@ fn peer_that_is_never_heard_is_reported_absent_once() {
     let mut incoming = incoming(10_000);
     assert_eq!(incoming.poll_timeout(), Some(at(5_000)));
     incoming.handle_timeout(at(4_999));
-    assert_eq!(sightings(&mut incoming), []);
+    assert_eq!(events(&mut incoming), []);
     incoming.handle_timeout(at(5_000));
-    assert_eq!(sightings(&mut incoming), [Sighting::Absent]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Absent]);
     assert_eq!(incoming.poll_timeout(), None);
     incoming.handle_timeout(at(50_000));
     incoming.takes(heartbeat(1), 60_000);
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
 }
 
 #[test]
@@ -254,34 +254,34 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     let mut incoming = incoming(10_000);
     incoming.takes(hears(None, 1), 1_000);
     incoming.takes(hears(Some(100), 1), 2_000);
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
     // The peer still sends, but has heard nothing since.
     for second in 3..=6 {
         incoming.takes(hears(Some(second * 1_000 - 1_900), 1), second * 1_000);
     }
     incoming.handle_timeout(at(6_899));
-    assert_eq!((sightings(&mut incoming), incoming.poll_timeout()), (vec![], Some(at(6_900))));
+    assert_eq!((events(&mut incoming), incoming.poll_timeout()), (vec![], Some(at(6_900))));
     incoming.handle_timeout(at(6_900));
-    assert_eq!(sightings(&mut incoming), [Sighting::OneWay]);
+    assert_eq!(events(&mut incoming), [PeerEvent::OneWay]);
     // Frames that another process heard do not count.
     let mut other = hears(Some(0), 1);
     other.header.acknowledgement.of = Incarnation::from_wire(6);
     incoming.takes(other, 7_100);
     // Nor does a frame that the peer heard a whole peer timeout ago.
     incoming.takes(hears(Some(5_000), 1), 7_150);
-    assert_eq!(sightings(&mut incoming), []);
+    assert_eq!(events(&mut incoming), []);
     incoming.takes(hears(Some(0), 1), 7_200);
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
 }
 
 #[test]
-fn line_cut_in_both_directions_is_not_reported_as_one_way() {
+fn link_cut_in_both_directions_is_not_reported_as_one_way() {
     let mut incoming = incoming(10_000);
     incoming.takes(hears(Some(0), 1), 1_000);
-    // The peer had heard nothing for a heartbeat when the line was cut.
+    // The peer had heard nothing for a heartbeat when the link was cut.
     incoming.takes(hears(Some(1_000), 1), 2_000);
     (2_000..=7_000).step_by(10).for_each(|millis| incoming.handle_timeout(at(millis)));
-    assert_eq!(sightings(&mut incoming), [Sighting::Up, Sighting::Down(Loss::Silent)]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up, PeerEvent::Down(DownCause::Silent)]);
 }
 
 #[test]
@@ -297,17 +297,17 @@ fn pause_of_this_process_does_not_count_as_silence_of_the_peer() {
 fn peer_learns_that_it_is_heard_while_its_frames_wait() {
     let mut incoming = incoming(10_000);
     incoming.takes(heartbeat(1), 0);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (sequence, millis) in (1..).zip((100..3_000).step_by(100)) {
         incoming.handle_frame(batch(sequence), at(millis)).unwrap();
-        told.extend(incoming.poll_status().map(|status| status.heard_at));
+        reported.extend(incoming.poll_status().map(|status| status.heard_at));
     }
-    assert_eq!(told, [500, 1_000, 1_500, 2_000, 2_500].map(at));
+    assert_eq!(reported, [500, 1_000, 1_500, 2_000, 2_500].map(at));
 }
 
 #[test]
 fn peer_that_refuses_connections_is_down_unless_it_was_heard_meanwhile() {
-    let sightings = |heard: &[u64], refusals: &[(u64, u64)]| {
+    let events = |heard: &[u64], refusals: &[(u64, u64)]| {
         let mut incoming = incoming(1_000);
         for millis in heard {
             incoming.takes(heartbeat(1), *millis);
@@ -315,15 +315,15 @@ fn peer_that_refuses_connections_is_down_unless_it_was_heard_meanwhile() {
         for (refused_for, now) in refusals {
             incoming.handle_refusal(at(*refused_for), at(*now));
         }
-        std::iter::from_fn(|| incoming.poll_sighting()).collect::<Vec<_>>()
+        std::iter::from_fn(|| incoming.poll_event()).collect::<Vec<_>>()
     };
     // The peer was never heard, so it is still awaited.
-    assert_eq!(sightings(&[], &[(500, 1_000)]), []);
+    assert_eq!(events(&[], &[(500, 1_000)]), []);
     // The peer goes down once, and not before the grace period is over. Frames that were in flight
     // when it died do not count.
     let refusals = [(499, 1_499), (500, 1_500), (700, 1_700)];
-    assert_eq!(sightings(&[1_250], &refusals[..1]), [Sighting::Up]);
-    assert_eq!(sightings(&[1_250], &refusals), [Sighting::Up, Sighting::Down(Loss::Refusing)]);
+    assert_eq!(events(&[1_250], &refusals[..1]), [PeerEvent::Up]);
+    assert_eq!(events(&[1_250], &refusals), [PeerEvent::Up, PeerEvent::Down(DownCause::Refusing)]);
     // The peer was heard after it closed the connection, so it is alive.
-    assert_eq!(sightings(&[900, 1_251], &refusals), [Sighting::Up]);
+    assert_eq!(events(&[900, 1_251], &refusals), [PeerEvent::Up]);
 }

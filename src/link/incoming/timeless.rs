@@ -9,21 +9,21 @@ use crate::link::{AckTiming, PeerStatus};
 impl Incoming {
     /// Returns the status that the sending half must have received by now. Returns `None` if there
     /// is still something to report.
-    pub(crate) fn told(&self) -> Option<PeerStatus> {
-        let pending = self.news.is_some() || self.acknowledge_at.is_some();
+    pub(crate) fn reported(&self) -> Option<PeerStatus> {
+        let pending = self.pending_status.is_some() || self.acknowledge_at.is_some();
         if pending || self.has_arrivals() {
             return None;
         }
         let mut copy = self.clone();
-        copy.tell(AckTiming::Delayed);
+        copy.schedule_status(AckTiming::Delayed);
         copy.poll_status()
     }
 
     /// Sets all times to `now`.
-    pub(crate) fn make_timeless(&mut self, now: Duration) {
+    pub(crate) fn reset_times(&mut self, now: Duration) {
         self.heard_at = now;
         self.hears_at = now;
-        self.told_at = now;
+        self.reported_at = now;
         self.acknowledge_at = self.acknowledge_at.map(|_| now + ACKNOWLEDGE_WITHIN);
         self.unacknowledged = 0;
         if let Some(process) = &mut self.process {

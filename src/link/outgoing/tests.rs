@@ -24,8 +24,8 @@ fn outgoing() -> Outgoing {
 }
 
 /// A payload that was dropped because the peer is down.
-fn given_up(payload: Payload) -> GivenUp {
-    GivenUp { payload, reason: Reason::PeerDown, bound_to: None }
+fn returned(payload: Payload) -> Returned {
+    Returned { payload, reason: Reason::PeerDown, bound_to: None }
 }
 
 /// The peer has everything before `next` on the stream of the mailbox, and nothing on the others.
@@ -105,7 +105,7 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     assert_eq!(outgoing.room(100, MAILBOX, at(5_000)), Room::Wait);
     assert_eq!(outgoing.room(100, MAILBOX, at(5_001)), Room::Refuse(Reason::PeerDown));
     // The link wakes blocked outboxes at this time.
-    outgoing.handle_renewal();
+    outgoing.handle_reconnect();
     (0..4).for_each(|probe| drop(sent(&mut outgoing, 4_300 + 2_000 * probe)));
     sent(&mut outgoing, 4_400);
     assert_eq!(outgoing.poll_timeout(at(4_400)), Some(at(5_001)));
@@ -120,7 +120,7 @@ fn pause_of_this_process_extends_the_timeout_of_the_peer() {
     }
     outgoing.handle_pause(at(60_000));
     assert_eq!(outgoing.room(100, MAILBOX, at(65_000)), Room::Wait);
-    assert_eq!(outgoing.evidence(), at(60_001));
+    assert_eq!(outgoing.confirmed_at(), at(60_001));
     assert_eq!(outgoing.room(100, MAILBOX, at(65_001)), Room::Refuse(Reason::PeerDown));
 }
 
@@ -128,9 +128,9 @@ fn pause_of_this_process_extends_the_timeout_of_the_peer() {
 fn missed_envelopes_are_reported_with_the_next_frame() {
     let mut outgoing = outgoing();
     outgoing.push(pair(), MAILBOX, None, at(0));
-    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.refuse(returned(pair()), MAILBOX);
     outgoing.push(pair(), MAILBOX, None, at(0));
-    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.refuse(returned(pair()), MAILBOX);
     outgoing.handle_status(&heard(1, 1)).unwrap();
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let told: Vec<_> =
@@ -142,7 +142,7 @@ fn missed_envelopes_are_reported_with_the_next_frame() {
 fn missed_envelopes_are_added_up_until_the_peer_is_up() {
     let mut outgoing = outgoing();
     for _ in 0..2 {
-        outgoing.refuse(given_up(pair()), MAILBOX);
+        outgoing.refuse(returned(pair()), MAILBOX);
         sent(&mut outgoing, 0);
     }
     outgoing.handle_status(&heard(1, 1)).unwrap();
@@ -155,7 +155,7 @@ fn missed_envelopes_are_added_up_until_the_peer_is_up() {
 fn missed_envelopes_are_reported_only_if_the_window_has_room() {
     let mut outgoing = outgoing();
     (0..4).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
-    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.refuse(returned(pair()), MAILBOX);
     outgoing.handle_status(&heard(1, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 2), [1, 2, 3, 4]);
     outgoing.handle_status(&heard(3, 2)).unwrap();
@@ -179,7 +179,7 @@ fn frames_that_may_be_lost_are_resent_immediately() {
     outgoing.handle_status(&other).unwrap();
     assert_eq!(sent(&mut outgoing, 4), [1, 2]);
     // The connection was replaced.
-    outgoing.handle_renewal();
+    outgoing.handle_reconnect();
     assert_eq!(sent(&mut outgoing, 5), [1, 2]);
     assert_eq!(outgoing.stats(at(5)).resent, 3 * 4);
 }
@@ -211,12 +211,12 @@ fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
     outgoing.handle_status(&heard(1, 1)).unwrap();
     outgoing.push(pair(), MAILBOX, None, at(0));
     let mut ended = heard(2, 1);
-    ended.received_ack.intake = outgoing.clone().last_words(at(2)).header.acknowledgement.intake;
+    ended.received_ack.intake = outgoing.clone().final_frame(at(2)).header.acknowledgement.intake;
     outgoing.handle_status(&ended).unwrap();
     let dropped = std::iter::from_fn(|| outgoing.poll_dropped());
     assert_eq!(
         dropped.collect::<Vec<_>>(),
-        [GivenUp { reason: Reason::InboxClosed, ..given_up(pair()) }]
+        [Returned { reason: Reason::InboxClosed, ..returned(pair()) }]
     );
     assert_eq!(outgoing.room(1, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
@@ -233,14 +233,14 @@ fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
 #[test]
 fn last_frame_for_the_previous_process_is_ignored() {
     let mut outgoing = outgoing();
-    let mut last_words = heard(1, 1);
-    last_words.received_ack.intake = Intake::Ended;
-    last_words.received_ack.of = Incarnation::from_wire(OWN - 1);
-    outgoing.handle_status(&last_words).unwrap();
+    let mut final_frame = heard(1, 1);
+    final_frame.received_ack.intake = Intake::Ended;
+    final_frame.received_ack.of = Incarnation::from_wire(OWN - 1);
+    outgoing.handle_status(&final_frame).unwrap();
     assert_eq!(outgoing.room(100, MAILBOX, at(2)), Room::Yes);
     assert!(outgoing.poll_transmit(at(2)).is_some());
-    last_words.received_ack.of = Incarnation::from_wire(OWN);
-    outgoing.handle_status(&last_words).unwrap();
+    final_frame.received_ack.of = Incarnation::from_wire(OWN);
+    outgoing.handle_status(&final_frame).unwrap();
     assert_eq!(outgoing.room(100, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(3)), None);
 }
@@ -252,10 +252,10 @@ fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     outgoing.handle_status(&heard(1, 1)).unwrap();
     (0..10).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
-    let asks: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
+    let ack_requests: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
     // Each frame takes between a tenth and an eighth of the window, so there is no room for a tenth
     // one.
-    assert_eq!(asks, [false, true, false, true, false, true, false, true, true]);
+    assert_eq!(ack_requests, [false, true, false, true, false, true, false, true, true]);
     assert_eq!(outgoing.poll_transmit(at(3)), None);
     outgoing.handle_status(&heard(4, 2)).unwrap();
     assert_eq!(sent(&mut outgoing, 4), [10]);

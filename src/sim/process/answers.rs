@@ -7,9 +7,9 @@ use crossbeam_channel::TrySendError;
 use super::Process;
 use super::asking::REPLIES;
 use crate::message::Envelope;
-use crate::sim::message::{self, QuestionId, Record, Wish};
+use crate::sim::message::{self, Mode, QuestionId, Record};
 use crate::sim::plan::up_to;
-use crate::sim::world::Surroundings;
+use crate::sim::world::Context;
 
 /// The longest delay of an answer.
 const LATE: Duration = Duration::from_secs(6);
@@ -20,10 +20,10 @@ struct Full;
 impl Process {
     /// Decides how often and when to answer the questions that were read. If `calm` is set, each is
     /// answered immediately.
-    pub(super) fn take_up_questions(&mut self, calm: bool, world: &mut Surroundings<'_>) {
+    pub(super) fn take_up_questions(&mut self, calm: bool, world: &mut Context<'_>) {
         for question in std::mem::take(&mut self.app.asking.read) {
             if !calm && world.rng.u32(..8) == 0 {
-                self.send_on(&question, world);
+                self.forward(&question, world);
             }
             let times = match world.rng.u32(..8) {
                 0 if !calm => 0,
@@ -38,19 +38,19 @@ impl Process {
     }
 
     /// Forwards a question to a peer through the outbox of the mailbox, if there is room.
-    fn send_on(&mut self, question: &Envelope, world: &mut Surroundings<'_>) {
+    fn forward(&mut self, question: &Envelope, world: &mut Context<'_>) {
         let outbox = self.app.outbox.as_ref().filter(|_| self.app.unsent.is_none());
         let Some(outbox) = outbox else { return };
-        let to = self.ways[world.rng.usize(..self.ways.len())].peer;
+        let to = self.links[world.rng.usize(..self.links.len())].peer;
         let record = Record { writer: self.id, serial: self.app.written };
-        let message = message::sent_on(question, to, record, self.draw_length(world));
+        let message = message::forwarded(question, to, record, self.draw_length(world));
         if outbox.try_send(message).is_ok() {
-            self.note_sent(to, 0, Wish::None, world);
+            self.note_sent(to, 0, Mode::None, world);
         }
     }
 
     /// Sends the answers that are due. Those that find no room are tried again later.
-    pub(super) fn send_answers(&mut self, calm: bool, world: &mut Surroundings<'_>) {
+    pub(super) fn send_answers(&mut self, calm: bool, world: &mut Context<'_>) {
         for (due, question) in std::mem::take(&mut self.app.asking.owed) {
             let is_due = calm || due <= world.now;
             if !is_due || self.answer(&question, calm, world).is_err() {
@@ -64,7 +64,7 @@ impl Process {
         &mut self,
         question: &Envelope,
         calm: bool,
-        world: &mut Surroundings<'_>,
+        world: &mut Context<'_>,
     ) -> Result<(), Full> {
         let (id, to) = (QuestionId::of(question), question.from);
         let bytes = if calm { QuestionId::LEN } else { self.draw_length(world) };
@@ -79,7 +79,7 @@ impl Process {
         match sent {
             Ok(()) => {
                 world.audit.questions.answer(id);
-                self.note_sent(to, lane, Wish::ForSession(question.session), world);
+                self.note_sent(to, lane, Mode::ForSession(question.session), world);
                 Ok(())
             }
             Err(TrySendError::Full(_)) => Err(Full),

@@ -14,10 +14,10 @@ use crate::message::{Envelope, Recipient};
 use crate::server::Mailbox;
 use crate::server::outboxes::Outboxes;
 use crate::sim::audit::Audit;
-use crate::sim::message::{self, QuestionId, Record, Wish};
+use crate::sim::message::{self, Mode, QuestionId, Record};
 use crate::sim::plan::{LINGER, Plan, up_to};
-use crate::sim::world::Surroundings;
-use crate::threads::lifecycle::Order;
+use crate::sim::world::Context;
+use crate::threads::lifecycle::Command;
 use crate::threads::questions::Questions;
 
 /// The channels of an application, and its behaviour.
@@ -33,7 +33,7 @@ pub(in crate::sim) struct Application {
     /// The last process of each peer that an envelope came from.
     sessions: BTreeMap<Pid, Session>,
     pub(in crate::sim) inbox: Option<Receiver<Envelope>>,
-    pub(super) stop: Option<Sender<Order>>,
+    pub(super) stop: Option<Sender<Command>>,
     events: Receiver<Event>,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
@@ -44,7 +44,7 @@ pub(in crate::sim) struct Application {
     /// Until when the application sends whenever there is room.
     pub(in crate::sim) floods_until: Duration,
     /// When the application uses its channels next.
-    pub(in crate::sim) leisure_until: Duration,
+    pub(in crate::sim) busy_until: Duration,
     /// Whether the application reads everything immediately.
     reads_all: bool,
     /// Whether the application never reads its inbox again.
@@ -52,7 +52,7 @@ pub(in crate::sim) struct Application {
     /// Whether the application has dropped an inbox that was not empty.
     pub(super) lost_some: bool,
     /// How many envelopes the application still writes although all is calm.
-    pub(in crate::sim) chats: u32,
+    pub(in crate::sim) extra_writes: u32,
 }
 
 impl Application {
@@ -60,7 +60,7 @@ impl Application {
         mailbox: Mailbox,
         outboxes: Outboxes,
         questions: Arc<Questions>,
-        stop: Sender<Order>,
+        stop: Sender<Command>,
         events: Receiver<Event>,
         now: Duration,
     ) -> Self {
@@ -79,11 +79,11 @@ impl Application {
             written: 0,
             taken: 0,
             floods_until: Duration::ZERO,
-            leisure_until: now,
+            busy_until: now,
             reads_all: false,
             ignores_inbox: false,
             lost_some: false,
-            chats: 0,
+            extra_writes: 0,
         }
     }
 
@@ -101,27 +101,30 @@ impl Application {
     pub(in crate::sim) fn calm_down(&mut self, now: Duration) {
         self.reads_all = true;
         self.floods_until = now;
-        self.leisure_until = now;
+        self.busy_until = now;
     }
 }
 
 impl Process {
     /// Reads the events, and passes them to the checks.
-    pub(super) fn read_events(&mut self, world: &mut Surroundings<'_>) {
+    pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.app.events.try_iter() {
             match event {
                 Event::Missed { from, count } => {
-                    let speaker = self.standings.speaker_of(from);
-                    world.audit.miss((self.id, self.pid), speaker, count);
+                    let peer_process = self.peer_states.process_of(from);
+                    world.audit.miss((self.id, self.pid), peer_process, count);
                 }
                 Event::Undeliverable { reason: Reason::NoSuchPeer, envelope, .. } => {
-                    assert!(!message::is_for_anybody(&envelope), "{envelope:?} is for a peer");
+                    assert!(
+                        !message::has_listed_recipient(&envelope),
+                        "{envelope:?} is for a peer"
+                    );
                 }
                 Event::Undeliverable { peer, envelope, reason } => {
                     let own = envelope.msg.len() > self.limits.max_message as usize;
-                    let speaker = self.feedback.speakers.get(&peer).copied().flatten();
-                    let whose = (peer, speaker);
-                    world.audit.give_up(whose, Record::of(&envelope), reason, own);
+                    let peer_process = self.feedback.peer_processes.get(&peer).copied().flatten();
+                    let whose = (peer, peer_process);
+                    world.audit.return_to_sender(whose, Record::of(&envelope), reason, own);
                     if envelope.is_question() {
                         let returned = (QuestionId::of(&envelope), reason);
                         self.app.asking.returned.push(returned);
@@ -129,15 +132,15 @@ impl Process {
                 }
                 Event::Rejected { reason: Rejection::Conflict(_), .. } => {}
                 Event::Rejected { reason: Rejection::UnknownSender(peer), .. } => {
-                    let way = self.ways.iter().find(|way| way.peer == peer).expect("a server");
-                    assert!(way.was_unlisted, "{peer} is listed");
+                    let link = self.links.iter().find(|link| link.peer == peer).expect("a server");
+                    assert!(link.was_unlisted, "{peer} is listed");
                 }
                 // The message was for the previous process, which accepted larger ones.
                 Event::Rejected { reason: Rejection::TooLarge(_), .. } if self.has_predecessor => {}
                 Event::Rejected { reason, .. } => panic!("{} rejects: {reason}", self.id),
                 event => {
-                    let deserted = |pid| world.network.is_deserted(pid, world.now);
-                    self.standings.see(&event, deserted);
+                    let refusing = |pid| world.network.is_refusing(pid, world.now);
+                    self.peer_states.see(&event, refusing);
                 }
             }
         }
@@ -151,14 +154,14 @@ impl Process {
             let record = Record::of(&envelope);
             assert!(message::is_for(&envelope, self.pid), "{} got {envelope:?}", self.id);
             assert!(message::is_whole(&envelope), "{} got a mixed message: {envelope:?}", self.id);
-            self.standings.check_writer(envelope.from, record.writer);
+            self.peer_states.check_writer(envelope.from, record.writer);
             assert_eq!(envelope.session.process().map(Incarnation::to_wire), Some(record.writer));
             self.app.sessions.insert(envelope.from, envelope.session);
             audit.enter((self.id, self.pid), record);
             assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
             if envelope.is_question() {
                 assert!(
-                    !message::is_sent_on(&envelope),
+                    !message::is_forwarded(&envelope),
                     "{} got {envelope:?} as a question",
                     self.id
                 );
@@ -173,8 +176,8 @@ impl Process {
         let app = &self.app;
         let waits = app.unsent.is_some() && app.outbox.as_ref().is_some_and(|out| !out.is_full());
         let reads = app.reads_all && app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty());
-        let soon = waits && app.reads_all || reads || app.chats > 0;
-        let look = if soon { Duration::ZERO } else { app.leisure_until };
+        let soon = waits && app.reads_all || reads || app.extra_writes > 0;
+        let look = if soon { Duration::ZERO } else { app.busy_until };
         look.max(self.paused_until)
     }
 
@@ -184,16 +187,17 @@ impl Process {
         &mut self,
         plan: &Plan,
         calm: bool,
-        world: &mut Surroundings<'_>,
+        world: &mut Context<'_>,
     ) {
         let floods = world.now < self.app.floods_until;
-        let most = if floods { Duration::from_micros(500) } else { plan.leisure };
-        self.app.leisure_until = world.now + up_to(world.rng, most) + Duration::from_micros(100);
+        let most = if floods { Duration::from_micros(500) } else { plan.think_time };
+        self.app.busy_until = world.now + up_to(world.rng, most) + Duration::from_micros(100);
         if calm {
             if !self.app.ignores_inbox {
                 self.read(usize::MAX, world.audit);
             }
-            let writes = std::mem::take(&mut self.app.chats) + u32::from(self.app.unsent.is_some());
+            let writes =
+                std::mem::take(&mut self.app.extra_writes) + u32::from(self.app.unsent.is_some());
             (0..writes).for_each(|_| self.write(world, plan));
         } else {
             self.use_mailbox(plan, floods, world);
@@ -203,7 +207,7 @@ impl Process {
         }
     }
 
-    fn use_mailbox(&mut self, plan: &Plan, floods: bool, world: &mut Surroundings<'_>) {
+    fn use_mailbox(&mut self, plan: &Plan, floods: bool, world: &mut Context<'_>) {
         self.read(world.rng.usize(..plan.inbox.max(8) * 2), world.audit);
         let writes = match &self.app.outbox {
             _ if floods => 50,
@@ -217,7 +221,7 @@ impl Process {
 
     /// Puts an envelope in an outbox. If the outbox of the mailbox is full, the application keeps
     /// the envelope.
-    pub(in crate::sim) fn write(&mut self, world: &mut Surroundings<'_>, plan: &Plan) {
+    pub(in crate::sim) fn write(&mut self, world: &mut Context<'_>, plan: &Plan) {
         if self.is_relisting() {
             return;
         }
@@ -235,8 +239,8 @@ impl Process {
         };
         match outbox.try_send(envelope.clone()) {
             Ok(()) => {
-                let peers = self.ways.iter().filter(|way| way.unlisted.is_none());
-                let peers = peers.map(|way| way.peer);
+                let peers = self.links.iter().filter(|link| link.unlisted.is_none());
+                let peers = peers.map(|link| link.peer);
                 let peers: Vec<_> =
                     peers.filter(|peer| message::is_for(&envelope, *peer)).collect();
                 self.note_put(&envelope, &peers, 0, world);
@@ -249,12 +253,12 @@ impl Process {
 
     /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
     /// finds no room is discarded.
-    fn write_aside(&mut self, world: &mut Surroundings<'_>, plan: &Plan) {
+    fn write_aside(&mut self, world: &mut Context<'_>, plan: &Plan) {
         let app = &mut self.app;
         if app.further.len() < 4 && world.rng.u32(..4) == 0 {
-            let place = world.rng.usize(..self.ways.len());
+            let place = world.rng.usize(..self.links.len());
             app.opened += 1;
-            let peer = self.ways[place].peer;
+            let peer = self.links[place].peer;
             let outbox = app.outboxes.open(peer);
             return app.further.push((peer, app.opened, outbox));
         }
@@ -264,20 +268,20 @@ impl Process {
         let at = world.rng.usize(..app.further.len());
         if world.rng.u32(..20) == 0 {
             app.further.remove(at);
-            return self.notice_end();
+            return self.wake_both();
         }
         let envelope = self.draw(world, plan);
         let (peer, lane, outbox) = &self.app.further[at];
         let (peer, lane) = (*peer, *lane);
         if outbox.try_send(envelope.clone()).is_ok() {
             // The recipient in the envelope does not matter here.
-            let listed = self.ways.iter().any(|way| way.peer == peer && way.unlisted.is_none());
+            let listed = self.links.iter().any(|link| link.peer == peer && link.unlisted.is_none());
             let peers: &[Pid] = if listed { &[peer] } else { &[] };
             self.note_put(&envelope, peers, lane, world);
         }
     }
 
-    fn draw(&self, world: &mut Surroundings<'_>, plan: &Plan) -> Envelope {
+    fn draw(&self, world: &mut Context<'_>, plan: &Plan) -> Envelope {
         let record = Record { writer: self.id, serial: self.app.written };
         let largest = self.limits.max_message;
         let envelope = message::draw(world.rng, record, self.pid, plan, largest);
@@ -285,26 +289,20 @@ impl Process {
             Recipient::Peer(peer) => self.app.sessions.get(&peer),
             Recipient::Broadcast => self.app.sessions.values().next(),
         };
-        let wish = match (world.rng.u32(..4), heard) {
-            _ if !plan.picky => Wish::None,
-            (0, _) => Wish::OrReturn,
-            (1, Some(session)) => Wish::ForSession(*session),
-            _ => Wish::None,
+        let mode = match (world.rng.u32(..4), heard) {
+            _ if !plan.delivery_options => Mode::None,
+            (0, _) => Mode::OrReturn,
+            (1, Some(session)) => Mode::ForSession(*session),
+            _ => Mode::None,
         };
-        wish.apply(envelope)
+        mode.apply(envelope)
     }
 
-    fn note_put(
-        &mut self,
-        envelope: &Envelope,
-        peers: &[Pid],
-        lane: u32,
-        world: &mut Surroundings<'_>,
-    ) {
+    fn note_put(&mut self, envelope: &Envelope, peers: &[Pid], lane: u32, world: &mut Context<'_>) {
         let record = Record { writer: self.id, serial: self.app.written };
         self.app.written += 1;
         for peer in peers {
-            world.audit.put(*peer, record, lane, Wish::of(envelope));
+            world.audit.put(*peer, record, lane, Mode::of(envelope));
         }
     }
 
@@ -316,7 +314,7 @@ impl Process {
         }
         let unread = self.app.inbox.take().is_some_and(|inbox| !inbox.is_empty());
         self.app.lost_some |= unread;
-        self.notice_end();
+        self.wake_both();
     }
 
     /// Keeps the inbox, but never reads it again.
@@ -332,7 +330,7 @@ impl Process {
         self.app.asking.leave(audit);
         self.app.unsent = None;
         self.lingered.get_or_insert(Duration::ZERO);
-        self.notice_end();
+        self.wake_both();
     }
 
     /// Shuts the server down. If `floods` is set, the application keeps sending as long as it can.
@@ -341,9 +339,9 @@ impl Process {
             self.lingered.get_or_insert(Duration::ZERO);
             if floods {
                 self.app.floods_until = NEVER;
-                self.app.leisure_until = now;
+                self.app.busy_until = now;
             }
-            self.notice_end();
+            self.wake_both();
             self.end_by = Some(now.max(self.paused_until) + LINGER + END_SLACK);
         }
     }

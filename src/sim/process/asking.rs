@@ -61,7 +61,7 @@ pub(super) struct Question {
     /// When the application stops waiting.
     pub(super) until: Duration,
     /// How many times a process of the peer had gone when the question was asked.
-    pub(super) partings: u64,
+    pub(super) departures: u64,
     /// Whether the question was undeliverable.
     pub(super) came_back: bool,
     /// Whether the result is known.

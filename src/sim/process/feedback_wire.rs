@@ -8,7 +8,7 @@ use super::Process;
 use crate::id::{Incarnation, Pid};
 use crate::link::frame::Intake;
 use crate::sim::audit::ProcessId;
-use crate::sim::world::Surroundings;
+use crate::sim::world::Context;
 use crate::threads::feedback::Feedback;
 
 /// The channel from the input thread to the output thread. The simulation forwards each message, so
@@ -20,7 +20,7 @@ pub(super) struct FeedbackWire {
     /// `None` once the input thread has ended.
     pub(super) to_output: Option<Sender<Feedback>>,
     /// The process of each peer in the last forwarded status.
-    pub(super) speakers: BTreeMap<Pid, Option<ProcessId>>,
+    pub(super) peer_processes: BTreeMap<Pid, Option<ProcessId>>,
 }
 
 impl FeedbackWire {
@@ -50,16 +50,16 @@ impl FeedbackWire {
 impl Process {
     /// Forwards some of the messages. Before each turn, these describe only one process per peer.
     /// So the model knows which process acknowledged an envelope.
-    pub(super) fn forward_feedback(&mut self, world: &mut Surroundings<'_>) {
+    pub(super) fn forward_feedback(&mut self, world: &mut Context<'_>) {
         for count in 0.. {
             let Some(feedback) = self.feedback.next() else { return };
             let Feedback { peer, status } = feedback;
-            let speaker = status.incarnation.map(Incarnation::to_wire);
-            let known = self.feedback.speakers.get(&peer) == Some(&speaker);
+            let peer_process = status.incarnation.map(Incarnation::to_wire);
+            let known = self.feedback.peer_processes.get(&peer) == Some(&peer_process);
             if count > 0 && (!known || world.rng.bool()) {
                 return self.feedback.held = Some(feedback);
             }
-            self.feedback.speakers.insert(peer, speaker);
+            self.feedback.peer_processes.insert(peer, peer_process);
             if status.received_ack.intake != Intake::Open {
                 world.audit.close(self.id, peer);
             }

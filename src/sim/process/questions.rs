@@ -13,14 +13,14 @@ use crate::event::Reason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::sim::audit::Audit;
-use crate::sim::message::{QuestionId, Record, Wish};
+use crate::sim::message::{Mode, QuestionId, Record};
 use crate::sim::plan::up_to;
-use crate::sim::world::Surroundings;
+use crate::sim::world::Context;
 use crate::threads::input::Input;
 use crate::threads::questions::{Asked, NoAnswer, Passed};
 
 /// The longest time for which an application waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// How many questions an application has open at most, unless all is calm.
 const MOST_OPEN: usize = 6;
@@ -34,7 +34,7 @@ struct ShuttingDown;
 
 impl Process {
     /// Asks peers, and answers the questions that were read.
-    pub(super) fn use_asker(&mut self, calm: bool, world: &mut Surroundings<'_>) {
+    pub(super) fn use_asker(&mut self, calm: bool, world: &mut Context<'_>) {
         let now = world.now;
         self.app.asking.drop_questions(world.audit, |question| question.until <= now);
         if !self.is_relisting() {
@@ -45,23 +45,23 @@ impl Process {
             self.send_answers(calm, world);
         }
         if calm && self.app.asking.is_busy() {
-            self.app.leisure_until = now + SOON;
+            self.app.busy_until = now + SOON;
         }
     }
 
     /// Creates the first asker, for all current peers, and sometimes a new one.
-    fn renew_asker(&mut self, calm: bool, world: &mut Surroundings<'_>) {
+    fn renew_asker(&mut self, calm: bool, world: &mut Context<'_>) {
         let leaves = self.app.outbox.is_none();
         let renews = !self.app.asking.has_asked() || !calm && world.rng.u32(..30) == 0;
         if renews && !leaves {
-            let listed = self.ways.iter().filter(|way| way.unlisted.is_none());
-            let listed: Vec<_> = listed.map(|way| way.peer).collect();
+            let listed = self.links.iter().filter(|link| link.unlisted.is_none());
+            let listed: Vec<_> = listed.map(|link| link.peer).collect();
             self.app.asking.renew(&listed);
-            self.notice_end();
+            self.wake_both();
         }
     }
 
-    fn ask_peers(&mut self, calm: bool, world: &mut Surroundings<'_>) {
+    fn ask_peers(&mut self, calm: bool, world: &mut Context<'_>) {
         if calm {
             for (peer, count) in std::mem::take(&mut self.app.asking.inquiries) {
                 let asked = (0..count).take_while(|_| self.ask(peer, NEVER, world)).count() as u32;
@@ -70,19 +70,19 @@ impl Process {
                 }
             }
         } else if self.app.asking.open.len() < MOST_OPEN && world.rng.bool() {
-            let peer = self.ways[world.rng.usize(..self.ways.len())].peer;
-            let until = world.now + up_to(world.rng, PATIENCE);
+            let peer = self.links[world.rng.usize(..self.links.len())].peer;
+            let until = world.now + up_to(world.rng, MAX_WAIT);
             self.ask(peer, until, world);
         }
     }
 
     /// Asks a peer. Returns whether the peer could be asked.
-    fn ask(&mut self, peer: Pid, until: Duration, world: &mut Surroundings<'_>) -> bool {
+    fn ask(&mut self, peer: Pid, until: Duration, world: &mut Context<'_>) -> bool {
         let Some(asker) = &self.app.asking.asker else { return false };
         match asker.open(peer, Bytes::new(), Instant::now()) {
             Ok(opened) => {
                 assert!(
-                    self.standings.is_told_up(peer),
+                    self.peer_states.is_told_up(peer),
                     "{} can ask {peer}, which is not up",
                     self.id
                 );
@@ -101,10 +101,10 @@ impl Process {
         peer: Pid,
         (question, outbox, asked): (Envelope, Sender<Envelope>, Asked),
         until: Duration,
-        world: &mut Surroundings<'_>,
+        world: &mut Context<'_>,
     ) {
         let listener = question.session.process().map(Incarnation::to_wire).expect("a process");
-        self.standings.check_writer(peer, listener);
+        self.peer_states.check_writer(peer, listener);
         let bytes = if until == NEVER { QuestionId::LEN } else { self.draw_length(world) };
         let asking = &mut self.app.asking;
         let id = QuestionId { asker: self.id, number: asking.asked };
@@ -120,7 +120,7 @@ impl Process {
             record: Record { writer: self.id, serial: 0 },
             bytes,
             until,
-            partings: self.standings.partings(peer),
+            departures: self.peer_states.departures(peer),
             came_back: false,
             is_over: false,
         });
@@ -129,9 +129,9 @@ impl Process {
     /// Checks that there was a reason for not asking the peer.
     fn check_refusal(&self, peer: Pid, no_answer: NoAnswer) {
         let makes_sense = match no_answer {
-            NoAnswer::TimedOut => !self.standings.is_told_up(peer),
+            NoAnswer::TimedOut => !self.peer_states.is_told_up(peer),
             NoAnswer::NoSuchPeer => {
-                self.ways.iter().any(|way| way.peer == peer && way.was_unlisted)
+                self.links.iter().any(|link| link.peer == peer && link.was_unlisted)
             }
             NoAnswer::Ended => !self.takes_answers(),
             _ => false,
@@ -146,7 +146,7 @@ impl Process {
 
     /// Draws the length of a question or an answer, in bytes. A few exceed the limit of the sender
     /// or of the peer.
-    pub(super) fn draw_length(&self, world: &mut Surroundings<'_>) -> usize {
+    pub(super) fn draw_length(&self, world: &mut Context<'_>) -> usize {
         let largest = self.limits.max_message as usize * 21 / 20;
         match world.rng.u32(..8) {
             0 => world.rng.usize(QuestionId::LEN..=largest),
@@ -155,7 +155,7 @@ impl Process {
     }
 
     /// Puts the open questions in their outboxes, if there is room.
-    fn send_questions(&mut self, world: &mut Surroundings<'_>) {
+    fn send_questions(&mut self, world: &mut Context<'_>) {
         for mut question in std::mem::take(&mut self.app.asking.open) {
             if self.send_question(&mut question, world).is_ok() {
                 self.app.asking.open.push(question);
@@ -170,7 +170,7 @@ impl Process {
     fn send_question(
         &mut self,
         question: &mut Question,
-        world: &mut Surroundings<'_>,
+        world: &mut Context<'_>,
     ) -> Result<(), ShuttingDown> {
         let Some((mut envelope, outbox)) = question.unsent.take() else { return Ok(()) };
         let session = envelope.session;
@@ -178,7 +178,7 @@ impl Process {
         envelope.msg = question.id.write(question.record, question.bytes);
         match outbox.try_send(envelope) {
             Ok(()) => {
-                self.note_sent(question.peer, question.lane, Wish::ForSession(session), world);
+                self.note_sent(question.peer, question.lane, Mode::ForSession(session), world);
             }
             Err(TrySendError::Full(envelope)) => question.unsent = Some((envelope, outbox)),
             Err(TrySendError::Disconnected(_)) => return Err(ShuttingDown),
@@ -187,27 +187,21 @@ impl Process {
     }
 
     /// Records that an envelope was put in an outbox for one peer, which may have been removed.
-    pub(super) fn note_sent(
-        &mut self,
-        peer: Pid,
-        lane: u32,
-        wish: Wish,
-        world: &mut Surroundings<'_>,
-    ) {
+    pub(super) fn note_sent(&mut self, peer: Pid, lane: u32, mode: Mode, world: &mut Context<'_>) {
         let record = Record { writer: self.id, serial: self.app.written };
         self.app.written += 1;
-        if self.ways.iter().any(|way| way.peer == peer && way.unlisted.is_none()) {
-            world.audit.put(peer, record, lane, wish);
+        if self.links.iter().any(|link| link.peer == peer && link.unlisted.is_none()) {
+            world.audit.put(peer, record, lane, mode);
         }
     }
 
     /// Checks the results that the threads have passed to the askers, and that none is missing.
     /// Call this after each turn.
-    pub(super) fn hear_answers(&mut self, world: &mut Surroundings<'_>) {
+    pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
         for passed in self.app.asking.table.take_passed() {
             match passed {
                 Passed::Answer(answer) => self.note_answer(&answer, world.audit),
-                Passed::GivenUp { peer, id, reason } => self.note_return(peer, id, reason, world),
+                Passed::Returned { peer, id, reason } => self.note_return(peer, id, reason, world),
             }
         }
         let mut open = std::mem::take(&mut self.app.asking.open);
@@ -231,32 +225,26 @@ impl Process {
     /// Records an answer, which does not pass through the inbox.
     fn note_answer(&mut self, answer: &Envelope, audit: &mut Audit) {
         let record = Record::of(answer);
-        self.standings.check_writer(answer.from, record.writer);
+        self.peer_states.check_writer(answer.from, record.writer);
         self.app.asking.answers += 1;
         audit.enter((self.id, self.pid), record);
     }
 
     /// Records that a question has returned, as its asker knows.
-    fn note_return(
-        &mut self,
-        peer: Pid,
-        msg_id: i64,
-        reason: Reason,
-        world: &mut Surroundings<'_>,
-    ) {
+    fn note_return(&mut self, peer: Pid, msg_id: i64, reason: Reason, world: &mut Context<'_>) {
         let mut open = self.app.asking.open.iter_mut();
         let question = open.find(|question| (question.peer, question.msg_id) == (peer, msg_id));
         let question = question.expect("an open question");
         question.came_back = true;
         let own = question.bytes > self.limits.max_message as usize;
-        let speaker = self.feedback.speakers.get(&peer).copied().flatten();
-        world.audit.give_up((peer, speaker), question.record, reason, own);
+        let peer_process = self.feedback.peer_processes.get(&peer).copied().flatten();
+        world.audit.return_to_sender((peer, peer_process), question.record, reason, own);
     }
 
     /// Checks that there was a reason for a failed question.
     fn check_told(&mut self, question: &Question, told: &Result<Envelope, NoAnswer>) {
         let Err(no_answer) = *told else { return };
-        let gone = self.standings.partings(question.peer) > question.partings;
+        let gone = self.peer_states.departures(question.peer) > question.departures;
         let makes_sense = match no_answer {
             NoAnswer::PeerGone => question.came_back || gone,
             NoAnswer::Undeliverable(_) => question.came_back,
@@ -271,7 +259,7 @@ impl Process {
 
     /// Checks that no asker waits for an answer that cannot arrive.
     fn check_open(&self, question: &Question) {
-        let gone = self.standings.partings(question.peer) > question.partings;
+        let gone = self.peer_states.departures(question.peer) > question.departures;
         let in_vain = gone || !self.takes_answers();
         assert!(question.is_over || !in_vain, "{:?} is still open", question.id);
     }

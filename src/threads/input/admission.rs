@@ -8,7 +8,7 @@ use crate::id::Pid;
 use crate::link::wire::DecodeError;
 use crate::threads::change::Change;
 use crate::threads::peers::Peer;
-use crate::transport::{Received, Speaker};
+use crate::transport::Received;
 
 impl Input {
     /// Passes a frame to the peer that sent it. Rejects a frame for another server, or from a
@@ -19,7 +19,9 @@ impl Input {
             _ => Rejection::Malformed,
         })?;
         let header = &frame.header;
-        refuse_impostor(received.speaker, header.from)?;
+        if let Some(actual) = received.authenticated.filter(|actual| *actual != header.from) {
+            return Err(Rejection::Impostor { claimed: header.from, actual });
+        }
         if header.cluster != self.setup.cluster {
             return Err(Rejection::OtherCluster);
         }
@@ -60,14 +62,5 @@ impl Input {
             peer.link
         });
         self.setup.questions.remove(pid);
-    }
-}
-
-/// Rejects a frame if its connection belongs to another server than the frame claims.
-fn refuse_impostor(speaker: Speaker, claimed: Pid) -> Result<(), Rejection> {
-    match speaker {
-        Speaker::Unproven => Ok(()),
-        Speaker::Proven(actual) if actual == claimed => Ok(()),
-        Speaker::Proven(actual) => Err(Rejection::Impostor { claimed, actual }),
     }
 }

@@ -11,7 +11,7 @@ use crate::event::{Event, Rejection};
 use crate::fixtures::{OWN, PEER, at, header, process};
 use crate::link::frame::{Frame, Header, Kind, Payload, Sequence};
 use crate::message::{Delivery, Recipient, Role};
-use crate::transport::{Received, Speaker};
+use crate::transport::Received;
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
 #[test]
@@ -19,7 +19,7 @@ fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
     bench.put(1, batch(&["one", "two"]));
     let wait = bench.waits(0);
-    assert_eq!(wait, Wait { timeout: Some(GLANCE), room: true });
+    assert_eq!(wait, Wait { timeout: Some(INBOX_POLL_INTERVAL), room: true });
     // The wait ends when the application takes an envelope. It is not a wait for the network.
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
     bench.input.wait(Wait { timeout: Some(Duration::from_secs(600)), ..wait }).unwrap();
@@ -61,7 +61,7 @@ fn the_thread_waits_for_the_network_if_the_application_does_not_read() {
     bench.put(1, batch(&["one", "two", "three"]));
     let rooms = [0, 49, 50, 900].map(|millis| {
         let wait = bench.waits(millis);
-        assert_eq!(wait.timeout, Some(GLANCE));
+        assert_eq!(wait.timeout, Some(INBOX_POLL_INTERVAL));
         wait.room
     });
     assert_eq!(rooms, [true, true, false, false]);
@@ -97,7 +97,7 @@ fn an_inbox_over_its_byte_limit_is_checked_again_after_a_while() {
     bench.put(2, batch(&["more"]));
     bench.waits(0);
     bench.put(2, batch(&["more"]));
-    assert_eq!(bench.waits(1), Wait { timeout: Some(GLANCE), room: false });
+    assert_eq!(bench.waits(1), Wait { timeout: Some(INBOX_POLL_INTERVAL), room: false });
     assert_eq!(bench.inbox.len(), 1);
     assert_eq!(bench.inbox.recv().unwrap().msg, "four");
     bench.waits(3);
@@ -175,8 +175,8 @@ fn missed_messages_are_reported_before_the_next_message() {
     bench.put(1, batch(&["one"]));
     bench.put_frame(Header { missed: 3, ..header(2) }, batch(&["two"]));
     bench.waits(0);
-    let told: Vec<_> = bench.events.try_iter().collect();
-    assert_eq!(told, [Event::Up(PEER), Event::Missed { from: PEER, count: 3 }]);
+    let sent: Vec<_> = bench.events.try_iter().collect();
+    assert_eq!(sent, [Event::Up(PEER), Event::Missed { from: PEER, count: 3 }]);
     assert_eq!(bench.inbox.len(), 2);
 }
 
@@ -277,7 +277,7 @@ fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
 }
 
 /// Sends a frame of the process with this number.
-fn speak(bench: &Bench, number: u64, sequence: u64, payload: Payload) {
+fn put_from(bench: &Bench, number: u64, sequence: u64, payload: Payload) {
     let incarnation = process(number);
     bench.put_frame(Header { incarnation, ..header(sequence) }, payload);
 }
@@ -285,9 +285,9 @@ fn speak(bench: &Bench, number: u64, sequence: u64, payload: Payload) {
 #[test]
 fn waiting_envelopes_of_a_replaced_process_are_discarded() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
-    speak(&bench, 8, 1, batch(&["one", "two"]));
+    put_from(&bench, 8, 1, batch(&["one", "two"]));
     bench.waits(0);
-    speak(&bench, 9, 1, batch(&["of the other"]));
+    put_from(&bench, 9, 1, batch(&["of the other"]));
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
     bench.waits(1);
     assert_eq!(bench.inbox.recv().unwrap().msg, "of the other");
@@ -297,14 +297,14 @@ fn waiting_envelopes_of_a_replaced_process_are_discarded() {
 fn a_process_that_returns_continues_where_it_was_without_duplicates() {
     let mut bench = Bench::new(&Bounds { inbox: 2, ..Bounds::default() });
     let half_entered = || batch(&["one", "two", "three"]);
-    speak(&bench, 8, 1, batch(&["zero"]));
-    speak(&bench, 8, 2, half_entered());
+    put_from(&bench, 8, 1, batch(&["zero"]));
+    put_from(&bench, 8, 2, half_entered());
     bench.waits(0);
-    speak(&bench, 9, 1, Payload::HEARTBEAT);
+    put_from(&bench, 9, 1, Payload::HEARTBEAT);
     for turn in 0..=6 {
         bench.waits(1 + turn * 900);
     }
-    speak(&bench, 8, 2, half_entered());
+    put_from(&bench, 8, 2, half_entered());
     let mut read = Vec::new();
     for turn in 0..2 {
         read.extend(bench.inbox.try_iter().map(|envelope| envelope.msg));

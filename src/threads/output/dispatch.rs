@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Output;
 use crate::event::{Event, Reason};
 use crate::link::frame::{Kind, Payload, StreamId};
-use crate::link::{FRAME_OVERHEAD, GivenUp, Room};
+use crate::link::{FRAME_OVERHEAD, Returned, Room};
 use crate::message::{Envelope, Recipient};
 use crate::threads::output::outbox::Needed;
 use crate::threads::output::packer::{Addressee, Fit};
@@ -30,19 +30,19 @@ impl Output {
     pub(super) fn addressee(&self, to: Recipient) -> Option<Addressee> {
         match to {
             Recipient::Broadcast => Some(Addressee::All),
-            Recipient::Peer(pid) => self.setup.peers.place(pid).map(Addressee::One),
+            Recipient::Peer(pid) => self.setup.peers.position(pid).map(Addressee::One),
         }
     }
 
     /// Finds out whether these peers have room for a batch.
     pub(super) fn measure_rooms(&mut self, to: Recipient, stream: StreamId, now: Duration) {
-        let places = self.addressee(to).map(|peers| peers.places(self.setup.peers.len()));
+        let indices = self.addressee(to).map(|peers| peers.indices(self.setup.peers.len()));
         self.any_away = false;
-        for peer in places.unwrap_or_default() {
+        for peer in indices.unwrap_or_default() {
             let link = &self.setup.peers[peer].link;
             let limit = self.packer.limit(peer, link.max_batch().unwrap_or(usize::MAX));
             self.rooms[peer] = link.room(limit + FRAME_OVERHEAD, stream, now);
-            self.any_away |= !link.has_listener(now);
+            self.any_away |= !link.can_receive(now);
         }
         self.packer.share_limits();
         self.any_full = self.rooms.contains(&Room::Wait);
@@ -59,10 +59,10 @@ impl Output {
             self.return_unaddressed(envelope.clone());
             return Dispatched::Gathered;
         };
-        if envelope.delivery.is_bound() && !self.is_for_listener(envelope, addressee, now) {
+        if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee, now) {
             return self.dispatch_bound(envelope, addressee, stream, now);
         }
-        if envelope.delivery.waits_for_nobody() && self.any_away {
+        if envelope.delivery.never_waits() && self.any_away {
             self.update_absent_peers(stream, now);
         }
         match self.packer.fit(envelope.msg.len(), addressee) {
@@ -95,14 +95,19 @@ impl Output {
             Addressee::All => self.any_full,
             Addressee::One(peer) => self.rooms[peer] == Room::Wait,
         };
-        full && !envelope.delivery.waits_for_nobody()
+        full && !envelope.delivery.never_waits()
     }
 
     /// Whether an envelope for one process is for the peer's current one, which is reachable.
-    fn is_for_listener(&self, envelope: &Envelope, addressee: Addressee, now: Duration) -> bool {
+    fn is_for_current_process(
+        &self,
+        envelope: &Envelope,
+        addressee: Addressee,
+        now: Duration,
+    ) -> bool {
         let Addressee::One(peer) = addressee else { return false };
         let link = &self.setup.peers[peer].link;
-        link.speaker() == envelope.session.process() && link.has_listener(now)
+        link.peer_process() == envelope.session.process() && link.can_receive(now)
     }
 
     /// Sends an envelope for a process that seems to be gone.
@@ -130,10 +135,10 @@ impl Output {
         let waits = |peer: &PeerSender| {
             peer.link.room(bytes, stream, now) == Room::Wait && !peer.is_too_late_for(envelope)
         };
-        let may_wait = bytes <= self.setup.limits.max_message as usize
-            && !envelope.delivery.waits_for_nobody();
-        let mut places = addressee.places(self.setup.peers.len());
-        if may_wait && places.any(|at| waits(&self.setup.peers[at])) {
+        let may_wait =
+            bytes <= self.setup.limits.max_message as usize && !envelope.delivery.never_waits();
+        let mut indices = addressee.indices(self.setup.peers.len());
+        if may_wait && indices.any(|at| waits(&self.setup.peers[at])) {
             return Dispatched::Waits(Needed::Bytes(bytes));
         }
         self.push_alone(envelope, addressee, stream, now);
@@ -150,17 +155,17 @@ impl Output {
     ) {
         let (limit, bytes) = (self.setup.limits.max_message, envelope.msg.len());
         let Envelope { to, session, msg_id, ref msg, delivery, role, .. } = *envelope;
-        for place in addressee.places(self.setup.peers.len()) {
-            let peer = &mut self.setup.peers[place];
+        for position in addressee.indices(self.setup.peers.len()) {
+            let peer = &mut self.setup.peers[position];
             let kind = Kind::Single { to, msg_id, role: role.sent() };
             let payload = Payload::single(kind, delivery, msg.clone());
             let bound_to =
-                if delivery.is_bound() { session.process() } else { peer.link.speaker() };
+                if delivery.is_bound() { session.process() } else { peer.link.peer_process() };
             if bytes > limit as usize {
                 let reason = Reason::TooLarge { limit };
-                peer.link.refuse(GivenUp { payload, reason, bound_to }, stream);
+                peer.link.refuse(Returned { payload, reason, bound_to }, stream);
             } else if peer.is_too_late_for(envelope) {
-                peer.link.refuse(GivenUp { payload, reason: Reason::Restarted, bound_to }, stream);
+                peer.link.refuse(Returned { payload, reason: Reason::Restarted, bound_to }, stream);
             } else {
                 let room = peer.link.room(bytes, stream, now);
                 peer.push(payload, stream, bound_to, room, now);
@@ -175,7 +180,7 @@ impl Output {
         envelope.role = envelope.role.sent();
         let was_removed = self.setup.peers.was_removed(peer);
         let reason = if was_removed { Reason::Removed } else { Reason::NoSuchPeer };
-        if self.setup.questions.has_told_asker(peer, &envelope, reason) {
+        if self.setup.questions.return_to_asker(peer, &envelope, reason) {
             return;
         }
         self.setup.events.emit(Event::Undeliverable { peer, envelope, reason });
@@ -186,7 +191,7 @@ impl Output {
         self.packer.flush(|at, payload| {
             // Uses the room at the time of gathering. An envelope that does not wait must not find
             // room while others have to wait.
-            let bound_to = peers[at].link.speaker();
+            let bound_to = peers[at].link.peer_process();
             peers[at].push(payload, stream, bound_to, rooms[at], now);
         });
     }

@@ -50,8 +50,8 @@ impl Output {
     }
 
     /// Returns the peers that block an outbox.
-    pub(crate) fn held_up_by(&self, now: Duration) -> Vec<Pid> {
-        let holders = (0..self.setup.peers.len()).filter(|peer| self.holds_up(*peer, now));
+    pub(crate) fn blocking_peers(&self, now: Duration) -> Vec<Pid> {
+        let holders = (0..self.setup.peers.len()).filter(|peer| self.blocks_outbox(*peer, now));
         holders.map(|peer| self.setup.peers[peer].pid()).collect()
     }
 
@@ -60,7 +60,7 @@ impl Output {
         let waits = self.outboxes.iter().any(Outbox::has_deferred);
         assert!(!waits, "a snapshot cannot contain envelopes that wait for room");
         let mut link = self.link().clone();
-        link.make_timeless(now);
+        link.reset_times(now);
         Snapshot { link, stage: self.stage() }
     }
 

@@ -64,10 +64,10 @@ impl Output {
         // The first outbox finds the most room, so they take turns.
         let first = self.next_outbox;
         self.next_outbox = first.wrapping_add(1);
-        for place in 0..self.outboxes.len() {
-            self.take_outbox(first.wrapping_add(place) % self.outboxes.len(), now);
+        for position in 0..self.outboxes.len() {
+            self.take_outbox(first.wrapping_add(position) % self.outboxes.len(), now);
             if self.taken.bytes >= TURN {
-                self.next_outbox = first.wrapping_add(place + 1);
+                self.next_outbox = first.wrapping_add(position + 1);
                 break;
             }
         }
@@ -165,20 +165,20 @@ impl Output {
         let waits = self.outboxes.iter().any(|outbox| outbox.waits_for.is_some());
         if waits || std::mem::take(&mut self.any_stall) {
             for at in 0..self.setup.peers.len() {
-                let holds_up = waits && self.holds_up(at, now);
-                self.any_stall |= holds_up;
-                self.setup.peers[at].note_stall(holds_up, now);
+                let blocks_outbox = waits && self.blocks_outbox(at, now);
+                self.any_stall |= blocks_outbox;
+                self.setup.peers[at].note_stall(blocks_outbox, now);
             }
         }
     }
 
     /// Whether this peer blocks an outbox.
-    pub(super) fn holds_up(&self, at: usize, now: Duration) -> bool {
+    pub(super) fn blocks_outbox(&self, at: usize, now: Duration) -> bool {
         self.outboxes.iter().any(|outbox| self.waits_for(outbox, at, now))
     }
 
     /// Whether an outbox that was blocked can continue.
-    pub(super) fn can_go_on(&self, now: Duration) -> bool {
+    pub(super) fn is_unblocked(&self, now: Duration) -> bool {
         let peers = 0..self.setup.peers.len();
         let is_free = |outbox: &Outbox| !peers.clone().any(|at| self.waits_for(outbox, at, now));
         self.outboxes.iter().any(|outbox| outbox.has_deferred() && is_free(outbox))

@@ -57,7 +57,7 @@ pub(crate) enum Addressee {
 impl Addressee {
     /// Returns the indices of the receivers among this number of peers.
     #[inline]
-    pub(crate) fn places(self, peers: usize) -> Range<usize> {
+    pub(crate) fn indices(self, peers: usize) -> Range<usize> {
         match self {
             Self::All => 0..peers,
             Self::One(peer) => peer..peer + 1,

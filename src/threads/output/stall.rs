@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stall {
     /// How long a peer may block an outbox before it is reported.
-    patience: Duration,
+    stall_after: Duration,
     /// Since when it blocks an outbox.
     since: Option<Duration>,
     /// How long it blocked outboxes before.
@@ -22,14 +22,19 @@ pub(super) enum Change {
 }
 
 impl Stall {
-    pub(super) fn new(patience: Duration) -> Self {
-        Self { patience, since: None, before: Duration::ZERO, reported: false }
+    pub(super) fn new(stall_after: Duration) -> Self {
+        Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Notes whether the peer blocks an outbox. Reports it if the peer `is_up` and the patience is
+    /// Notes whether the peer blocks an outbox. Reports it if the peer `is_up` and `stall_after` is
     /// over.
-    pub(super) fn update(&mut self, holds_up: bool, is_up: bool, now: Duration) -> Option<Change> {
-        if holds_up {
+    pub(super) fn update(
+        &mut self,
+        blocks_outbox: bool,
+        is_up: bool,
+        now: Duration,
+    ) -> Option<Change> {
+        if blocks_outbox {
             self.since.get_or_insert(now);
             let stalled = !self.reported && is_up && self.due().is_some_and(|due| now >= due);
             self.reported |= stalled;
@@ -42,7 +47,7 @@ impl Stall {
 
     /// When to report the peer if nothing changes.
     pub(super) fn due(&self) -> Option<Duration> {
-        self.since.filter(|_| !self.reported).map(|since| since.saturating_add(self.patience))
+        self.since.filter(|_| !self.reported).map(|since| since.saturating_add(self.stall_after))
     }
 
     /// How long the peer has blocked outboxes in total.
@@ -66,7 +71,7 @@ mod tests {
     #[test]
     fn a_stall_and_its_end_are_each_reported_once() {
         let mut stall = Stall::new(PATIENCE);
-        let mut update = |holds_up, millis| stall.update(holds_up, true, at(millis));
+        let mut update = |blocks_outbox, millis| stall.update(blocks_outbox, true, at(millis));
         assert_eq!(update(true, 500), None);
         assert_eq!(update(true, 1_499), None);
         assert_eq!(update(true, 1_500), Some(Change::Stalled));

@@ -83,7 +83,7 @@ fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
     let peer = &mut server.output.setup.peers[0];
     let batch = pack(&[Envelope::to(PEER, "now or never").or_return()]);
     peer.push(batch, StreamId::MAILBOX, None, Room::Wait, at(0));
-    let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|given_up| given_up.reason);
+    let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|returned| returned.reason);
     assert_eq!(reasons.collect::<Vec<_>>(), [Reason::PeerDown]);
 }
 

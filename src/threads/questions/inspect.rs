@@ -11,7 +11,7 @@ pub(crate) enum Passed {
     /// An answer, which may be late.
     Answer(Envelope),
     /// A question was returned, and its asker knows.
-    GivenUp { peer: Pid, id: i64, reason: Reason },
+    Returned { peer: Pid, id: i64, reason: Reason },
 }
 
 impl Questions {

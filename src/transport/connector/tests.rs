@@ -10,7 +10,7 @@ const LIMITS: Limits = Limits::TEST;
 
 /// What is at the address of the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum There {
+enum Remote {
     /// Nothing listens.
     Nobody,
     /// A machine that does not answer.
@@ -28,27 +28,35 @@ struct Bench {
     connector: Connector,
     departures: Departures,
     owner: Owner,
-    there: There,
+    remote: Remote,
     /// The last sign that the peer hears this server.
-    evidence: Duration,
+    confirmed_at: Duration,
     /// When the current attempt fails, because it gets no answer.
     deadline: Option<Duration>,
     now: Duration,
 }
 
 impl Bench {
-    fn new(there: There, seed: u64) -> Self {
+    fn new(remote: Remote, seed: u64) -> Self {
         let (owner, events) = Owner::new(bounded(1).0);
         let (outlet, departures) = MemoryOutlet::simulated(events);
         let connector = Connector::new(Box::new(outlet), &LIMITS, seed, at(0));
-        Self { connector, departures, owner, there, evidence: at(0), deadline: None, now: at(0) }
+        Self {
+            connector,
+            departures,
+            owner,
+            remote,
+            confirmed_at: at(0),
+            deadline: None,
+            now: at(0),
+        }
     }
 
     /// Runs for this time. Returns when it connected, and what happened to the connections.
     fn run(&mut self, time: Duration) -> (Vec<Duration>, Vec<ConnectionEvent>) {
         let (end, mut attempts, mut events) = (self.now + time, Vec::new(), Vec::new());
         while self.now < end {
-            while let Some(event) = self.connector.poll(self.evidence, self.now) {
+            while let Some(event) = self.connector.poll(self.confirmed_at, self.now) {
                 events.push(event);
             }
             let connects = self.departures.try_iter().filter(|it| matches!(it, Sent::Connect));
@@ -57,7 +65,7 @@ impl Bench {
                 self.answer();
                 continue;
             }
-            let due = self.connector.poll_timeout(self.evidence);
+            let due = self.connector.poll_timeout(self.confirmed_at);
             let due = due.into_iter().chain(self.deadline).min();
             assert!(due.is_none_or(|due| due > self.now), "it does not rest");
             self.now = due.map_or(end, |due| due.min(end));
@@ -69,35 +77,35 @@ impl Bench {
     }
 
     fn fail(&self, cause: ConnectionFailure) {
-        self.owner.tell(ConnectionEvent::Failed(cause));
+        self.owner.report(ConnectionEvent::Failed(cause));
     }
 
     fn answer(&mut self) {
         self.deadline = None;
-        match self.there {
-            There::Nobody => self.fail(ConnectionFailure::Refused),
-            There::Silence => self.deadline = Some(self.now + at(1_000)),
-            There::Proxy => self.fail(ConnectionFailure::Handshake),
-            There::Stranger => {
-                self.owner.tell(ConnectionEvent::Made);
-                self.owner.tell(ConnectionEvent::Lost);
+        match self.remote {
+            Remote::Nobody => self.fail(ConnectionFailure::Refused),
+            Remote::Silence => self.deadline = Some(self.now + at(1_000)),
+            Remote::Proxy => self.fail(ConnectionFailure::Handshake),
+            Remote::Stranger => {
+                self.owner.report(ConnectionEvent::Made);
+                self.owner.report(ConnectionEvent::Lost);
             }
-            There::Peer => self.owner.tell(ConnectionEvent::Made),
+            Remote::Peer => self.owner.report(ConnectionEvent::Made),
         }
     }
 
     /// Connects to the peer, which confirms it.
     fn connect(&mut self) {
-        self.there = There::Peer;
+        self.remote = Remote::Peer;
         self.run(at(1_000));
-        self.evidence = self.now;
+        self.confirmed_at = self.now;
         self.run(at(1));
     }
 
     /// The peer ends, and this is at its address from now on.
-    fn lose_peer(&mut self, there: There) {
-        self.there = there;
-        self.owner.tell(ConnectionEvent::Lost);
+    fn lose_peer(&mut self, remote: Remote) {
+        self.remote = remote;
+        self.owner.report(ConnectionEvent::Lost);
     }
 
     /// Runs for this time. Returns for how long the peer refused connections, after each attempt.
@@ -116,41 +124,41 @@ impl Bench {
 
 #[test]
 fn attempts_begin_quickly_and_end_up_a_second_apart() {
-    for there in [There::Nobody, There::Proxy, There::Stranger, There::Silence] {
-        let (attempts, _) = Bench::new(there, 7).run(at(60_000));
+    for remote in [Remote::Nobody, Remote::Proxy, Remote::Stranger, Remote::Silence] {
+        let (attempts, _) = Bench::new(remote, 7).run(at(60_000));
         let soon = attempts.iter().filter(|at| **at < Duration::from_secs(1)).count();
-        let expected = if there == There::Silence { 1..2 } else { 6..10 };
-        assert!(expected.contains(&soon), "{there:?}: {soon} within a second");
-        assert!((59..120).contains(&attempts.len()), "{there:?}: {} in a minute", attempts.len());
+        let expected = if remote == Remote::Silence { 1..2 } else { 6..10 };
+        assert!(expected.contains(&soon), "{remote:?}: {soon} within a second");
+        assert!((59..120).contains(&attempts.len()), "{remote:?}: {} in a minute", attempts.len());
         let longest = attempts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-        assert!(longest <= at(1_000), "{there:?}: {longest:?}");
+        assert!(longest <= at(1_000), "{remote:?}: {longest:?}");
     }
 }
 
 #[test]
 fn servers_with_different_seeds_do_not_connect_at_the_same_time() {
-    let [one, two] = [1, 2].map(|seed| Bench::new(There::Nobody, seed).run(at(60_000)).0);
+    let [one, two] = [1, 2].map(|seed| Bench::new(Remote::Nobody, seed).run(at(60_000)).0);
     let common = one.iter().filter(|at| two.contains(at)).count();
     assert!(common < 10, "{common} of {} attempts", one.len());
 }
 
 #[test]
 fn a_peer_that_is_heard_again_is_tried_at_once() {
-    let mut bench = Bench::new(There::Nobody, 7);
+    let mut bench = Bench::new(Remote::Nobody, 7);
     bench.run(at(60_000));
-    bench.there = There::Peer;
-    (bench.now, bench.evidence) = (bench.now + at(1), bench.now + at(1));
-    let heard = bench.evidence;
+    bench.remote = Remote::Peer;
+    (bench.now, bench.confirmed_at) = (bench.now + at(1), bench.now + at(1));
+    let heard = bench.confirmed_at;
     let (attempts, events) = bench.run(at(1));
     assert_eq!((attempts, events), (vec![heard], vec![ConnectionEvent::Made]));
 }
 
 #[test]
 fn a_lost_connection_is_replaced_at_once() {
-    let mut bench = Bench::new(There::Nobody, 7);
+    let mut bench = Bench::new(Remote::Nobody, 7);
     bench.run(at(60_000));
     bench.connect();
-    bench.lose_peer(There::Peer);
+    bench.lose_peer(Remote::Peer);
     let lost = bench.now;
     let (attempts, events) = bench.run(at(1_000));
     assert_eq!(attempts, [lost]);
@@ -159,11 +167,11 @@ fn a_lost_connection_is_replaced_at_once() {
 
 #[test]
 fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     let (attempts, _) = bench.run(at(40_000));
     assert_eq!(attempts, [0, 3_000, 9_000, 21_000, 33_000].map(at));
     // The peer hears this server again, and then falls silent.
-    bench.evidence = bench.now;
+    bench.confirmed_at = bench.now;
     let (attempts, events) = bench.run(at(8_000));
     assert_eq!(attempts, [43_000, 46_000].map(at));
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
@@ -172,16 +180,16 @@ fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
 /// Otherwise two distant servers replace their connections in turn, each before the other has one.
 #[test]
 fn a_distant_peer_gets_time_to_make_its_own_connection() {
-    let mut bench = Bench::new(There::Silence, 7);
+    let mut bench = Bench::new(Remote::Silence, 7);
     bench.run(at(900));
-    bench.there = There::Peer;
+    bench.remote = Remote::Peer;
     bench.answer();
     assert_eq!(bench.run(at(5_000)).0, [at(900 + 900 + 3_000)]);
 }
 
 #[test]
 fn a_longer_peer_timeout_allows_a_longer_silence() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     let limits = Limits { peer_timeout: at(10_000), ..LIMITS };
     let (outlet, _departures) = MemoryOutlet::new();
     bench.connector = Connector::new(Box::new(outlet), &limits, 7, at(0));
@@ -191,11 +199,11 @@ fn a_longer_peer_timeout_allows_a_longer_silence() {
 
 #[test]
 fn a_peer_that_has_closed_a_connection_refuses_until_the_grace_period_is_over() {
-    for there in [There::Nobody, There::Proxy] {
-        let mut bench = Bench::new(there, 7);
+    for remote in [Remote::Nobody, Remote::Proxy] {
+        let mut bench = Bench::new(remote, 7);
         assert_eq!(bench.refusals(at(10_000)), [], "it has not started yet");
         bench.connect();
-        bench.lose_peer(there);
+        bench.lose_peer(remote);
         let refusals = bench.refusals(at(3_000));
         assert!(refusals[0] <= at(2), "{refusals:?}");
         // One attempt is made just when the grace period is over.
@@ -206,20 +214,20 @@ fn a_peer_that_has_closed_a_connection_refuses_until_the_grace_period_is_over() 
 
 #[test]
 fn an_unanswered_attempt_is_no_refusal() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
-    bench.lose_peer(There::Silence);
+    bench.lose_peer(Remote::Silence);
     bench.run(at(1_500));
-    bench.there = There::Nobody;
+    bench.remote = Remote::Nobody;
     let refusals = bench.refusals(at(3_000));
     assert!(refusals[0] <= at(1_100), "{refusals:?}");
 }
 
 #[test]
 fn a_peer_that_accepts_connections_again_does_not_refuse() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
-    bench.lose_peer(There::Nobody);
+    bench.lose_peer(Remote::Nobody);
     bench.run(at(300));
     bench.connect();
     assert_eq!(bench.connector.refuses_for(bench.now), None);
@@ -227,13 +235,13 @@ fn a_peer_that_accepts_connections_again_does_not_refuse() {
 
 #[test]
 fn pauses_of_this_process_do_not_count() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     let due = bench.connector.poll_timeout(at(0)).unwrap();
     bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
-    (bench.now, bench.evidence) = (bench.now + at(60_000), bench.evidence + at(60_000));
+    (bench.now, bench.confirmed_at) = (bench.now + at(60_000), bench.confirmed_at + at(60_000));
     assert_eq!(bench.connector.poll_timeout(at(0)), Some(due + at(60_000)));
-    bench.lose_peer(There::Nobody);
+    bench.lose_peer(Remote::Nobody);
     bench.run(at(100));
     bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
     assert_eq!(bench.connector.refuses_for(bench.now + at(60_000)), Some(at(0)));
@@ -242,7 +250,7 @@ fn pauses_of_this_process_do_not_count() {
 /// Otherwise the link would take frames for sent that no connection carries.
 #[test]
 fn new_keys_and_urls_take_a_new_connection() {
-    let mut bench = Bench::new(There::Peer, 7);
+    let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     let (outlet, departures) = MemoryOutlet::new();
     bench.connector.reroute(Box::new(outlet), bench.now);

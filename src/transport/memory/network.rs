@@ -132,7 +132,7 @@ impl Network {
             }
             false => ConnectionEvent::Made,
         };
-        connection.ends.owner.tell(event);
+        connection.ends.owner.report(event);
     }
 
     /// Removes a connection. The frames on their way still arrive.
@@ -173,7 +173,7 @@ impl Network {
     fn close(&mut self, is_meant: impl Fn(&Ends) -> bool) {
         for connection in self.connections.values_mut().filter(|it| is_meant(&it.ends)) {
             if std::mem::take(&mut connection.is_open) {
-                connection.ends.owner.tell(ConnectionEvent::Lost);
+                connection.ends.owner.report(ConnectionEvent::Lost);
             }
         }
     }
@@ -209,7 +209,7 @@ impl Network {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.deadline.take_if(|deadline| *deadline == at).is_some() {
             let unanswered = ConnectionEvent::Failed(ConnectionFailure::Unanswered);
-            connection.ends.owner.tell(unanswered);
+            connection.ends.owner.report(unanswered);
         }
     }
 

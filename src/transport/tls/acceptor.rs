@@ -15,7 +15,7 @@ use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::wire;
-use crate::transport::{Received, Rejected, Speaker};
+use crate::transport::{Received, Rejected};
 
 /// The longest time for a handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,8 +103,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let (peer, address) = (connection.peer, connection.address);
         let decrypted = decrypt(&mut connection.tls, bytes, |plaintext| {
             connection.deframer.push(plaintext, |header, body| {
-                let (frame, speaker) = (wire::decode(header, body), Speaker::Proven(peer.pid));
-                self.frames.push_back((peer, Received { frame, speaker }, address));
+                let (frame, authenticated) = (wire::decode(header, body), Some(peer.pid));
+                self.frames.push_back((peer, Received { frame, authenticated }, address));
             })
         });
         if decrypted.is_err() {

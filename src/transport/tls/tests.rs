@@ -17,7 +17,6 @@ use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::link::wire::HEADER_LEN;
-use crate::transport::Speaker;
 
 const SERVER: Pid = Pid::new(1);
 const CLIENT: Pid = Pid::new(2);
@@ -113,7 +112,7 @@ impl Bench {
     /// Returns the number of new frames.
     fn frames(&mut self) -> usize {
         let frames = iter::from_fn(|| self.acceptor.poll_frame());
-        frames.inspect(|(frame, _)| assert_eq!(frame.speaker, Speaker::Proven(CLIENT))).count()
+        frames.inspect(|(frame, _)| assert_eq!(frame.authenticated, Some(CLIENT))).count()
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use socket2::{SockAddr, Socket, Type};
 
-use super::Home;
+use super::ContextSlot;
 use super::connection::{Connection, PlainConnection};
 use super::held::Held;
 #[cfg(feature = "tls")]
@@ -36,7 +36,7 @@ const MOST_ADDRESSES: usize = 64;
 #[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) peer: Pid,
-    pub(crate) home: Home,
+    pub(crate) slot: ContextSlot,
     pub(crate) url: String,
     /// The keys of all servers, if the cluster has keys.
     pub(crate) keys: Option<Arc<Keyring>>,
@@ -62,12 +62,12 @@ pub(super) type Outcome = Result<(Box<dyn Connection>, Candidate), ConnectionFai
 impl Attempt {
     pub(crate) fn new(
         peer: Pid,
-        home: Home,
+        slot: ContextSlot,
         url: String,
         keys: Option<Arc<Keyring>>,
         max_held: usize,
     ) -> Self {
-        Self { peer, home, url, keys, max_held, last: None, skipped: 0 }
+        Self { peer, slot, url, keys, max_held, last: None, skipped: 0 }
     }
 
     /// Starts the attempt on a new thread. If there can be none, the channel is disconnected.
@@ -118,8 +118,8 @@ impl Attempt {
         let held = Held::new(self.max_held);
         Ok(match &self.keys {
             #[cfg(feature = "tls")]
-            Some(keys) => Box::new(TlsConnection::open(&self.home, url, held, keys, self.peer)?),
-            _ => Box::new(PlainConnection::open(&self.home, url, held)?),
+            Some(keys) => Box::new(TlsConnection::open(&self.slot, url, held, keys, self.peer)?),
+            _ => Box::new(PlainConnection::open(&self.slot, url, held)?),
         })
     }
 }

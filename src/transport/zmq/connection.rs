@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use super::held::Held;
-use super::{Home, set_common, shared, whole_millis};
+use super::{ContextSlot, set_common, shared, whole_millis};
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::wire;
@@ -44,8 +44,8 @@ pub(super) struct PlainConnection {
 
 impl PlainConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
-    pub(super) fn open(home: &Home, url: &str, held: Held) -> io::Result<Self> {
-        let socket = home.socket(zmq::DEALER)?;
+    pub(super) fn open(slot: &ContextSlot, url: &str, held: Held) -> io::Result<Self> {
+        let socket = slot.socket(zmq::DEALER)?;
         set_common(&socket, url)?;
         socket.set_sndhwm(SEND_AHEAD)?;
         // Peers send nothing on this connection. If another program does, it must not fill the memory.

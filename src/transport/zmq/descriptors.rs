@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn programs_inherit_no_epoll_instances() {
-        let _socket = Contexts::new().home().socket(zmq::DEALER).unwrap();
+        let _socket = Contexts::new().slot().socket(zmq::DEALER).unwrap();
         let inherited = || {
             let list = Command::new("ls").args(["-l", "/proc/self/fd"]).output().unwrap();
             String::from_utf8(list.stdout).unwrap().contains("eventpoll")

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use super::listener::{Listener, peer_address};
 use super::readiness::next_part;
 use super::waker::ZmqWaker;
-use super::{Home, shared};
+use super::{ContextSlot, shared};
 use crate::link::wire::{self, DecodeError, HEADER_LEN};
-use crate::transport::{Inlet, Received, Rejected, Speaker};
+use crate::transport::{Inlet, Received, Rejected};
 
 /// How many messages libzmq reads ahead for each connection.
 const READ_AHEAD: i32 = 256;
@@ -25,11 +25,11 @@ pub(super) struct ZmqInlet {
 
 impl ZmqInlet {
     pub(super) fn bind(
-        home: Home,
+        slot: ContextSlot,
         endpoint: &str,
         max_body: usize,
     ) -> io::Result<(Self, ZmqWaker)> {
-        let (listener, waker) = Listener::bind(home, zmq::DEALER, endpoint, |socket| {
+        let (listener, waker) = Listener::bind(slot, zmq::DEALER, endpoint, |socket| {
             socket.set_rcvhwm(READ_AHEAD)?;
             socket.set_maxmsgsize(i64::try_from(max_body.max(HEADER_LEN)).unwrap_or(i64::MAX))
         })?;
@@ -63,7 +63,7 @@ impl Inlet for ZmqInlet {
         let body = self.receive_body(header.get_more())?;
         let frame = body.and_then(|body| wire::decode(&header, body));
         self.last = Some(header);
-        Ok(Some(Received { frame, speaker: Speaker::Unproven }))
+        Ok(Some(Received { frame, authenticated: None }))
     }
 
     fn last_address(&mut self) -> Option<IpAddr> {

@@ -11,7 +11,7 @@ use super::descriptors::Descriptors;
 use super::monitor::Monitor;
 use super::path_lock::PathLock;
 use super::waker::{WakeUps, ZmqWaker, wake_up_line};
-use super::{Home, set_common, whole_millis};
+use super::{ContextSlot, set_common, whole_millis};
 use crate::event::Rejection;
 use crate::transport::Rejected;
 
@@ -34,7 +34,7 @@ const TENTATIVE: Duration = Duration::from_secs(3);
 
 /// A bound socket on which the input thread can wait.
 pub(super) struct Listener {
-    _home: Home,
+    _slot: ContextSlot,
     endpoint: String,
     socket: zmq::Socket,
     is_bound: bool,
@@ -50,26 +50,26 @@ impl Listener {
     ///
     /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
     pub(super) fn bind(
-        home: Home,
+        slot: ContextSlot,
         kind: zmq::SocketType,
         endpoint: &str,
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<(Self, ZmqWaker)> {
         drop((0..DESCRIPTORS).map(|_| File::open("/")).collect::<io::Result<Vec<_>>>()?);
         let endpoint = with_zone_index(endpoint)?.into_owned();
-        let socket = home.socket(kind)?;
+        let socket = slot.socket(kind)?;
         set_common(&socket, &endpoint)?;
         // `*` then stands for all IPv4 and IPv6 addresses, or for the former if there is no IPv6.
         socket.set_ipv6(endpoint.starts_with("tcp://[") || endpoint.starts_with("tcp://*"))?;
         socket.set_backlog(LISTEN_BACKLOG)?;
         set_options(&socket)?;
-        let monitor = Monitor::start(&home, &socket)?;
+        let monitor = Monitor::start(&slot, &socket)?;
         let descriptors = Descriptors::new(&endpoint);
         let lock = PathLock::take(&endpoint)?;
         let (waker, wake_ups) = wake_up_line()?;
         bind(&socket, &endpoint)?;
         let listener = Self {
-            _home: home,
+            _slot: slot,
             endpoint,
             socket,
             is_bound: true,
@@ -204,8 +204,8 @@ mod tests {
         let [there, gone] = ["there", "gone"].map(|name| folder.path().join(name));
         create_dir(&there).unwrap();
         let url = format!("ipc://{}/one", there.display());
-        let home = Contexts::new().home();
-        let (mut listener, _waker) = Listener::bind(home, zmq::STREAM, &url, |_| Ok(())).unwrap();
+        let slot = Contexts::new().slot();
+        let (mut listener, _waker) = Listener::bind(slot, zmq::STREAM, &url, |_| Ok(())).unwrap();
         listener.unbind().unwrap();
         rename(&there, &gone).unwrap();
         listener.wait(None).unwrap();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use zmq::SocketEvent;
 
 use super::readiness::EdgeTriggered;
-use super::{Home, whole_millis};
+use super::{ContextSlot, whole_millis};
 
 /// The address of the monitor. A context has one listening socket at most.
 const ENDPOINT: &str = "inproc://monitor";
@@ -25,9 +25,9 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Starts the monitor of a socket, which must not be bound yet.
-    pub(super) fn start(home: &Home, socket: &zmq::Socket) -> io::Result<Self> {
+    pub(super) fn start(slot: &ContextSlot, socket: &zmq::Socket) -> io::Result<Self> {
         socket.monitor(ENDPOINT, EVENTS)?;
-        let events = home.socket(zmq::PAIR)?;
+        let events = slot.socket(zmq::PAIR)?;
         events.set_linger(0)?;
         events.set_rcvhwm(0)?;
         events.connect(ENDPOINT)?;

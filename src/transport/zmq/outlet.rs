@@ -85,7 +85,7 @@ impl Outlet for ZmqOutlet {
         connection.send(frame).inspect_err(|_| self.look_at = Duration::ZERO)
     }
 
-    fn handle_dead_end(&mut self) {
+    fn skip_address(&mut self) {
         self.attempt.last = None;
         self.attempt.skipped += 1;
     }
@@ -129,8 +129,8 @@ mod tests {
 
     /// Connects to this url. The receiver gets a signal when the attempt has ended.
     fn connect(url: &str) -> (ZmqOutlet, Receiver<()>) {
-        let home = Contexts::new().home();
-        let attempt = Attempt::new(Pid::new(2), home, url.to_owned(), None, 1_000);
+        let slot = Contexts::new().slot();
+        let attempt = Attempt::new(Pid::new(2), slot, url.to_owned(), None, 1_000);
         let (notify, notified) = bounded(1);
         let mut outlet = ZmqOutlet::new(attempt, notify);
         outlet.connect();
@@ -148,7 +148,7 @@ mod tests {
     fn a_lost_connection_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
-        let (inlet, _waker) = ZmqInlet::bind(Contexts::new().home(), &url, 1_000).unwrap();
+        let (inlet, _waker) = ZmqInlet::bind(Contexts::new().slot(), &url, 1_000).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));

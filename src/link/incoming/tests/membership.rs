@@ -25,14 +25,14 @@ fn peer_that_resumes_after_its_goodbye_is_up_again() {
     incoming.takes(heartbeat(1), 0);
     incoming.takes(goodbye(1), 1);
     incoming.pop(at(2));
-    assert_eq!(sightings(&mut incoming), [Sighting::Up, Sighting::Left]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up, PeerEvent::Left]);
     // Frames from before the goodbye, or without `resumed`, do not bring the peer up.
     for frame in [heartbeat(1), resumed(1), heartbeat(2)] {
         incoming.takes(frame, 3);
         assert_eq!(incoming.presence(), Presence::Left);
     }
     incoming.handle_frame(resumed(2), at(4)).unwrap();
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
     assert!(
         !incoming.is_announced(),
         "the sending half must learn this before an envelope enters the inbox"
@@ -42,7 +42,7 @@ fn peer_that_resumes_after_its_goodbye_is_up_again() {
     incoming.takes(goodbye(2), 5);
     incoming.pop(at(6));
     incoming.takes(resumed(2), 7);
-    assert_eq!(sightings(&mut incoming), [Sighting::Left]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Left]);
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     incoming.takes(heartbeat(1), 0);
     incoming.takes(goodbye(1), 1);
     incoming.takes(resumed(2), 2);
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
     incoming.pop(at(3));
-    assert_eq!(sightings(&mut incoming), [Sighting::Left, Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Left, PeerEvent::Up]);
 }
 
 #[test]
@@ -70,10 +70,10 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     assert_eq!(incoming.presence(), Presence::Awaited);
     incoming.revive(at(10));
     incoming.handle_timeout(at(9_000_000));
-    assert_eq!(sightings(&mut incoming), [Sighting::Absent]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Absent]);
     // The peer did not notice its removal, and continues where it was.
     incoming.takes(batch(2), 11);
-    assert_eq!(sightings(&mut incoming), [Sighting::Up]);
+    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
     assert_eq!((incoming.next_arrival().unwrap().sequence, incoming.entered()), (base(2), 1));
 }
 

@@ -1,4 +1,4 @@
-//! Tests how the congestion window adapts to the line.
+//! Tests how the congestion window adapts to the link.
 
 use super::*;
 use crate::link::frame::Sequence;
@@ -120,17 +120,17 @@ fn only_acknowledgements_of_measured_frames_change_the_window() {
 }
 
 #[test]
-fn window_follows_the_rate_of_the_line() {
+fn window_follows_the_rate_of_the_link() {
     let frames = FrameSizes { min: 100, max: 100_000 };
     let mut window = CongestionWindow::new(frames, 1_000_000);
-    // The line carries 100 bytes per millisecond. Everything beyond that waits.
+    // The link carries 100 bytes per millisecond. Everything beyond that waits.
     for _ in 0..50 {
         let took = window.bytes() as u64 / 100;
         send_and_acknowledge(&mut window, took);
     }
     assert!((1_600..=3_800).contains(&window.bytes()), "{window:?}");
     assert_eq!(window.max_frame(), window.bytes() / 4);
-    // The line becomes ten times slower. The window follows after a while.
+    // The link becomes ten times slower. The window follows after a while.
     for _ in 0..80 {
         let took = window.bytes() as u64 / 10;
         send_and_acknowledge(&mut window, took);
@@ -154,10 +154,10 @@ fn short_delays_do_not_slow_the_growth_until_the_largest_frame_fits() {
     assert_eq!(late(25), (4_000, 4_080, 4_161));
 }
 
-/// After a pause, a line may carry a burst at once. The rate of this burst must not enlarge the
+/// After a pause, a link may carry a burst at once. The rate of this burst must not enlarge the
 /// window.
 #[test]
-fn initial_burst_does_not_make_a_slow_line_look_fast() {
+fn initial_burst_does_not_make_a_slow_link_look_fast() {
     let frames = FrameSizes { min: 100, max: 1_000_000 };
     let mut window = CongestionWindow::new(frames, 10_000_000);
     send_and_acknowledge(&mut window, 0);
@@ -200,7 +200,7 @@ fn shortest_delay_is_measured_again_with_a_minimal_window() {
 }
 
 #[test]
-fn fast_lines_use_large_frames() {
+fn fast_links_use_large_frames() {
     let frames = FrameSizes { min: 100, max: 10_000 };
     let mut window = CongestionWindow::new(frames, 100_000);
     assert_eq!((window.bytes(), window.max_frame()), (684, 171));

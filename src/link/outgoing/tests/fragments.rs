@@ -60,7 +60,7 @@ fn resending_starts_from_what_the_peer_has() {
     pieces(&mut outgoing, 2);
     outgoing.handle_status(&has(3, 1, 200)).unwrap();
     pieces(&mut outgoing, 4);
-    outgoing.handle_renewal();
+    outgoing.handle_reconnect();
     // More of the earlier frames has arrived than the peer had acknowledged.
     outgoing.handle_status(&has(5, 1, 300)).unwrap();
     assert_eq!(pieces(&mut outgoing, 5)[0], (1, 300, 100));
@@ -140,7 +140,7 @@ fn only_the_too_large_messages_of_a_batch_return() {
     let sent: Vec<_> = frames.map(|frame| (frame.header.missed, lengths(frame.payload))).collect();
     assert_eq!(sent, [(3, vec![10, 20]), (3, vec![10, 20])]);
     let dropped = std::iter::from_fn(|| outgoing.poll_dropped());
-    let dropped: Vec<_> = dropped.map(|given_up| lengths(given_up.payload)).collect();
+    let dropped: Vec<_> = dropped.map(|returned| lengths(returned.payload)).collect();
     assert_eq!(dropped, [[101, 102, 103], [101, 102, 103]]);
     let stats = outgoing.stats(at(2));
     assert_eq!((stats.accepted, stats.in_flight, stats.dropped.too_large), (10, 4, 6));

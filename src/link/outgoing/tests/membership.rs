@@ -4,7 +4,7 @@ use super::*;
 use crate::link::frame::Intake;
 
 fn dropped(outgoing: &mut Outgoing) -> Vec<Reason> {
-    std::iter::from_fn(|| outgoing.poll_dropped()).map(|given_up| given_up.reason).collect()
+    std::iter::from_fn(|| outgoing.poll_dropped()).map(|returned| returned.reason).collect()
 }
 
 #[test]
@@ -15,12 +15,12 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     assert_eq!(sent(&mut outgoing, 2), [1]);
     outgoing.push(pair(), MAILBOX, None, at(0));
     let frames = outgoing.retire(at(3));
-    let [goodbye, last_words] = &frames[..] else { panic!("{frames:?}") };
+    let [goodbye, final_frame] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!((&goodbye.payload, goodbye.header.base.to_wire()), (&Payload::GOODBYE, 3));
     assert_eq!(goodbye.header.position.sequence.to_wire(), 3);
-    assert_eq!(last_words.payload, Payload::HEARTBEAT);
-    assert_eq!(last_words.header.acknowledgement.intake, Intake::Ended);
-    assert!(last_words.header.settled, "the peer must not wait for this server");
+    assert_eq!(final_frame.payload, Payload::HEARTBEAT);
+    assert_eq!(final_frame.header.acknowledgement.intake, Intake::Ended);
+    assert!(final_frame.header.settled, "the peer must not wait for this server");
     assert_eq!(dropped(&mut outgoing), [Reason::Removed; 2]);
     let stats = outgoing.stats(at(4));
     assert_eq!((stats.accepted, stats.dropped.removed), (4, 4));

@@ -76,7 +76,7 @@ fn round_trip_is_measured_again_after_a_restart_or_a_new_connection() {
     outgoing.handle_status(&other).unwrap();
     assert_eq!(rtt(&outgoing), None);
     let mut outgoing = asked();
-    outgoing.handle_renewal();
+    outgoing.handle_reconnect();
     assert_eq!(rtt(&outgoing), None);
 }
 
@@ -100,18 +100,18 @@ fn oldest_envelope_is_taken_from_all_streams() {
 #[test]
 fn dropped_envelopes_do_not_count_as_oldest() {
     let mut outgoing = outgoing();
-    let speaker = Incarnation::from_wire(PEER);
+    let peer_process = Incarnation::from_wire(PEER);
     outgoing.handle_status(&heard(1, 1)).unwrap();
     let bound = |message: &'static str| {
         let mut batch = Batch::default();
         batch.push(&Envelope::to(Pid::new(2), message).or_return());
         batch
     };
-    outgoing.push(bound("for that one").take(), MAILBOX, speaker, at(10));
+    outgoing.push(bound("for that one").take(), MAILBOX, peer_process, at(10));
     let mut mixed = bound("too");
     mixed.push(&Envelope::to(Pid::new(2), "for anybody"));
-    outgoing.push(mixed.take(), MAILBOX, speaker, at(20));
-    outgoing.refuse(given_up(pair()), MAILBOX);
+    outgoing.push(mixed.take(), MAILBOX, peer_process, at(20));
+    outgoing.refuse(returned(pair()), MAILBOX);
     outgoing.push(pair(), MAILBOX, None, at(30));
     assert_eq!(oldest(&outgoing, 100), Some(at(90)));
     let other = PeerStatus { incarnation: Incarnation::from_wire(PEER + 1), ..heard(40, 1) };
@@ -125,7 +125,7 @@ fn dropped_envelopes_do_not_count_as_oldest() {
 }
 
 #[test]
-fn window_limit_depends_on_the_line_while_the_peer_is_up() {
+fn window_limit_depends_on_the_link_while_the_peer_is_up() {
     let mut outgoing = outgoing();
     outgoing.limits = Limits { window: 10_000, min_backlog: 700, ..outgoing.limits };
     outgoing.congestion = CongestionWindow::new(FrameSizes { min: 100, max: 1_000 }, 10_000);

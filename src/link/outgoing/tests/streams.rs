@@ -118,18 +118,18 @@ fn ids_of(payload: Payload) -> Vec<i64> {
 #[test]
 fn envelopes_for_a_replaced_process_return_and_the_others_keep_their_order() {
     let mut outgoing = outgoing();
-    let speaker = Incarnation::from_wire(PEER);
+    let peer_process = Incarnation::from_wire(PEER);
     outgoing.handle_status(&heard(1, 1)).unwrap();
-    outgoing.push(ids(&[0, 1, 2]), MAILBOX, speaker, at(0));
+    outgoing.push(ids(&[0, 1, 2]), MAILBOX, peer_process, at(0));
     let sent: Vec<_> = std::iter::from_fn(|| outgoing.poll_transmit(at(2))).collect();
     assert_eq!(sent.len(), 1);
-    outgoing.push(ids(&[3, 5]), MAILBOX, speaker, at(0));
-    outgoing.push(ids(&[4, 6]), MAILBOX, speaker, at(0));
+    outgoing.push(ids(&[3, 5]), MAILBOX, peer_process, at(0));
+    outgoing.push(ids(&[4, 6]), MAILBOX, peer_process, at(0));
     let other = PeerStatus { incarnation: Incarnation::from_wire(PEER + 1), ..heard(3, 1) };
     outgoing.handle_status(&other).unwrap();
     let back = std::iter::from_fn(|| outgoing.poll_dropped());
     let back: Vec<_> = back.map(|it| (ids_of(it.payload), it.reason, it.bound_to)).collect();
-    let expected = [vec![1], vec![3, 5]].map(|ids| (ids, Reason::Restarted, speaker));
+    let expected = [vec![1], vec![3, 5]].map(|ids| (ids, Reason::Restarted, peer_process));
     assert_eq!(back, expected);
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(4)));
     let sent: Vec<_> = frames.map(|frame| (frame.header.missed, ids_of(frame.payload))).collect();
@@ -163,7 +163,7 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
             .unwrap();
         flight
     };
-    // The window adapts to a fast line that is always full.
+    // The window adapts to a fast link that is always full.
     for _ in 0..20 {
         let window = &mut outgoing.congestion;
         let (used, next) = (window.bytes(), Sequence::from_wire(2).unwrap());

@@ -110,7 +110,7 @@ impl Bench {
 
     pub(super) fn put_frame(&self, header: Header, payload: Payload) {
         let frame = Ok(Frame { header, payload });
-        self.frames.send(Received { frame, speaker: Speaker::Unproven }).unwrap();
+        self.frames.send(Received { frame, authenticated: None }).unwrap();
     }
 
     pub(super) fn turn(&mut self, millis: u64) -> Next {
@@ -127,7 +127,7 @@ impl Bench {
     /// Runs a turn after which the thread waits. Returns whether it waits because the inbox is
     /// full.
     pub(super) fn is_full(&mut self, millis: u64) -> bool {
-        self.waits(millis).timeout.is_some_and(|timeout| timeout <= GLANCE)
+        self.waits(millis).timeout.is_some_and(|timeout| timeout <= INBOX_POLL_INTERVAL)
     }
 
     /// Sends these stages of the shutdown, as the output thread does.

@@ -11,7 +11,7 @@ use crate::link::frame::Frame;
 use crate::transport::tls::Client;
 use crate::transport::zmq::connection::{Connection, HANDSHAKE_WITHIN, set_linger};
 use crate::transport::zmq::held::Held;
-use crate::transport::zmq::{Home, set_common, shared, whole_millis};
+use crate::transport::zmq::{ContextSlot, set_common, shared, whole_millis};
 
 /// How many messages libzmq reads ahead. A peer sends nothing but its handshake.
 const READ_AHEAD: i32 = 16;
@@ -36,14 +36,14 @@ pub(crate) struct TlsConnection {
 impl TlsConnection {
     /// Connects, and blocks until each side has accepted the key of the other one.
     pub(in crate::transport::zmq) fn open(
-        home: &Home,
+        slot: &ContextSlot,
         url: &str,
         held: Held,
         keys: &Arc<Keyring>,
         peer: Pid,
     ) -> io::Result<Self> {
         let deadline = Instant::now() + HANDSHAKE_WITHIN;
-        let socket = home.socket(zmq::STREAM)?;
+        let socket = slot.socket(zmq::STREAM)?;
         set_common(&socket, url)?;
         // `held` bounds the queue instead, before a frame is encrypted.
         socket.set_sndhwm(0)?;

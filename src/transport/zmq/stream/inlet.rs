@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::{RoutingId, receive, send};
 use crate::key::Keyring;
 use crate::transport::tls::{Acceptor, Action};
-use crate::transport::zmq::Home;
+use crate::transport::zmq::ContextSlot;
 use crate::transport::zmq::listener::{Listener, peer_address};
 use crate::transport::zmq::waker::ZmqWaker;
 use crate::transport::{Inlet, Received, Rejected};
@@ -44,12 +44,12 @@ pub(crate) struct TlsInlet {
 
 impl TlsInlet {
     pub(crate) fn bind(
-        home: Home,
+        slot: ContextSlot,
         endpoint: &str,
         max_body: usize,
         keys: &Arc<Keyring>,
     ) -> io::Result<(Self, ZmqWaker)> {
-        let (listener, waker) = Listener::bind(home, zmq::STREAM, endpoint, |socket| {
+        let (listener, waker) = Listener::bind(slot, zmq::STREAM, endpoint, |socket| {
             // A full queue would refuse to close its connection. The inlet sends only handshakes.
             socket.set_sndhwm(0)?;
             socket.set_rcvhwm(READ_AHEAD)
@@ -186,8 +186,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = format!("{}/one", directory.path().display());
         let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: BTreeMap::new() };
-        let (home, url) = (Contexts::new().home(), format!("ipc://{path}"));
-        let (mut inlet, _waker) = TlsInlet::bind(home, &url, 0, &Arc::new(keys)).unwrap();
+        let (slot, url) = (Contexts::new().slot(), format!("ipc://{path}"));
+        let (mut inlet, _waker) = TlsInlet::bind(slot, &url, 0, &Arc::new(keys)).unwrap();
         // libzmq stops reading these connections before it reaches their end.
         let garbage = vec![1; (READ_AHEAD as usize + 1) * 8_192];
         for _ in 0..MAX_LEAKED + 20 {

@@ -10,7 +10,7 @@ use crate::sim::audit::ProcessId;
 use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
 
 /// The state of each peer, and how long the process has been awake.
-pub(super) struct Standings {
+pub(super) struct PeerStates {
     peers: BTreeMap<Pid, Peer>,
     idle_timeout: Option<Duration>,
     /// How long the process has been awake since an envelope last entered the inbox.
@@ -23,11 +23,11 @@ pub(super) struct Standings {
 
 #[derive(Default)]
 struct Peer {
-    standing: Standing,
+    peer_state: State,
     /// The process whose frames are accepted.
-    speaker: Option<ProcessId>,
+    peer_process: Option<ProcessId>,
     /// All processes whose frames were ever accepted.
-    speakers: BTreeSet<ProcessId>,
+    peer_processes: BTreeSet<ProcessId>,
     up: bool,
     /// Whether the peer was removed for a while, so that one of its processes may have been heard
     /// before.
@@ -37,7 +37,7 @@ struct Peer {
     /// How long the input thread has been awake without hearing the peer.
     silence: Duration,
     /// How many times a process of the peer was gone.
-    partings: u64,
+    departures: u64,
 }
 
 /// The state of a peer.
@@ -50,18 +50,18 @@ struct Peer {
 ///           Succeeded ◄── from any, when the peer restarts, and then Up
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum State {
     #[default]
     Unknown,
     /// The peer has restarted, and is not up yet.
-    Succeeded,
+    Restarted,
     Up,
     OneWay,
     Down,
     Left,
 }
 
-impl Standings {
+impl PeerStates {
     pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Duration) -> Self {
         let peers = peers.iter().map(|pid| (*pid, Peer::default())).collect();
         Self { peers, idle_timeout, idle: Duration::ZERO, ran_at: now, downs: 0 }
@@ -81,17 +81,17 @@ impl Standings {
     }
 
     /// Records which process of a peer is accepted.
-    pub(super) fn note_speaker(&mut self, pid: Pid, speaker: Option<ProcessId>, up: bool) {
+    pub(super) fn note_process(&mut self, pid: Pid, peer_process: Option<ProcessId>, up: bool) {
         let peer = self.peer(pid);
-        peer.speaker = speaker;
-        peer.speakers.extend(speaker);
+        peer.peer_process = peer_process;
+        peer.peer_processes.extend(peer_process);
         peer.up = up;
     }
 
     /// Records that a frame was read.
     pub(super) fn note_frame(&mut self, pid: Pid, process: ProcessId) {
         let peer = self.peer(pid);
-        if peer.speaker == Some(process) {
+        if peer.peer_process == Some(process) {
             peer.silence = Duration::ZERO;
         }
     }
@@ -99,19 +99,26 @@ impl Standings {
     /// Records that a peer was removed or added again. Only its processes are remembered.
     pub(super) fn forget(&mut self, pid: Pid) {
         let peer = self.peer(pid);
-        let (speaker, speakers) = (peer.speaker, std::mem::take(&mut peer.speakers));
-        let partings = peer.partings + 1;
-        *peer = Peer { speaker, speakers, partings, was_forgotten: true, ..Peer::default() };
+        let (peer_process, peer_processes) =
+            (peer.peer_process, std::mem::take(&mut peer.peer_processes));
+        let departures = peer.departures + 1;
+        *peer = Peer {
+            peer_process,
+            peer_processes,
+            departures,
+            was_forgotten: true,
+            ..Peer::default()
+        };
     }
 
     /// Whether the peer is up, as far as the application knows.
     pub(super) fn is_told_up(&self, pid: Pid) -> bool {
-        self.peers[&pid].standing == Standing::Up
+        self.peers[&pid].peer_state == State::Up
     }
 
     /// How many times the application learned that a process of the peer was gone.
-    pub(super) fn partings(&self, pid: Pid) -> u64 {
-        self.peers[&pid].partings
+    pub(super) fn departures(&self, pid: Pid) -> u64 {
+        self.peers[&pid].departures
     }
 
     /// Records that a peer was removed. The application no longer learns whether it blocks an
@@ -121,32 +128,32 @@ impl Standings {
     }
 
     /// The process of this peer that is accepted.
-    pub(super) fn speaker_of(&self, pid: Pid) -> ProcessId {
-        self.peers[&pid].speaker.expect("the peer was heard")
+    pub(super) fn process_of(&self, pid: Pid) -> ProcessId {
+        self.peers[&pid].peer_process.expect("the peer was heard")
     }
 
     /// The process of this peer that is accepted, if the peer is up.
     pub(super) fn up(&self, pid: Pid) -> Option<ProcessId> {
-        self.peers.get(&pid).filter(|peer| peer.up)?.speaker
+        self.peers.get(&pid).filter(|peer| peer.up)?.peer_process
     }
 
     /// Checks that an envelope comes from a process that was accepted.
     pub(super) fn check_writer(&self, pid: Pid, writer: ProcessId) {
-        assert!(self.peers[&pid].speakers.contains(&writer), "{writer} was never accepted");
+        assert!(self.peers[&pid].peer_processes.contains(&writer), "{writer} was never accepted");
     }
 
-    /// Records an event about a peer, and checks that it is plausible. `deserted` returns whether
+    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether
     /// no server has listened at the address of a peer for the grace period.
-    pub(super) fn see(&mut self, event: &Event, mut deserted: impl FnMut(Pid) -> bool) {
+    pub(super) fn see(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
         let (pid, next) = match *event {
-            Event::Up(pid) => (pid, Standing::Up),
-            Event::Down(pid) => (pid, Standing::Down),
-            Event::Restarted(pid) => (pid, Standing::Succeeded),
-            Event::Left(pid) => (pid, Standing::Left),
-            Event::OneWay(pid) => (pid, Standing::OneWay),
+            Event::Up(pid) => (pid, State::Up),
+            Event::Down(pid) => (pid, State::Down),
+            Event::Restarted(pid) => (pid, State::Restarted),
+            Event::Left(pid) => (pid, State::Left),
+            Event::OneWay(pid) => (pid, State::OneWay),
             Event::Absent(pid) => {
                 let peer = self.peer(pid);
-                assert!(peer.standing == Standing::Unknown && peer.silence > PEER_TIMEOUT / 2);
+                assert!(peer.peer_state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
                 return;
             }
             Event::Stalled(pid) => {
@@ -160,33 +167,33 @@ impl Standings {
             ref other => panic!("{other}"),
         };
         let peer = self.peer(pid);
-        let makes_sense = match (peer.standing, next) {
-            (Standing::Up, Standing::Up) => false,
-            (_, Standing::Up) => true,
-            // `OneWay` requires that the peer is still heard. Otherwise the line is cut in both
+        let makes_sense = match (peer.peer_state, next) {
+            (State::Up, State::Up) => false,
+            (_, State::Up) => true,
+            // `OneWay` requires that the peer is still heard. Otherwise the link is cut in both
             // directions.
-            (Standing::Up, Standing::OneWay) => peer.silence <= PEER_TIMEOUT - HEARTBEAT * 3 / 2,
-            (Standing::Up | Standing::OneWay, Standing::Down) => {
-                let refused = peer.silence >= RECONNECT_GRACE / 2 && deserted(pid);
+            (State::Up, State::OneWay) => peer.silence <= PEER_TIMEOUT - HEARTBEAT * 3 / 2,
+            (State::Up | State::OneWay, State::Down) => {
+                let refused = peer.silence >= RECONNECT_GRACE / 2 && refusing(pid);
                 refused || peer.silence > PEER_TIMEOUT / 2
             }
-            (Standing::Up | Standing::OneWay | Standing::Down, Standing::Left) => true,
-            (Standing::Unknown, Standing::Succeeded) => peer.was_forgotten,
-            (_, Standing::Succeeded) => true,
+            (State::Up | State::OneWay | State::Down, State::Left) => true,
+            (State::Unknown, State::Restarted) => peer.was_forgotten,
+            (_, State::Restarted) => true,
             _ => false,
         };
-        assert!(makes_sense, "{event} while {:?}, silent for {:?}", peer.standing, peer.silence);
-        peer.standing = next;
-        let parts = matches!(next, Standing::Down | Standing::Succeeded | Standing::Left);
-        peer.partings += u64::from(parts);
-        self.downs += usize::from(next == Standing::Down);
+        assert!(makes_sense, "{event} while {:?}, silent for {:?}", peer.peer_state, peer.silence);
+        peer.peer_state = next;
+        let parts = matches!(next, State::Down | State::Restarted | State::Left);
+        peer.departures += u64::from(parts);
+        self.downs += usize::from(next == State::Down);
     }
 
     /// Checks that silent peers are noticed. Call this after each turn of the input thread.
     pub(super) fn check_silence(&self, id: ProcessId) {
         for (pid, peer) in &self.peers {
             let noticed =
-                peer.standing != Standing::Up || peer.silence < PEER_TIMEOUT + HEARTBEAT * 2;
+                peer.peer_state != State::Up || peer.silence < PEER_TIMEOUT + HEARTBEAT * 2;
             assert!(noticed, "{id}: the silence of {pid} was not noticed");
         }
     }

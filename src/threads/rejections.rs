@@ -16,22 +16,22 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// know it, and send for days.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(64);
 
-/// How many rejections are told apart at a time. A stranger can cause any number of different ones.
+/// How many rejections are told apart at a time. An attacker can cause any number of different ones.
 const RECENT: usize = 16;
 
 /// Counts rejections, and reports them to the application. The first rejection for a reason is
 /// reported at once. The later ones are counted, and reported at intervals that double each time.
 /// Each thread has its own counts.
 #[derive(Debug)]
-pub(crate) struct Refusals {
+pub(crate) struct RejectionReporter {
     events: EventSink,
     counters: Arc<Counters>,
-    recent: Vec<Refused>,
+    recent: Vec<Recent>,
 }
 
 /// The rejections for one reason, from one address.
 #[derive(Debug)]
-struct Refused {
+struct Recent {
     reason: Rejection,
     address: Option<IpAddr>,
     /// How many are not reported yet.
@@ -42,7 +42,7 @@ struct Refused {
     interval: Duration,
 }
 
-impl Refusals {
+impl RejectionReporter {
     pub(crate) fn new(events: EventSink, counters: Arc<Counters>) -> Self {
         Self { events, counters, recent: Vec::new() }
     }
@@ -56,7 +56,7 @@ impl Refusals {
 
     /// Returns `false` if there is no room for another reason.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {
-        let is_it = |known: &&mut Refused| known.reason == reason && known.address == address;
+        let is_it = |known: &&mut Recent| known.reason == reason && known.address == address;
         if let Some(known) = self.recent.iter_mut().find(is_it) {
             known.count += 1;
             return true;
@@ -64,37 +64,37 @@ impl Refusals {
         let has_room = self.recent.len() < RECENT || reason == Rejection::Others;
         if has_room {
             let (due, interval) = (Duration::ZERO, Duration::ZERO);
-            self.recent.push(Refused { reason, address, count: 1, due, interval });
+            self.recent.push(Recent { reason, address, count: 1, due, interval });
         }
         has_room
     }
 
     /// Sends the reports that are due to the application.
-    pub(crate) fn tell(&mut self, now: Duration) {
-        for refused in &mut self.recent {
-            if refused.count > 0 && now >= refused.due {
-                let Refused { reason, address, .. } = *refused;
-                let count = std::mem::take(&mut refused.count);
-                refused.interval = if refused.continues(now) {
-                    LONGEST_INTERVAL.min(refused.interval * 2)
+    pub(crate) fn report(&mut self, now: Duration) {
+        for recent in &mut self.recent {
+            if recent.count > 0 && now >= recent.due {
+                let Recent { reason, address, .. } = *recent;
+                let count = std::mem::take(&mut recent.count);
+                recent.interval = if recent.continues(now) {
+                    LONGEST_INTERVAL.min(recent.interval * 2)
                 } else {
                     INTERVAL
                 };
-                refused.due = now + refused.interval;
-                trace::refused(reason, address, count);
+                recent.due = now + recent.interval;
+                trace::rejected(reason, address, count);
                 self.events.emit(Event::Rejected { reason, address, count });
             }
         }
-        self.recent.retain(|refused| refused.count > 0 || refused.continues(now));
+        self.recent.retain(|recent| recent.count > 0 || recent.continues(now));
     }
 
     /// Returns when the next report is due.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
-        self.recent.iter().filter(|refused| refused.count > 0).map(|refused| refused.due).min()
+        self.recent.iter().filter(|recent| recent.count > 0).map(|recent| recent.due).min()
     }
 }
 
-impl Refused {
+impl Recent {
     /// Returns whether a rejection now counts as a repetition. If there was none for another
     /// interval, the next one is reported at once.
     fn continues(&self, now: Duration) -> bool {
@@ -114,72 +114,72 @@ mod tests {
         Rejection::UnknownSender(Pid::new(number))
     }
 
-    fn refusals() -> (Refusals, Receiver<Event>) {
+    fn rejections() -> (RejectionReporter, Receiver<Event>) {
         let counters = Arc::new(Counters::new(&[]));
         let (channel, events) = EventChannel::new(Arc::clone(&counters));
-        (Refusals::new(channel.refusals(), counters), events)
+        (RejectionReporter::new(channel.rejections(), counters), events)
     }
 
     #[test]
     fn reports_tell_some_reasons_apart_and_add_up_the_others() {
-        let (mut refusals, events) = refusals();
-        let told = || -> Vec<_> {
+        let (mut rejections, events) = rejections();
+        let reported = || -> Vec<_> {
             let rejected = |event| match event {
                 Event::Rejected { reason, count, .. } => (reason, count),
                 other => panic!("{other}"),
             };
             events.try_iter().map(rejected).collect()
         };
-        assert_eq!(refusals.poll_timeout(), None);
-        refusals.note(rejection(1), None);
-        assert_eq!(refusals.poll_timeout(), Some(Duration::ZERO));
-        refusals.tell(Duration::ZERO);
-        assert_eq!(told(), [(rejection(1), 1)]);
+        assert_eq!(rejections.poll_timeout(), None);
+        rejections.note(rejection(1), None);
+        assert_eq!(rejections.poll_timeout(), Some(Duration::ZERO));
+        rejections.report(Duration::ZERO);
+        assert_eq!(reported(), [(rejection(1), 1)]);
         // The known reason waits for its interval. The others are new.
-        (1..=18).chain(1..=18).for_each(|number| refusals.note(rejection(number), None));
-        refusals.tell(INTERVAL / 2);
+        (1..=18).chain(1..=18).for_each(|number| rejections.note(rejection(number), None));
+        rejections.report(INTERVAL / 2);
         let mut expected: Vec<_> = (2..=16).map(|number| (rejection(number), 2)).collect();
         expected.push((Rejection::Others, 4));
-        assert_eq!(told(), expected);
-        assert_eq!(refusals.poll_timeout(), Some(INTERVAL));
-        refusals.tell(INTERVAL);
-        assert_eq!((told(), refusals.poll_timeout()), (vec![(rejection(1), 2)], None));
-        assert_eq!(refusals.counters.snapshot(Duration::ZERO).rejected, 37);
+        assert_eq!(reported(), expected);
+        assert_eq!(rejections.poll_timeout(), Some(INTERVAL));
+        rejections.report(INTERVAL);
+        assert_eq!((reported(), rejections.poll_timeout()), (vec![(rejection(1), 2)], None));
+        assert_eq!(rejections.counters.snapshot(Duration::ZERO).rejected, 37);
         // Old reasons make room for new ones.
-        refusals.tell(INTERVAL * 10);
-        refusals.note(rejection(20), None);
-        refusals.tell(INTERVAL * 10);
-        assert_eq!(told(), [(rejection(20), 1)]);
+        rejections.report(INTERVAL * 10);
+        rejections.note(rejection(20), None);
+        rejections.report(INTERVAL * 10);
+        assert_eq!(reported(), [(rejection(20), 1)]);
     }
 
     #[test]
     fn a_rejection_that_continues_is_reported_at_growing_intervals() {
-        let (mut refusals, events) = refusals();
-        let mut told = Vec::new();
+        let (mut rejections, events) = rejections();
+        let mut reported = Vec::new();
         for second in 0..400 {
-            refusals.note(rejection(1), None);
-            refusals.tell(Duration::from_secs(second));
-            told.extend(events.try_iter().map(|_| second));
+            rejections.note(rejection(1), None);
+            rejections.report(Duration::from_secs(second));
+            reported.extend(events.try_iter().map(|_| second));
         }
-        assert_eq!(told, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255, 319, 383]);
+        assert_eq!(reported, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255, 319, 383]);
         // Another reason is reported at once.
-        refusals.note(rejection(2), None);
-        refusals.tell(Duration::from_secs(401));
+        rejections.note(rejection(2), None);
+        rejections.report(Duration::from_secs(401));
         assert_eq!(events.try_iter().count(), 1);
-        assert_eq!(refusals.poll_timeout(), Some(Duration::from_secs(447)));
-        refusals.tell(Duration::from_secs(447));
-        refusals.note(rejection(1), None);
-        refusals.tell(Duration::from_secs(447 + 129));
+        assert_eq!(rejections.poll_timeout(), Some(Duration::from_secs(447)));
+        rejections.report(Duration::from_secs(447));
+        rejections.note(rejection(1), None);
+        rejections.report(Duration::from_secs(447 + 129));
         assert_eq!(events.try_iter().count(), 2);
-        assert_eq!(refusals.poll_timeout(), None);
+        assert_eq!(rejections.poll_timeout(), None);
     }
 
     #[test]
     fn rejections_from_different_addresses_are_reported_separately() {
-        let (mut refusals, events) = refusals();
-        let places = [None, Some(IpAddr::from([127, 0, 0, 1]))];
-        places.into_iter().for_each(|place| refusals.note(rejection(1), place));
-        refusals.tell(Duration::ZERO);
+        let (mut rejections, events) = rejections();
+        let indices = [None, Some(IpAddr::from([127, 0, 0, 1]))];
+        indices.into_iter().for_each(|position| rejections.note(rejection(1), position));
+        rejections.report(Duration::ZERO);
         assert_eq!(events.len(), 2);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{EACH, Mood, World};
+use super::{EACH, Phase, World};
 use crate::id::Pid;
 use crate::sim::network::Traffic;
 use crate::sim::plan::{Fault, HEARTBEAT, LINGER, PEER_TIMEOUT, Plan, WallClock, Windows};
@@ -11,7 +11,7 @@ use crate::stats::PeerState;
 
 impl World {
     /// Lets faults happen for a while, as the applications send envelopes.
-    pub(in crate::sim) fn rage(&mut self) {
+    pub(in crate::sim) fn run_with_faults(&mut self) {
         self.run_until(self.plan.chaos, |_| false);
     }
 
@@ -23,20 +23,20 @@ impl World {
     /// Whether a server sees a peer as up.
     pub(in crate::sim) fn is_up(&self, pid: Pid, peer: Pid) -> bool {
         let process = self.newest(pid).map(|at| &self.processes[at]);
-        process.is_some_and(|process| process.standings.up(peer).is_some())
+        process.is_some_and(|process| process.peer_states.up(peer).is_some())
     }
 
     /// How many times the running processes saw a peer go down.
     pub(in crate::sim) fn downs(&self) -> usize {
-        self.processes.iter().map(|process| process.standings.downs).sum()
+        self.processes.iter().map(|process| process.peer_states.downs).sum()
     }
 
     /// Ends all faults, and runs until everything has settled. This must take a bounded time and a
     /// bounded number of frames.
     pub(in crate::sim) fn heal(&mut self) {
-        self.mood = Mood::Calm;
+        self.phase = Phase::Calm;
         self.next_fault = NEVER;
-        self.remove_usurped();
+        self.remove_replaced();
         self.network.heal(self.now);
         self.starts.iter_mut().for_each(|(_, at)| *at = self.now);
         for process in &mut self.processes {
@@ -61,7 +61,8 @@ impl World {
         let Plan { faults, clock, .. } = &self.plan;
         // A stuck socket has to be replaced first. A process that was wrongly accepted has to fall
         // silent. A peer that ends blocks others until they notice that it is gone.
-        let slow = [Fault::Stick, Fault::Usurp, Fault::Unlist].iter().any(|it| faults.contains(it));
+        let slow =
+            [Fault::Stick, Fault::TakeOver, Fault::Unlist].iter().any(|it| faults.contains(it));
         let ending = self.processes.iter().any(|process| !process.is_open());
         let slow = slow || ending || *clock == WallClock::SetBack;
         if slow { PEER_TIMEOUT * 3 } else { HEARTBEAT * 2 }
@@ -77,7 +78,7 @@ impl World {
         if alone {
             self.isolate(sleeper, wakes);
         }
-        self.processes.iter_mut().for_each(|process| process.app.chats = 5);
+        self.processes.iter_mut().for_each(|process| process.app.extra_writes = 5);
         self.run_until(self.now + HEARTBEAT / 20, |_| false);
         if alone && self.rng.bool() {
             // When it wakes, it still has to send the envelopes that it lingers for.
@@ -97,7 +98,7 @@ impl World {
     }
 
     /// Checks that healthy servers answer each other's questions within a heartbeat interval.
-    pub(in crate::sim) fn inquire(&mut self) {
+    pub(in crate::sim) fn check_questions(&mut self) {
         if !self.plan.questions {
             return;
         }
@@ -111,7 +112,7 @@ impl World {
             let peers = asked.iter().filter(|(from, _)| *from == process.id);
             let each = self.rng.u32(1..4);
             process.app.asking.inquiries = peers.map(|(_, to)| (*to, each)).collect();
-            process.app.leisure_until = self.now;
+            process.app.busy_until = self.now;
         }
         let is_answered = |process: &Process| !process.app.asking.is_inquiring();
         let done = self.run_until(self.now + HEARTBEAT, |world| {
@@ -136,7 +137,7 @@ impl World {
         self.run_until(self.now + HEARTBEAT * 10, |_| false);
         self.check_all();
         let traffic = self.network.traffic;
-        if self.all_well() {
+        if self.all_healthy() {
             assert_eq!(traffic.others, 0, "resent without need");
         }
         let lanes = u64::from(self.plan.servers * (self.plan.servers - 1));
@@ -145,28 +146,28 @@ impl World {
 
     /// If all servers are healthy, checks that a few more envelopes arrive without drops or
     /// resends.
-    pub(in crate::sim) fn chat(&mut self) {
-        if !self.all_well() {
+    pub(in crate::sim) fn check_delivery(&mut self) {
+        if !self.all_healthy() {
             return;
         }
-        let before = self.trouble();
+        let before = self.drops_and_resends();
         for process in &mut self.processes {
-            process.app.chats = 10;
+            process.app.extra_writes = 10;
         }
         // The applications have to write the envelopes first.
         self.run_until(self.now + HEARTBEAT / 10, |_| false);
         let done = self.run_until(self.now + HEARTBEAT, Self::is_quiet);
         assert!(done, "not delivered:\n{}", self.describe());
-        assert_eq!(self.trouble(), before, "dropped or resent");
+        assert_eq!(self.drops_and_resends(), before, "dropped or resent");
     }
 
     /// Checks that nothing was dropped or resent so far.
-    pub(in crate::sim) fn assert_untroubled(&self) {
-        assert_eq!(self.trouble(), 0, "dropped or resent:\n{}", self.describe());
+    pub(in crate::sim) fn assert_no_drops_or_resends(&self) {
+        assert_eq!(self.drops_and_resends(), 0, "dropped or resent:\n{}", self.describe());
     }
 
     /// How many envelopes were resent, or dropped because a peer was down.
-    fn trouble(&self) -> u64 {
+    fn drops_and_resends(&self) -> u64 {
         let stats = self.processes.iter().flat_map(|process| process.stats().peers);
         let resent = u64::from(self.plan.windows != Windows::Various);
         stats.map(|stats| stats.dropped.peer_down + resent * stats.resent).sum()
@@ -175,22 +176,22 @@ impl World {
     /// Makes all servers leave, and checks that they end in a bounded time.
     pub(in crate::sim) fn leave(&mut self) {
         let unread = self.plan.joins_unread;
-        let well = self.all_well() && !unread;
+        let well = self.all_healthy() && !unread;
         if unread {
             let unlucky = self.rng.usize(..self.processes.len().max(1));
             self.processes.iter_mut().skip(unlucky).take(1).for_each(Process::stop_reading);
-            self.processes.iter_mut().for_each(|process| process.app.chats = 20);
+            self.processes.iter_mut().for_each(|process| process.app.extra_writes = 20);
             self.run_until(self.now + HEARTBEAT, |_| false);
         }
         self.processes.iter_mut().for_each(|process| process.leave(&mut self.audit));
         // A server that misses a peer waits for the whole linger time.
-        let patience = if well { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
+        let timeout = if well { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
         if !unread {
-            return self.end_within(patience);
+            return self.end_within(timeout);
         }
         // An application that does not read blocks the outboxes of its peers. Their linger time
         // starts only if the probes of the inbox let enough envelopes in, which has no deadline.
-        if self.run_until(self.now + patience * 3, |world| world.processes.len() <= 1) {
+        if self.run_until(self.now + timeout * 3, |world| world.processes.len() <= 1) {
             // The last server waits until its peers count as down. Then it waits for the linger
             // time, which a probe can restart. The last frame of a peer is still in flight.
             return self.end_within(EACH + PEER_TIMEOUT + LINGER * 2);

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 /// Forwards TCP connections to a server. Its threads run until the test program ends.
-pub struct Line {
+pub struct Proxy {
     /// The url of the proxy.
     pub url: String,
     connections: Arc<Mutex<Vec<TcpStream>>>,
     capture: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Line {
+impl Proxy {
     /// Starts a proxy to the server at `url`.
     pub fn to(url: &str) -> Self {
         let server = url.strip_prefix("tcp://").unwrap().to_owned();
@@ -21,7 +21,7 @@ impl Line {
         let url = format!("tcp://{}", listener.local_addr().unwrap());
         let connections = Arc::new(Mutex::new(Vec::new()));
         let capture = Arc::default();
-        let line =
+        let proxy =
             Self { url, connections: Arc::clone(&connections), capture: Arc::clone(&capture) };
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
@@ -33,7 +33,7 @@ impl Line {
                 forward(server, client, &capture);
             }
         });
-        line
+        proxy
     }
 
     /// Returns whether this text has crossed the proxy.

@@ -19,13 +19,13 @@ const FOREVER: u32 = u32::MAX;
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
     /// In milliseconds: the remaining time, or the time at which the asker stops waiting.
-    patience: u32,
+    deadline: u32,
 }
 
 impl QuestionId {
     /// Creates the id of a question whose asker waits without a limit.
     pub(crate) fn new(number: u32) -> Self {
-        Self { number, patience: FOREVER }
+        Self { number, deadline: FOREVER }
     }
 
     pub(crate) fn of(question: &Envelope) -> Self {
@@ -34,27 +34,27 @@ impl QuestionId {
 
     pub(crate) fn read(msg_id: i64) -> Self {
         let [a, b, c, d, number @ ..] = msg_id.to_be_bytes();
-        Self { number: u32::from_be_bytes(number), patience: u32::from_be_bytes([a, b, c, d]) }
+        Self { number: u32::from_be_bytes(number), deadline: u32::from_be_bytes([a, b, c, d]) }
     }
 
     pub(crate) fn to_msg_id(self) -> i64 {
-        i64::from(self.patience) << u32::BITS | i64::from(self.number)
+        i64::from(self.deadline) << u32::BITS | i64::from(self.number)
     }
 
     /// Sets how long the asker waits.
     pub(crate) fn within(self, timeout: Duration) -> Self {
         let millis = timeout.as_nanos().div_ceil(1_000_000);
-        let patience = i32::try_from(millis).map_or(FOREVER, i32::unsigned_abs);
-        Self { patience, ..self }
+        let deadline = i32::try_from(millis).map_or(FOREVER, i32::unsigned_abs);
+        Self { deadline, ..self }
     }
 }
 
 /// The clock that tells a server whether an asker still waits. It starts again from zero after 49
 /// days.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PatienceClock(Instant);
+pub(crate) struct DeadlineClock(Instant);
 
-impl PatienceClock {
+impl DeadlineClock {
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
@@ -66,16 +66,16 @@ impl PatienceClock {
 
     /// Returns the id that a question has in the inbox, if it arrives now.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
-        match id.patience {
+        match id.deadline {
             FOREVER => id,
-            left => QuestionId { patience: self.millis().wrapping_add(left), ..id },
+            left => QuestionId { deadline: self.millis().wrapping_add(left), ..id },
         }
     }
 
     /// Returns whether the asker of a received question has stopped waiting.
     pub(crate) fn is_over(self, id: QuestionId) -> bool {
-        let left = id.patience.wrapping_sub(self.millis());
-        id.patience != FOREVER && (left == 0 || left > u32::MAX / 2)
+        let left = id.deadline.wrapping_sub(self.millis());
+        id.deadline != FOREVER && (left == 0 || left > u32::MAX / 2)
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn an_id_keeps_its_number_and_its_deadline() {
-        let clock = PatienceClock::start();
+        let clock = DeadlineClock::start();
         let hour = Duration::from_secs(3_600);
         for (timeout, is_over) in [(Duration::ZERO, true), (hour, false), (Duration::MAX, false)] {
             let sent = QuestionId::new(u32::MAX).within(timeout);
