@@ -7,7 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags, flock, openat, renameat, unlinkat};
+use rustix::fs::{
+    AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, fallocate, flock, openat, renameat,
+    unlinkat,
+};
+use rustix::io::{Errno, retry_on_intr};
 
 use super::error::{OpenError, if_found, with_path};
 use super::files::{File, Files};
@@ -119,6 +123,19 @@ impl File for DirectoryFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         with_path(&self.path, self.file.write_all_at(bytes, offset))
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        match retry_on_intr(|| fallocate(&self.file, FallocateFlags::empty(), 0, size)) {
+            Err(Errno::NOTSUP) => with_path(&self.path, self.file.set_len(size)),
+            result => with_path(&self.path, result),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self, end: u64) -> io::Result<()> {
+        use rustix::fs::{Advice, fadvise};
+        with_path(&self.path, fadvise(&self.file, 0, std::num::NonZero::new(end), Advice::DontNeed))
     }
 
     fn sync(&self) -> io::Result<()> {

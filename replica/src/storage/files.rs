@@ -35,6 +35,11 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     fn segment_size(&self) -> u64 {
         16 << 20
     }
+
+    /// Returns the size in bytes to which the log pads a small batch that reaches unwritten space.
+    fn padded_size(&self) -> u64 {
+        256 << 10
+    }
 }
 
 /// An open file. It stays readable after it was removed.
@@ -45,6 +50,14 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+
+    /// Gives an empty file a size, and reserves the space if the file system can. The bytes read as zeros.
+    fn allocate(&self, size: u64) -> io::Result<()>;
+
+    /// Frees the page cache of the synced bytes before an offset, if the system can.
+    fn drop_cache(&self, _end: u64) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Makes everything durable that was written to the file. After an error, write the bytes again:
     /// the page cache may still show them, and a later call can succeed, although the disk never gets them.

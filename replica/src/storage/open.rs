@@ -19,6 +19,9 @@ use super::wal::Wal;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, MemberId, SnapshotId};
 
+/// The first segment is small, since the start reads all of it.
+const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+
 /// The server that opens a data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
@@ -149,8 +152,9 @@ pub(super) fn create_member(
     let mut batch = Vec::new();
     let checksum = Header::default().encode(files.member, &[], &mut batch);
     notes::create(files, Note { checksum, ..Note::default() })?;
+    let size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);
     // This also syncs the name of the notes.
-    Segment::create(files, 1)?.file.write_and_sync(&batch, 0)
+    Segment::create(files, 1, size)?.file.write_and_sync(&batch, 0)
 }
 
 /// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished goes last.

@@ -1,12 +1,9 @@
-//! The files of the log. They are filled with zeros in advance, which makes the sync of a batch faster.
+//! The files of the log. Their space is reserved in advance, so a batch does not run out of it.
 
 use std::io;
 
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
-
-/// How many bytes are allocated at once. A concurrent batch has to wait until the disk has them.
-const STEP: u64 = 1 << 20;
 
 /// A segment that the log needs.
 #[derive(Clone, Copy, Debug)]
@@ -25,19 +22,12 @@ pub(super) struct Segment<F: Files> {
 }
 
 impl<F: Files> Segment<F> {
-    /// Creates a segment, and does the first step of its allocation.
-    pub(super) fn create(files: &MemberFiles<F>, number: u64) -> io::Result<Self> {
+    pub(super) fn create(files: &MemberFiles<F>, number: u64, size: u64) -> io::Result<Self> {
         let file = files.create(Name::Segment(number))?;
+        file.allocate(size)?;
+        file.sync()?;
         files.directory.sync()?;
-        Self { number, file, size: 0 }.grow(files.directory.segment_size())
-    }
-
-    /// Does one step towards a greater size.
-    fn grow(self, size: u64) -> io::Result<Self> {
-        let step = STEP.min(size - self.size);
-        let zeros = vec![0; usize::try_from(step).map_err(io::Error::other)?];
-        self.file.write_and_sync(&zeros, self.size)?;
-        Ok(Self { size: self.size + step, ..self })
+        Ok(Self { number, file, size })
     }
 }
 
@@ -56,7 +46,7 @@ impl<F: Files> Spare<F> {
 
     /// Returns a segment that has room for a batch of this size.
     pub(super) fn take(&mut self, batch: u64) -> io::Result<Segment<F>> {
-        while self.allocate(batch)? {}
+        self.allocate(batch)?;
         match self.segment.take() {
             Some(segment) if segment.file.is_in_place()? => {
                 self.number += 1;
@@ -66,18 +56,18 @@ impl<F: Files> Spare<F> {
         }
     }
 
-    /// Does one step towards a segment that has room for a batch of this size. Returns whether more follow.
-    pub(super) fn allocate(&mut self, batch: u64) -> io::Result<bool> {
+    /// Ensures that the segment exists, and has room for a batch of this size.
+    pub(super) fn allocate(&mut self, batch: u64) -> io::Result<()> {
         let size = batch.max(self.files.directory.segment_size());
         let segment = match self.segment.take() {
-            None => Segment::create(&self.files, self.number),
-            Some(segment) if segment.size < size => segment.grow(size),
-            Some(segment) => Ok(segment),
+            Some(segment) if segment.size >= size => Ok(segment),
+            _ => Segment::create(&self.files, self.number, size),
         };
         if segment.is_err() {
             // If the disk is full, a snapshot needs the space.
             self.files.remove(Name::Segment(self.number))?;
         }
-        Ok(self.segment.insert(segment?).size < size)
+        self.segment = Some(segment?);
+        Ok(())
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Upkeep<F: Files> {
 /// The state that the log shares with its upkeep.
 #[derive(Debug)]
 pub(super) struct Shared<F: Files> {
-    /// Locked during each step of the allocation. The log needs it only when a segment is full.
+    /// Locked during the allocation. The log needs it only when a segment is full.
     pub spare: Mutex<Spare<F>>,
     /// Never locked during I/O.
     pub progress: Mutex<Progress<F>>,
@@ -75,7 +75,8 @@ impl<F: Files> Upkeep<F> {
             return Ok(true);
         }
         noted?;
-        Ok(self.shared.spare.lock().allocate(0)?)
+        self.shared.spare.lock().allocate(0)?;
+        Ok(false)
     }
 
     pub(super) fn write_note(&mut self) -> io::Result<()> {

@@ -1,4 +1,8 @@
 //! Writes the log.
+//!
+//! The first write to a block also changes the metadata of the file, which makes its sync slower. So a small batch
+//! that reaches such a block is padded with zeros, and the next batches overwrite these. A large batch is not padded:
+//! writing its space twice would cost more than the metadata.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +21,13 @@ use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, LogId};
 
 /// The memory that the log keeps for the next batch, in bytes.
-const MAX_BUFFER: usize = 1 << 20;
+const MAX_BUFFER: usize = 8 << 20;
+
+/// A batch is small if this many of its size fit into a padded one.
+const MIN_BATCHES_PER_PADDING: u64 = 4;
+
+/// The log frees its page cache in steps of this many bytes. Only the next process reads the files.
+const CACHE_STEP: u64 = 2 << 20;
 
 /// The write-ahead log. It syncs each batch before it writes the next one.
 #[derive(Debug)]
@@ -26,6 +36,8 @@ pub(crate) struct Wal<F: Files> {
     /// The segment that is being written, and the end of its synced batches.
     segment: Arc<Segment<F>>,
     end: u64,
+    /// The end of the last padding in the segment.
+    padded_end: u64,
     /// The segments with synced batches that the log needs, the oldest first.
     needed: Vec<Needed>,
     /// The header of the last batch, and the checksum of that batch.
@@ -60,6 +72,7 @@ impl<F: Files> Wal<F> {
             files,
             segment,
             end: batch.range.end as u64,
+            padded_end: 0,
             needed: found.segments.clone(),
             header,
             checksum,
@@ -107,7 +120,7 @@ impl<F: Files> Wal<F> {
         let checksum = header.encode(self.files.member, entries, &mut bytes);
         if self.end + bytes.len() as u64 > self.segment.size {
             self.segment = Arc::new(self.shared.spare.lock().take(bytes.len() as u64)?);
-            self.end = 0;
+            (self.end, self.padded_end) = (0, 0);
         }
         (self.header, self.checksum, self.unsynced) = (header, checksum, bytes);
         self.last = entries.last().map_or(self.last, |entry| entry.id);
@@ -118,7 +131,7 @@ impl<F: Files> Wal<F> {
         if self.unsynced.is_empty() {
             return Ok(());
         }
-        self.segment.file.write_and_sync(&self.unsynced, self.end)?;
+        self.write_padded()?;
         let Header { number, cluster, last, .. } = self.header;
         let mut progress = self.shared.progress.lock();
         progress.note = Note { batch: number, checksum: self.checksum, cluster, ..progress.note };
@@ -130,6 +143,22 @@ impl<F: Files> Wal<F> {
         self.unsynced.clear();
         self.unsynced.shrink_to(MAX_BUFFER);
         Ok(())
+    }
+
+    fn write_padded(&mut self) -> io::Result<()> {
+        let Segment { file, size, .. } = &*self.segment;
+        let (length, padded_size) = (self.unsynced.len(), self.files.directory.padded_size());
+        let end = self.end + length as u64;
+        if end > self.padded_end && length as u64 <= padded_size / MIN_BATCHES_PER_PADDING {
+            let padded_size = padded_size.min(size - self.end);
+            self.unsynced.resize(usize::try_from(padded_size).map_err(io::Error::other)?, 0);
+            self.padded_end = self.end + padded_size;
+        }
+        let result = file.write_and_sync(&self.unsynced, self.end);
+        self.unsynced.truncate(length);
+        result?;
+        let step = end - end % CACHE_STEP;
+        if step > self.end { file.drop_cache(step) } else { Ok(()) }
     }
 
     /// Continues the log after a snapshot that the disk has, and releases the segments before it.

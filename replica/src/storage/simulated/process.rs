@@ -118,6 +118,10 @@ impl Files for SimulatedFiles {
     fn segment_size(&self) -> u64 {
         self.disk.segment_size
     }
+
+    fn padded_size(&self) -> u64 {
+        self.disk.segment_size / 2
+    }
 }
 
 impl File for SimulatedFile {
@@ -146,6 +150,10 @@ impl File for SimulatedFile {
         write(&mut content.cached, offset, bytes);
         content.unsynced.push((offset, bytes.to_vec()));
         Ok(())
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        self.write_at(&vec![0; usize::try_from(size).map_err(io::Error::other)?], 0)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! A full disk delays the log, and a failed write ends it.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 
 use super::{Action, Expected, Server, at, entries, restart, segment};
 use crate::storage::{Fault, OpenError, SimulatedDisk, WriteError};
@@ -57,6 +58,28 @@ fn a_write_never_waits_for_a_new_segment() {
         assert_eq!(disk.changes(), changes + 2, "a write and a sync");
     }
     assert!(disk.names().contains(&segment(7)));
+}
+
+#[test]
+fn only_a_small_batch_in_unwritten_space_is_padded() {
+    let is_last_padded = |batches: &[Range<u64>]| {
+        let (disk, mut server) = Server::new(SEGMENT);
+        let (last, earlier) = batches.split_last().unwrap();
+        earlier.iter().for_each(|batch| server.write(&entries(1, batch.clone())).unwrap());
+        server.run_upkeep().unwrap();
+        disk.inject(disk.changes() + 1, Fault::Crash);
+        server.write(&entries(1, last.clone())).unwrap_err();
+        let mut written = 0;
+        disk.cut_power(|size| {
+            written += size as u64;
+            0..size
+        });
+        written == SEGMENT / 2
+    };
+    assert!(is_last_padded(&[1..20, 20..21]));
+    assert!(!is_last_padded(&[1..2, 2..3]));
+    assert!(!is_last_padded(&[1..20, 20..40]));
+    assert!(is_last_padded(&[1..2, 2..90, 90..120, 120..121]), "in the next segment");
 }
 
 #[test]
@@ -168,7 +191,8 @@ fn a_deleted_spare_segment_takes_no_batch() {
     let (disk, mut server) = Server::new(1024);
     server.run_upkeep().unwrap();
     disk.remove(&segment(2));
-    assert!(matches!(server.write(&entries(1, 1..20)), Err(WriteError::Failed(_))));
+    server.write(&entries(1, 1..4)).unwrap();
+    assert!(matches!(server.write(&entries(1, 4..9)), Err(WriteError::Failed(_))));
 }
 
 #[test]
