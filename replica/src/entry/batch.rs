@@ -99,6 +99,7 @@ fn size(count: NonZeroU16, bytes: &[u8]) -> usize {
     (INDEX_OVERHEAD - PREFIX) * usize::from(count.get()) + bytes.len()
 }
 
+#[inline]
 fn take_command<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (command, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

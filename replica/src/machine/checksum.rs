@@ -51,6 +51,7 @@ impl Checksums {
     }
 
     /// Adds the response to the last entry.
+    #[inline]
     pub(crate) fn add_response(&mut self, response: &[u8]) {
         self.current.value = xxh3_64_with_seed(response, self.current.value);
     }

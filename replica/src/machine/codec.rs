@@ -33,8 +33,10 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     to: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let bytes = append(command, to)?;
-    // The decoder counts the depth of nested enums only if it does not know their type.
-    decode_response::<IgnoredAny>(bytes)?;
+    // The decoder counts the depth of nested enums only if it does not know their type. Each level takes a byte.
+    if bytes.len() >= MAX_DEPTH {
+        decode_response::<IgnoredAny>(bytes)?;
+    }
     compare(command, &decode_command(bytes)?)
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
 ) -> Result<(), CodecError> {
     let bytes = append(response, to)?;
     // Only a nil can silently decode as another value. The proposer notices all other errors.
-    if bytes.contains(&NIL) {
+    if size_of::<T>() > 0 && bytes.contains(&NIL) {
         compare(response, &decode_response(bytes)?)?;
     }
     Ok(())

@@ -34,6 +34,7 @@ impl Outcomes {
     }
 
     /// Adds the next outcome. A response is lost if the whole batch would exceed `max_bytes`.
+    #[inline]
     pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
         let room = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
         self.ranges.push(outcome.and_then(|response| {
@@ -46,6 +47,7 @@ impl Outcomes {
         }));
     }
 
+    #[inline]
     pub(crate) fn get(&self, position: usize) -> Outcome<'_> {
         let range = self.ranges.get(position).ok_or(&NoResponse::Lost)?.as_ref()?;
         self.responses.get(range.clone()).ok_or(&NoResponse::Lost)
