@@ -178,6 +178,7 @@ impl<M: StateMachine> Builder<M> {
             .heartbeat(peer_timeout / 4)
             .reconnect_grace(peer_timeout / 5)
             .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
+            .min_window(2 * self.settings.raft.max_inflight_bytes)
             .idle_timeout(None);
         if let Some(key) = &self.secret_key {
             builder = builder.secret_key(key.clone());

@@ -214,13 +214,15 @@ fn fast_links_use_large_frames() {
 }
 
 #[test]
-fn shared_connection_has_a_smaller_window_and_smaller_frames() {
+fn shared_connection_has_a_shorter_queue_but_still_fills_a_long_link() {
     let frames = FrameSizes { min: 100, max: 10_000 };
     let mut window = CongestionWindow::new(frames, 100_000);
     while window.bytes() < 50_000 {
-        send_and_acknowledge(&mut window, 1);
+        send_and_acknowledge(&mut window, 100);
     }
     window.share(true);
+    assert!((35_000..window.bytes).contains(&window.bytes()));
+    window.min_rtt = Some(Duration::ZERO);
     assert_eq!((window.bytes(), window.max_frame(), window.max_batch()), (5_000, 1_250, 2_500));
     window.share(false);
     assert!(window.bytes() >= 50_000 && window.max_frame() == frames.max);
