@@ -67,6 +67,8 @@ pub(super) struct Process {
     pub key: Option<Key>,
     /// The peers of the transport.
     pub peers: Servers,
+    /// When the connection to each peer with a changed url is made.
+    pub connecting_until: BTreeMap<Pid, Duration>,
     /// The links that the transport has not reported as down, with the start numbers of the peers.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
@@ -137,6 +139,7 @@ impl Process {
             parts: Parts::new(setup, storage::open(files, &owner)?, Arc::clone(&machine))?,
             machine,
             peers: Servers::new(),
+            connecting_until: BTreeMap::new(),
             links: BTreeMap::new(),
             inputs: Vec::new(),
             commands: Commands::new(engine.clone(), batch_bytes),

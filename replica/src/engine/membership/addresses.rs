@@ -17,6 +17,9 @@ const MAX_KEYS: usize = 2;
 const ONE_WAY_TRIAL: u32 = 3;
 const SILENT_TRIAL: u32 = 8;
 
+/// How often both times double. A connection to a distant peer can take longer than the first trial.
+const MAX_BACKOFF: u32 = 2;
+
 /// The state of the connections with a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Link {
@@ -55,6 +58,9 @@ struct Peer {
     /// How long the link has been one-way with this url. Time before the start of the peer must not count, since a
     /// distant peer is heard well before the connection to it is made.
     one_way_for: Duration,
+    /// How many trials have failed although the peer was heard, since the link was up. A peer that does not run causes
+    /// no backoff, so it is found quickly when it returns.
+    backoff: u32,
 }
 
 impl AddressBook {
@@ -109,6 +115,9 @@ impl AddressBook {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         if std::mem::replace(&mut peer.link, link) != Link::Down && link == Link::Down {
             peer.tried_for = Duration::ZERO;
+        }
+        if link == Link::Up {
+            (peer.one_way_for, peer.backoff) = (Duration::ZERO, 0);
         }
     }
 
@@ -213,7 +222,9 @@ impl AddressBook {
             for (other, peer) in &mut self.peers {
                 if *other == pid {
                     (peer.url, peer.tried_for) = (Some(url.clone()), Duration::ZERO);
-                    peer.one_way_for = Duration::ZERO;
+                    if !std::mem::take(&mut peer.one_way_for).is_zero() {
+                        peer.backoff = MAX_BACKOFF.min(peer.backoff + 1);
+                    }
                     // The other candidate comes first next time.
                     peer.candidates.sort_by_key(|candidate| *candidate == url);
                 } else if peer.url.as_ref() == Some(&url) {
@@ -239,7 +250,7 @@ impl AddressBook {
             Link::Down => (peer.tried_for, SILENT_TRIAL),
         };
         peer.url.as_ref().is_none_or(|url| !peer.candidates.contains(url))
-            || elapsed >= self.settings.election_timeouts(trial)
+            || elapsed >= self.settings.election_timeouts(trial << peer.backoff)
     }
 }
 
@@ -266,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn the_urls_of_file_and_log_are_tried_in_turn() {
-        for (link, trial) in [(Link::Down, SILENT_TRIAL), (Link::OneWay, ONE_WAY_TRIAL)] {
+    fn the_urls_of_file_and_log_are_tried_in_turn_and_longer_while_the_peer_is_heard() {
+        for (link, trials) in [(Link::Down, [8, 8, 8, 8]), (Link::OneWay, [3, 6, 12, 12])] {
             let mut book = book(at("af"), at("al"));
             book.handle_link(TWO, link);
-            for next in ["2l", "2f", "2l"] {
+            for (next, trial) in ["2l", "2f", "2l", "2f"].into_iter().zip(trials) {
                 assert_eq!(change_after(&mut book, election_timeouts(trial) - INSTANT), "");
                 book.handle_link(TWO, link);
                 assert_eq!(change_after(&mut book, INSTANT), next);

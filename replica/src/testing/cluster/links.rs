@@ -53,12 +53,14 @@ impl<M: StateMachine> Cluster<M> {
             return false;
         };
         sender.peers.get(&to).is_some_and(|address| address.url == receiver.url)
+            && sender.connecting_until.get(&to).is_none_or(|until| *until <= self.now())
             && sender.accepts(to, receiver.key.as_ref())
             && receiver.accepts(from, sender.key.as_ref())
             && self.network.connects(from, to)
     }
 
     pub(super) fn set_peers(&mut self, pid: Pid, peers: Servers) {
+        let connected_at = self.now() + self.connection_time();
         let Some(process) = &mut self.server(pid).process else { return };
         let urls: BTreeSet<_> =
             peers.values().map(|peer| &peer.url).chain([&process.url]).collect();
@@ -66,6 +68,11 @@ impl<M: StateMachine> Cluster<M> {
         let all = peers.keys().chain(process.peers.keys()).copied();
         let changed: BTreeSet<Pid> =
             all.filter(|peer| peers.get(peer) != process.peers.get(peer)).collect();
+        for (peer, address) in &peers {
+            if process.peers.get(peer).is_some_and(|before| before.url != address.url) {
+                process.connecting_until.insert(*peer, connected_at);
+            }
+        }
         process.links.retain(|peer, _| peers.contains_key(peer));
         process.peers = peers;
         for peer in changed {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::engine::tests::at;
+use crate::testing::Cluster;
 
 #[test]
 fn all_servers_return_at_new_or_swapped_urls_far_apart() {
@@ -20,6 +21,28 @@ fn all_servers_return_at_new_or_swapped_urls_far_apart() {
             }
         }
     }
+}
+
+/// A connection takes longer than the first trial of a url.
+#[test]
+fn distant_servers_find_their_new_urls_whenever_they_return() {
+    for_seeds(16, |seed| {
+        let (mut cluster, all) = (Scenario::with_seed(3, seed), [ONE, TWO, THREE]);
+        cluster.network.delay = millis(cluster.random.choice([150, 300, 500]).unwrap());
+        let file = at(cluster.random.choice(["abc", "231"]).unwrap());
+        cluster.kill_all(&all);
+        for pid in all {
+            let pause = millis(cluster.random.u64(..8_000));
+            cluster.run(pause);
+            cluster.restart_with(&[pid], &file);
+        }
+        cluster.run(seconds(40));
+        let has_all_links =
+            |it: &Cluster<_>, from| all.iter().all(|&to| from == to || it.reaches(from, to));
+        let lacks_link =
+            cluster.run_until(seconds(5), |it| !all.iter().all(|&from| has_all_links(it, from)));
+        assert!(!lacks_link, "{:?} {file:?}", cluster.network.delay);
+    });
 }
 
 #[test]
