@@ -154,7 +154,7 @@ impl Engine {
         cx.raft.tick(elapsed);
         cx.router.tick(elapsed, wall_clock);
         self.lifecycle.tick(elapsed);
-        self.members.tick(elapsed);
+        self.members.tick(elapsed, cx);
         self.snapshots.tick(elapsed);
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);

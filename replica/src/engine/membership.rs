@@ -87,7 +87,12 @@ impl Members {
         }
     }
 
-    pub(super) fn tick(&mut self, elapsed: Duration) {
+    pub(super) fn tick(&mut self, elapsed: Duration, cx: &mut Context) {
+        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus has no
+        // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
+        if cx.raft.leader().is_none() && self.joining.is_bootstrap_offered() {
+            cx.router.leave_if_empty();
+        }
         self.addresses.tick(elapsed);
         self.joining.tick(elapsed);
         self.applicants.tick(elapsed);
@@ -118,8 +123,9 @@ impl Members {
         cx: &mut Context,
     ) {
         let membership = cx.raft.log().membership();
+        let agrees = cluster.is_none() && self.joining.handle_request(from.pid, request);
         let may_join = if cx.router.cluster().is_none() {
-            cluster.is_none() && self.joining.handle_request(from.pid, request)
+            agrees
         } else if membership.members.contains_key(&from.member) {
             false
         } else {
@@ -171,9 +177,8 @@ impl Members {
     }
 
     fn join(&mut self, cx: &mut Context) {
-        if cx.router.cluster().is_some() {
-            self.joining.handle_joined();
-        } else if let Some(members) = self.joining.poll_bootstrap(&self.applicants) {
+        self.joining.handle_cluster(cx.router.cluster());
+        if let Some(members) = self.joining.poll_bootstrap(&self.applicants) {
             let first = Membership {
                 cluster: self.new_cluster,
                 first_program_version: self.joining.lowest_version(),

@@ -21,6 +21,8 @@ use crate::membership::{Key, Membership};
 pub(super) struct Router {
     me: PeerIdentity,
     cluster: Option<ClusterId>,
+    /// This member has entries of the cluster, or may be receiving its snapshot.
+    has_data: bool,
     wall_clock: Timestamp,
     /// The pid of each member that the log names, or that has sent a packet.
     pids: BTreeMap<MemberId, Pid>,
@@ -38,7 +40,15 @@ pub(super) struct Neighbor<'a> {
 impl Router {
     pub(super) fn new(me: PeerIdentity, cluster: Option<ClusterId>, settings: Settings) -> Self {
         let (pids, routes) = (BTreeMap::from([(me.member, me.pid)]), Routes::new(settings));
-        Self { me, cluster, wall_clock: Timestamp::default(), pids, routes, outgoing: Vec::new() }
+        Self {
+            me,
+            cluster,
+            has_data: false,
+            wall_clock: Timestamp::default(),
+            pids,
+            routes,
+            outgoing: Vec::new(),
+        }
     }
 
     pub(super) fn pid(&self) -> Pid {
@@ -47,6 +57,11 @@ impl Router {
 
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
+    }
+
+    /// Forgets the cluster, unless this member has any of its data.
+    pub(super) fn leave_if_empty(&mut self) {
+        self.cluster.take_if(|_| !self.has_data);
     }
 
     pub(super) fn pid_of(&self, member: MemberId) -> Option<Pid> {
@@ -79,6 +94,7 @@ impl Router {
     pub(super) fn handle_membership(&mut self, membership: &Membership) {
         for (id, member) in &membership.members {
             self.cluster.get_or_insert(membership.cluster);
+            self.has_data = true;
             self.pids.insert(*id, member.pid);
         }
     }
@@ -109,6 +125,7 @@ impl Router {
             Content::JoinResponse(_) => {}
             _ => _ = self.pids.entry(packet.from.member).or_insert(packet.from.pid),
         }
+        self.has_data |= matches!(packet.content, Content::InstallSnapshot(..));
         Some(packet)
     }
 

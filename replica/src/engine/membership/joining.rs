@@ -9,7 +9,7 @@ use super::applicants::Applicants;
 use crate::engine::packet::{JoinRequest, JoinResponse, PeerIdentity};
 use crate::engine::settings::{Settings, Setup};
 use crate::engine::timer::Timer;
-use crate::id::MemberId;
+use crate::id::{ClusterId, MemberId};
 use crate::membership::{Member, Suffrage, listed_voters};
 use crate::status::Problem;
 
@@ -25,6 +25,8 @@ pub(in crate::engine) struct Joining {
     listed: Vec<Pid>,
     voters: Vec<Pid>,
     state: State,
+    /// The state while the server has no cluster.
+    initial: State,
     /// The last message from each listed server, since this one had a leader.
     heard: BTreeMap<Pid, Heard>,
     timer: Timer,
@@ -32,7 +34,7 @@ pub(in crate::engine) struct Joining {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server has never belonged to a cluster. If that holds for all listed servers, and they have the same
+    /// The server has never had data of a cluster. If that holds for all listed servers, and they have the same
     /// list, the voter with the lowest pid bootstraps a cluster.
     MayBootstrap,
     /// The server waits for an existing cluster.
@@ -52,6 +54,7 @@ impl Joining {
     pub(super) fn new(setup: &Setup, me: PeerIdentity) -> Self {
         let voters: Vec<Pid> = listed_voters(&setup.listed).collect();
         let learners = setup.listed.keys().filter(|pid| !voters.contains(pid));
+        let initial = if setup.is_join_only { State::JoinOnly } else { State::MayBootstrap };
         Self {
             settings: setup.settings.clone(),
             me,
@@ -59,7 +62,8 @@ impl Joining {
             versions: BTreeMap::new(),
             listed: voters.iter().chain(learners).copied().collect(),
             voters,
-            state: if setup.is_join_only { State::JoinOnly } else { State::MayBootstrap },
+            state: initial,
+            initial,
             heard: BTreeMap::new(),
             timer: Timer::default(),
         }
@@ -69,8 +73,14 @@ impl Joining {
         self.timer.tick(elapsed);
     }
 
-    pub(super) fn handle_joined(&mut self) {
-        self.state = State::Joined;
+    pub(super) fn handle_cluster(&mut self, cluster: Option<ClusterId>) {
+        self.state = if cluster.is_some() { State::Joined } else { self.initial };
+    }
+
+    /// Returns whether the server that bootstraps is empty, and would do so with this one.
+    pub(super) fn is_bootstrap_offered(&self) -> bool {
+        let first = self.voters.first().and_then(|first| self.heard.get(first));
+        self.initial == State::MayBootstrap && first == Some(&Heard::SameList)
     }
 
     pub(super) fn handle_leader(&mut self) {
@@ -236,7 +246,7 @@ mod tests {
     fn a_member_asks_only_after_an_election_timeout_without_a_leader() {
         let mut joining = server(2);
         assert_eq!(joining.poll_request().unwrap().bootstrap, Some(pids(ALL)));
-        joining.handle_joined();
+        joining.handle_cluster(Some(ClusterId(0)));
         joining.handle_leader();
         for expected in
             [None, Some(JoinRequest { challenge: None, bootstrap: None, version: 0 }), None]

@@ -17,6 +17,26 @@ fn a_bootstrap_survives_a_power_cut_at_any_moment() {
     });
 }
 
+/// The others have heard of the cluster, and may have voted in it.
+#[test]
+fn a_bootstrap_is_repeated_if_the_only_copy_of_the_first_entry_is_wiped() {
+    for (before, after) in [(&[][..], &[][..]), (&[ONE], &[]), (&[ONE], &[TWO, THREE])] {
+        let mut cluster = Scenario::starting(3, 1);
+        cluster.observer = Some(Box::new(|_, _, packets| packets.retain(|(_, it)| !it.is_bulk())));
+        cluster.run(seconds(1));
+        cluster.restart(before);
+        cluster.run(seconds(3));
+        assert_eq!(cluster.status(TWO).unwrap().leader, Some(ONE));
+        cluster.wipe(ONE);
+        cluster.observer = None;
+        cluster.restart(after);
+        cluster.start(ONE);
+        cluster.write(TWO, [1]);
+        cluster.restart(&[ONE, TWO, THREE]);
+        cluster.assert_reads(THREE, 1..2);
+    }
+}
+
 #[test]
 fn a_bootstrap_survives_a_crash_during_a_slow_first_write() {
     let mut cluster = Scenario::starting(3, 1);
