@@ -148,7 +148,8 @@ impl Members {
 
     /// Checks that each target comes from a call that was not refused.
     pub(super) fn check_targets(&self, cluster: &Journals, committed: &[Arc<Membership>]) {
-        for step in committed.windows(2).filter(|step| step[0].target != step[1].target) {
+        for step in committed.windows(2).filter(|step| needs_call(&step[0].target, &step[1].target))
+        {
             let is_cause = |change: &Change| {
                 let is_refused =
                     matches!(cluster.result(change.ticket), Some(Err(CallError::Refused(_))));
@@ -163,6 +164,15 @@ impl Members {
             );
         }
     }
+}
+
+/// Returns whether two targets differ in more than the first keys, which a leader takes from its file.
+fn needs_call(before: &Servers, after: &Servers) -> bool {
+    let mut after = after.clone();
+    for (pid, _) in before.iter().filter(|(_, address)| address.keys.is_empty()) {
+        after.entry(*pid).and_modify(|address| address.keys.clear());
+    }
+    *before != after
 }
 
 impl Change {

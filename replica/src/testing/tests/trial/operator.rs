@@ -29,6 +29,7 @@ enum Action {
     StartWithOldFile,
     Move,
     MoveAll,
+    AddFirstKeys,
     RotateKey,
     UseRevokedKey,
     RollingRestart,
@@ -41,7 +42,7 @@ enum Action {
 }
 
 /// Each seed chooses some of these groups.
-const GROUPS: [&[Action]; 13] = {
+const GROUPS: [&[Action]; 14] = {
     use Action::*;
     [
         &[Add, Add, Remove, Replace],
@@ -49,6 +50,7 @@ const GROUPS: [&[Action]; 13] = {
         &[Add, Remove, ReconfigureWithOldFile, StartWithOldFile],
         &[Move, Move, MoveAll, StartWithOldFile],
         &[RotateKey, RotateKey, RotateKey, UseRevokedKey, StartWithOldFile],
+        &[AddFirstKeys, RotateKey],
         &[RollingRestart],
         &[Wipe],
         &[Damage, Damage],
@@ -106,11 +108,13 @@ impl Operator {
             return;
         };
         let Some(&action) = self.random.choice(&self.actions) else { return };
-        let (pid, target) =
-            (self.random.choice(site.cluster.pids()).unwrap(), current.target.clone());
+        let (pid, target) = (
+            self.random.choice(site.cluster.pids()).unwrap(),
+            site.with_first_keys(current.target.clone()),
+        );
         trace(&site.cluster, format_args!("operator: {action:?} {pid}"));
         self.old_files.push(target.clone());
-        let old_file = self.random.choice(&self.old_files).unwrap().clone();
+        let old_file = site.with_first_keys(self.random.choice(&self.old_files).unwrap().clone());
         match action {
             Action::Add => self.add(site, target, None),
             Action::Remove => self.reconfigure(site, select(target, |other| other != pid)),
@@ -120,6 +124,7 @@ impl Operator {
             Action::StartWithOldFile => site.restart_with(pid, &old_file),
             Action::Move => self.relocate(site, &[pid], target),
             Action::MoveAll => self.relocate(site, &site.cluster.pids(), target),
+            Action::AddFirstKeys => self.add_first_keys(site, target),
             Action::RotateKey => self.rotate_key(site, pid, target),
             Action::UseRevokedKey => use_revoked_keys(site, pid, &current),
             Action::RollingRestart => self.restart_all(site),
@@ -198,6 +203,19 @@ impl Operator {
         let file = site.with_real_urls(file);
         pids.iter().for_each(|pid| site.restart_with(*pid, &file));
         self.reconfigure(site, file);
+    }
+
+    /// Restarts all servers of a cluster without keys with a file that has keys.
+    fn add_first_keys(&mut self, site: &mut Site, mut file: Servers) {
+        if site.cluster.servers.values().any(|server| server.key.is_some()) {
+            return;
+        }
+        for pid in site.cluster.pids() {
+            let address = Address { keys: [Key(self.name())].into(), ..site.address(pid) };
+            file.insert(pid, address.clone());
+            site.set_address(pid, address);
+        }
+        file.keys().for_each(|pid| site.restart_with(*pid, &file));
     }
 
     /// Does the next step of a rotation: list a second key, use it, drop the first one. Sometimes skips a step.

@@ -59,6 +59,7 @@ fn correct_files(site: &mut Site) {
     let Some(latest) = latest.map(Log::membership) else { return };
     let file = site
         .with_real_urls(latest.addresses().map(|(pid, address)| (pid, address.clone())).collect());
+    let file = site.with_first_keys(file);
     for (&pid, address) in &file {
         if !site.address(pid).keys.is_subset(&address.keys) {
             site.set_address(pid, address.clone());

@@ -131,6 +131,14 @@ impl Site {
         file
     }
 
+    /// Adds the keys of the servers that the file lists without any. `Replica` refuses such a file.
+    pub(super) fn with_first_keys(&self, mut file: Servers) -> Servers {
+        for (pid, address) in file.iter_mut().filter(|(_, address)| address.keys.is_empty()) {
+            address.keys = self.address(*pid).keys;
+        }
+        file
+    }
+
     /// Gives a server a file for its next start. Its own entry is corrected, since it would not start otherwise.
     pub(super) fn copy_file(&mut self, pid: Pid, file: &Servers) {
         let (own, server) = (self.address(pid), self.cluster.server(pid));
