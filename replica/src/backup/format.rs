@@ -1,4 +1,4 @@
-//! The stream of a backup: `RAFTBKUP`, and then these [records](record). Each checksum seeds the next one.
+//! The stream of a backup: `RAFTBACK`, and then these [records](record). Each checksum seeds the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
@@ -20,9 +20,12 @@ use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
 use crate::storage::record;
 
-const MAGIC: &[u8] = b"RAFTBKUP";
+const MAGIC: &[u8] = b"RAFTBACK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
+
+/// The format before the first release begins with this. It counts as version 0.
+const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
 
 /// More than the largest command. A damaged size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
@@ -76,8 +79,10 @@ impl<R: Read> Reader<R> {
             .take(MAGIC.len() as u64)
             .read_to_end(&mut magic)
             .map_err(BackupError::Read)?;
-        if magic != MAGIC {
-            return Err(BackupError::NotABackup);
+        match &magic[..] {
+            MAGIC => {}
+            UNRELEASED_MAGIC => return Err(BackupError::UnknownFormat(0)),
+            _ => return Err(BackupError::NotABackup),
         }
         let mut records = Records::new(stream);
         let manifest: Manifest = match records.read()? {

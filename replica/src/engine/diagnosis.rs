@@ -8,7 +8,7 @@ use raft_cluster::Pid;
 
 use super::context::Context;
 use super::membership::Link;
-use super::packet::{PROTOCOL_VERSION, Packet};
+use super::packet::{Packet, Versions};
 use super::settings::Settings;
 use crate::status::{Fault, PeerFault};
 
@@ -79,8 +79,14 @@ impl Diagnosis {
 
     /// Decodes a packet that a peer has delivered, and notes what it shows. A malformed packet counts as lost.
     pub(super) fn decode(&mut self, pid: Pid, bytes: &Bytes, cx: &Context) -> Option<Packet> {
-        if let Some(&peer) = bytes.first().filter(|version| **version != PROTOCOL_VERSION) {
-            let fault = PeerFault::ProtocolVersion { own: PROTOCOL_VERSION, peer };
+        let (own, peer) = (Versions::OWN, Versions::of_sender(bytes));
+        if !own.overlaps(peer) {
+            let fault = PeerFault::ProtocolVersion {
+                own: own.newest,
+                peer: peer.newest,
+                own_oldest: own.oldest,
+                peer_oldest: peer.oldest,
+            };
             self.peers.entry(pid).or_default().packet = Some(fault);
         }
         Packet::decode(bytes).ok().inspect(|packet| self.handle_packet(packet, cx))

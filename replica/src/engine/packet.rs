@@ -1,4 +1,10 @@
-//! The packets between servers: one byte with the version of the protocol, and an encoded [`Packet`].
+//! The packets between servers. In every version of the protocol, they begin like this:
+//!
+//! | byte | content |
+//! |---|---|
+//! | 0 | `R` |
+//! | 1, 2 | the oldest and the newest version that the sender speaks |
+//! | 3 | the version of the rest. In version 1, that is an [encoded](encoding) [`Packet`] |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +21,32 @@ use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
 
-pub(crate) const PROTOCOL_VERSION: u8 = 5;
+const MAGIC: u8 = b'R';
+const VERSION: u8 = 1;
+const PREFIX: [u8; 4] = [MAGIC, Versions::OWN.oldest, Versions::OWN.newest, VERSION];
+
+/// The versions of the protocol that a server speaks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Versions {
+    pub oldest: u8,
+    pub newest: u8,
+}
+
+impl Versions {
+    pub(super) const OWN: Self = Self { oldest: VERSION, newest: VERSION };
+
+    /// Returns the versions that a packet announces. Those before the first release count as version 0.
+    pub(super) fn of_sender(packet: &[u8]) -> Self {
+        match *packet {
+            [MAGIC, oldest, newest, ..] => Self { oldest, newest },
+            _ => Self { oldest: 0, newest: 0 },
+        }
+    }
+
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.oldest.max(other.oldest) <= self.newest.min(other.newest)
+    }
+}
 
 /// A packet may be lost, late, repeated or out of order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,14 +225,14 @@ pub(crate) struct Baseline {
 impl Packet {
     pub(crate) fn encode(&self) -> Bytes {
         let mut buffer = Vec::with_capacity(128);
-        buffer.push(PROTOCOL_VERSION);
+        buffer.extend_from_slice(&PREFIX);
         encoding::encode(self, &mut buffer);
         buffer.into()
     }
 
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
-        match bytes.first() {
-            Some(&PROTOCOL_VERSION) => encoding::decode(&bytes.slice(1..)),
+        match bytes[..] {
+            [MAGIC, _, _, VERSION, ..] => encoding::decode(&bytes.slice(PREFIX.len()..)),
             _ => Err(Malformed),
         }
     }

@@ -39,12 +39,16 @@ pub enum PeerFault {
     OneWay,
     /// The handshake fails, mostly because one side rejects the key of the other.
     Handshake,
-    /// The peer speaks another version of this library's protocol.
+    /// The peer and the server have no common version of this library's protocol.
     ProtocolVersion {
-        /// The version of the server.
+        /// The newest version of the server.
         own: u8,
-        /// The version of the peer.
+        /// The newest version of the peer.
         peer: u8,
+        /// The oldest version of the server.
+        own_oldest: u8,
+        /// The oldest version of the peer.
+        peer_oldest: u8,
     },
     /// Two processes run with the peer's pid.
     Cloned,
@@ -83,8 +87,11 @@ impl fmt::Display for Fault {
 impl fmt::Display for PeerFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::ProtocolVersion { own, peer } => {
-                return write!(f, "speaks protocol version {peer} instead of {own}: run compatible releases");
+            Self::ProtocolVersion { own, peer, own_oldest, peer_oldest } => {
+                return write!(
+                    f,
+                    "speaks protocol versions {peer_oldest} to {peer} instead of {own_oldest} to {own}: run compatible releases"
+                );
             }
             Self::Left => "has shut down or removed this server, and has not connected since",
             Self::UnknownHost => "has a host name without an address: check its url and the DNS",

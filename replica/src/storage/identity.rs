@@ -1,13 +1,12 @@
 //! The file `identity` says whose data directory this is. It does not change during the life of a member.
 //!
-//! It consists of `RAFTREPL`, a [record] with the format version of all files, and a record with the
+//! It consists of `RAFTDATA`, a [record] with the format version of all files, and a record with the
 //! [`Identity`]. Every later format must begin in the same way.
 
 use std::collections::BTreeSet;
 
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::{Damage, OpenError, if_found};
 use super::files::{File, Files};
@@ -16,8 +15,11 @@ use super::record;
 use crate::id::MemberId;
 
 pub(super) const IDENTITY: &str = "identity";
-const MAGIC: &[u8] = b"RAFTREPL";
-const VERSION: u32 = 4;
+const MAGIC: &[u8] = b"RAFTDATA";
+const VERSION: u32 = 1;
+
+/// The formats before the first release begin with this. They count as version 0.
+const UNRELEASED_MAGIC: &[u8] = b"RAFTREPL";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {
@@ -47,23 +49,21 @@ impl Identity {
 
     /// Returns `None` if the content is damaged.
     fn decode(content: &[u8], files: &impl Files) -> Result<Option<Self>, OpenError> {
+        let unknown = |version| OpenError::UnknownFormat { path: files.path(IDENTITY), version };
+        if content.starts_with(UNRELEASED_MAGIC) {
+            return Err(unknown(0));
+        }
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
-        match record::take(&mut rest, 0).map(|(version, _)| version).or(old_version(content)) {
+        match record::take(&mut rest, 0).map(|(version, _)| version) {
             None => Ok(None),
             Some(VERSION) => Ok(record::read(rest, 0)),
-            Some(version) => Err(OpenError::UnknownFormat { path: files.path(IDENTITY), version }),
+            Some(version) => Err(unknown(version)),
         }
     }
 
     fn knows(&self, member: MemberId) -> bool {
         member == self.member || self.former.contains(&member)
     }
-}
-
-/// Recognizes the formats 1 and 2. They have their version at byte 8, and a checksum at byte 32.
-fn old_version(content: &[u8]) -> Option<u32> {
-    let (fields, rest) = content.split_at_checked(32)?;
-    rest.starts_with(&xxh3_64(fields).to_le_bytes()).then_some(fields[8].into())
 }
 
 impl Members {

@@ -1,7 +1,6 @@
 //! Whose directory it is, and how one member follows another.
 
 use raft_cluster::Pid;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Action, CLUSTER, FIRST, PID, POWER_CUTS, Server, at, contents, entries, owner, read_snapshot,
@@ -134,10 +133,9 @@ fn the_directory_of_another_server_or_cluster_is_rejected() {
 
 #[test]
 fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
-    let mut older = [&b"RAFTREPL\x02"[..], &[0; 23]].concat();
-    older.extend(xxh3_64(&older).to_le_bytes());
-    let newer = [&b"RAFTREPL"[..], &record::to_vec(&99_u32, 0)].concat();
-    for (content, text) in [(older, "format 2"), (newer, "format 99"), (b"a key".into(), "move it")]
+    let [older, newer] =
+        [b"RAFTREPL", b"RAFTDATA"].map(|magic| [&magic[..], &record::to_vec(&2_u32, 0)].concat());
+    for (content, text) in [(older, "format 0"), (newer, "format 2"), (b"a key".into(), "move it")]
     {
         let disk = SimulatedDisk::new(1024);
         disk.put("identity", &content);

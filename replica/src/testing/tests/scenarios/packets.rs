@@ -176,7 +176,7 @@ fn noise_and_packets_from_outside_the_cluster_change_nothing() {
                 _ => packet.from.member = removed,
             }
             let bytes = packet.encode();
-            let start = bytes.slice(..random.usize(..3));
+            let start = bytes.slice(..random.usize(..6));
             let noise: Bytes =
                 start.into_iter().chain((0..random.u8(..)).map(|_| random.u8(..))).collect();
             for bytes in [noise, bytes.slice(..random.usize(..bytes.len())), bytes] {

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::engine::packet::PROTOCOL_VERSION;
 use crate::engine::{Answer, Incident, Question};
 use crate::membership::{Servers, Suffrage};
 use crate::status::{CheckError, ClusterStatus, Fault, PeerFault, Plan, Role, Step};
@@ -212,17 +211,33 @@ fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
 }
 
 #[test]
-fn another_protocol_version_is_named_until_the_peer_speaks_this_one() {
+fn both_ranges_of_protocol_versions_are_named_until_they_overlap() {
+    for (packet, range) in [(b"R\x02\x03\x02", "2 to 3"), (b"\x05\x01\x01\x01", "0 to 0")] {
+        let mut cluster = Scenario::new(3);
+        cluster.kill(THREE);
+        cluster.run(seconds(1));
+        cluster.inject(THREE, ONE, Bytes::from_static(packet));
+        let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
+        let text = format!("server 3 speaks protocol versions {range} instead of 1 to 1");
+        assert!(leader.faults[0].to_string().starts_with(&text), "{leader:?}");
+        cluster.assert_status(ONE, &text);
+        cluster.start(THREE);
+        cluster.run(seconds(1));
+        assert_eq!(cluster.faults(ONE), []);
+    }
+}
+
+#[test]
+fn a_peer_that_speaks_versions_1_to_2_is_understood_in_version_1() {
     let mut cluster = Scenario::new(3);
-    cluster.kill(THREE);
-    cluster.run(seconds(1));
-    cluster.inject(THREE, ONE, Bytes::from_static(&[99, 1, 2]));
-    let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
-    let fault = PeerFault::ProtocolVersion { own: PROTOCOL_VERSION, peer: 99 };
-    assert_eq!(leader.faults, [Fault::Peer(THREE, fault)]);
-    cluster.start(THREE);
-    cluster.run(seconds(1));
-    assert_eq!(cluster.faults(ONE), []);
+    let heartbeat = cluster.capture(ONE, TWO, seconds(1)).pop_first().unwrap();
+    cluster.kill_all(&[ONE, THREE]);
+    cluster.run(seconds(3));
+    for (version, leader) in [(2, None), (1, Some(ONE))] {
+        cluster.inject(ONE, TWO, [&[b'R', 1, 2, version], &heartbeat[4..]].concat().into());
+        cluster.run(millis(1));
+        assert_eq!((cluster.status(TWO).unwrap().leader, cluster.faults(TWO)), (leader, vec![]));
+    }
 }
 
 #[test]
