@@ -33,6 +33,8 @@ pub(crate) use self::config::Config;
 use self::follower::Follower;
 use self::leader::Leader;
 pub(crate) use self::log::Log;
+#[cfg(test)]
+pub(crate) use self::message::ReadId;
 pub(crate) use self::message::{Body, Message, VoteKind};
 use self::message::{MAX_NUMBER, MAX_TERM_STEP};
 use self::node::Node;

@@ -1,5 +1,6 @@
 //! The tests of whole clusters: scenarios, and random trials.
 
+mod formats;
 mod journal;
 mod scenarios;
 mod trial;

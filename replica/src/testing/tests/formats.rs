@@ -1,0 +1,75 @@
+//! Compares the encodings with the samples in `tests/formats`, and reads these. See `FORMATS.md`.
+//!
+//! The fields of a sample have different values, so that a change of their order shows.
+
+mod files;
+mod packets;
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::{any, fs, mem};
+
+use raft_cluster::Pid;
+use serde::de::{DeserializeOwned, IntoDeserializer, value};
+
+use super::setting;
+use crate::entry::OpenSession;
+use crate::id::{ClusterId, MemberId, SessionId};
+use crate::membership::{Address, Key, Member, Membership, Origin, Suffrage};
+
+const PID: Pid = Pid::new(1);
+const CLUSTER: ClusterId = ClusterId(0xc1);
+const MEMBER: MemberId = MemberId(0xa1);
+const SESSION: SessionId = SessionId { member: MEMBER, nonce: 0x51 };
+
+fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/1").join(name)
+}
+
+/// Checks that a sample has this content. With `WRITE_FORMATS=1`, writes a sample that is missing.
+fn assert_frozen(name: &str, content: impl AsRef<[u8]>) {
+    let path = path(name);
+    if setting("WRITE_FORMATS") == Some(1) && !path.exists() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, &content).unwrap();
+    }
+    let frozen = fs::read(path).unwrap_or_else(|error| panic!("{name}: {error}"));
+    assert!(frozen == content.as_ref(), "the format of {name} has changed; see FORMATS.md");
+}
+
+/// Returns the samples of an enum, and checks that each variant has one.
+fn all_variants<T: DeserializeOwned>(samples: impl IntoIterator<Item = T>) -> Vec<T> {
+    let samples = Vec::from_iter(samples);
+    let count = samples.iter().map(mem::discriminant).collect::<HashSet<_>>().len();
+    let next: Result<T, value::Error> = T::deserialize((count as u32).into_deserializer());
+    let is_complete = next.is_err_and(|error| error.to_string().contains("variant index"));
+    assert!(is_complete, "a variant of {} has no sample", any::type_name::<T>());
+    samples
+}
+
+fn membership() -> Membership {
+    let roles = || (1..).zip(all_variants([Suffrage::Voter, Suffrage::Learner]));
+    let member = |(pid, suffrage)| {
+        (MemberId(0xa0 + u64::from(pid)), Member { pid: Pid::new(pid), suffrage })
+    };
+    let server = |(pid, suffrage)| {
+        let keys = [Key(format!("key {pid}"))].into();
+        (Pid::new(pid), Address { url: format!("host-{pid}:7000"), keys, suffrage })
+    };
+    Membership {
+        cluster: CLUSTER,
+        version: 300,
+        first_program_version: 2,
+        members: roles().map(member).collect(),
+        target: roles().map(server).collect(),
+        leaving: [server((3, Suffrage::Voter))].into(),
+        removed: [MemberId(0xa3)].into(),
+        revoked: [Key("revoked".into())].into(),
+        origin: Origin { index: 1, offset: 1_000 },
+        awaits_voters: false,
+    }
+}
+
+fn open_session() -> OpenSession {
+    OpenSession { session: SESSION, replaces: None, key: Some(Key("key 1".into())), version: 3 }
+}

@@ -1,0 +1,182 @@
+//! A data directory, its backup, and the effects of their entries.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::*;
+use crate::backup::{self, BackupError, Source};
+use crate::entry::{Command, HardState, LogEntry, Payload, Timestamp};
+use crate::id::LogId;
+use crate::machine::{
+    Applier, Entry, NoResponse, SharedMachine, StateMachine, StoredSnapshot, encode_command,
+};
+use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
+use crate::testing::Cluster;
+use crate::testing::server::file;
+
+const STATE: HardState = HardState { term: 8, vote: Some(MemberId(0xa2)) };
+const SEGMENT_BYTES: u64 = 512;
+
+/// How many of the entries the snapshot includes.
+const COMPACTED: usize = 4;
+
+/// Has a line for each call, with all that the library has passed to it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Calls {
+    lines: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    Echo { text: String },
+    Upgrade,
+}
+
+impl Calls {
+    fn record(&mut self, text: &str, Entry { index, time, seed, version }: &Entry) {
+        let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros();
+        self.lines
+            .push(format!("{text}: index {index}, time {time}, seed {seed}, version {version}\n"));
+    }
+}
+
+impl StateMachine for Calls {
+    type Command = Request;
+    type Response = String;
+    const VERSION: u32 = 3;
+
+    fn apply(&mut self, request: Request, entry: &Entry) -> String {
+        let Request::Echo { text } = request else { panic!("server 2 has no session") };
+        self.record(&text, entry);
+        text
+    }
+
+    fn required_version(request: &Request) -> u32 {
+        if matches!(request, Request::Upgrade) { 3 } else { 0 }
+    }
+
+    /// Is due between the two commands of the last batch.
+    fn deadline(&self) -> Option<SystemTime> {
+        (self.lines.len() == 3).then_some(SystemTime::UNIX_EPOCH)
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) {
+        self.record("deadline", entry);
+    }
+}
+
+pub(super) fn entries() -> Vec<LogEntry> {
+    let echo = |text: &str| Request::Echo { text: text.into() };
+    let batch = |sequence, requests: [Request; 2]| {
+        let [mut body, second] = requests.map(|it| encode_command::<Calls>(&it).unwrap());
+        body.append(&second, usize::MAX).unwrap();
+        Payload::Command(Command {
+            session: SESSION,
+            sequence,
+            acknowledged: 0,
+            body: body.close(),
+        })
+    };
+    let payloads = all_variants([
+        Payload::Membership(membership().into()),
+        Payload::OpenSession(open_session().into()),
+        batch(1, ["one", "two"].map(echo)),
+        batch(2, [Request::Upgrade, Request::Upgrade]),
+        Payload::Membership(Membership { version: 301, ..membership() }.into()),
+        Payload::OpenSession(open_session().into()),
+        batch(1, ["one", "two"].map(echo)),
+        batch(3, ["three", "four"].map(echo)),
+        Payload::Acknowledge { session: SESSION, sequence: 3 },
+        Payload::Noop,
+    ]);
+    let mut index = 0;
+    let entry = |payload: Payload| {
+        index += payload.width();
+        LogEntry { id: LogId { term: 7, index }, time: Timestamp(index * 1_000_000), payload }
+    };
+    payloads.into_iter().map(entry).collect()
+}
+
+fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
+    let owner =
+        Owner { pid: PID, cluster_name: Some("name".into()), new_member, listed_servers: 2 };
+    storage::open(disk.start_process(), &owner).unwrap()
+}
+
+/// Returns a directory with a retired member and its successor.
+fn write_directory() -> SimulatedDisk {
+    let (disk, entries) = (SimulatedDisk::new(SEGMENT_BYTES), entries());
+    open(&disk, MemberId(0xa3)).wal.retire().unwrap();
+    let Opened { mut wal, mut upkeep, snapshots, .. } = open(&disk, MEMBER);
+    let (compacted, rest) = entries.split_at(COMPACTED);
+    let replaced = LogEntry { id: LogId { term: 6, index: 1 }, ..entries[0].clone() };
+    wal.write(CLUSTER, HardState { term: 6, vote: None }, &[replaced]).unwrap();
+    wal.write(CLUSTER, STATE, compacted).unwrap();
+    let mut applier = Applier::new(SharedMachine::new(Calls::default()).into(), SESSION, 1_000);
+    applier.apply(compacted).unwrap();
+    let mut writer = snapshots.create(compacted[COMPACTED - 1].id).unwrap();
+    applier.capture().unwrap().write_to(&mut writer).unwrap();
+    wal.compact(writer.finish().unwrap().last);
+    rest.chunks(3).for_each(|batch| wal.write(CLUSTER, STATE, batch).unwrap());
+    upkeep.run().unwrap();
+    disk
+}
+
+#[test]
+fn a_directory_keeps_its_encoding_and_its_effects() {
+    let (written, disk) = (write_directory(), SimulatedDisk::new(SEGMENT_BYTES));
+    for name in written.names() {
+        assert_frozen(&format!("directory/{name}"), written.content(&name).unwrap());
+    }
+    for file in fs::read_dir(path("directory")).unwrap().map(Result::unwrap) {
+        disk.put(file.file_name().to_str().unwrap(), &fs::read(file.path()).unwrap());
+    }
+    let Opened { recovered, snapshots, .. } = open(&disk, MemberId(0));
+    assert_eq!((recovered.member, recovered.cluster), (MEMBER, Some(CLUSTER)));
+    assert_eq!((recovered.state, &recovered.entries[..]), (STATE, &entries()[COMPACTED..]));
+
+    let machine = Arc::new(SharedMachine::new(Calls::default()));
+    let mut applier = Applier::new(Arc::clone(&machine), SESSION, 1_000);
+    let snapshot = StoredSnapshot::open(&snapshots, recovered.snapshot.unwrap()).unwrap();
+    assert_eq!(*snapshot.header.membership, membership());
+    let kept = applier.restore(snapshot).unwrap();
+    assert_eq!(kept[0].get(1), Ok(&b"\xa3two"[..]));
+    assert_eq!(kept[1].get(0), Err(&NoResponse::NotUpgraded(vec![Pid::new(2)])));
+    applier.apply(&recovered.entries).unwrap();
+    assert_frozen("calls.txt", machine.read(Duration::MAX, |calls| calls.lines.concat()).unwrap());
+    assert_frozen(
+        "checksum.json",
+        serde_json::to_vec(&applier.applied().checksums.current).unwrap(),
+    );
+}
+
+#[test]
+fn a_backup_keeps_its_encoding_and_its_effects() {
+    let mut bytes = Vec::new();
+    Source::stopped(write_directory().start_process()).unwrap().write(&mut bytes).unwrap();
+    assert_frozen("backup", &bytes);
+    let mut cluster = Cluster::new(1, 0, Calls::default);
+    cluster.rebuild(&file([PID]), PID, &bytes);
+    cluster.start(PID);
+    assert_frozen("calls.txt", cluster.read(PID, |calls| calls.lines.concat()).unwrap());
+    let unreleased = backup::verify(b"RAFTBKUP".chain(&bytes[8..]));
+    assert!(matches!(unreleased, Err(BackupError::UnknownFormat(0))));
+}
+
+/// The snapshot in the directory has only one block, and not each kind of outcome.
+#[test]
+fn a_large_snapshot_keeps_its_encoding() {
+    use NoResponse::*;
+    let outcomes = all_variants([Invalid("cause".into()), Lost, NotUpgraded(vec![PID])]);
+    let Opened { snapshots, .. } = open(&SimulatedDisk::new(SEGMENT_BYTES), MEMBER);
+    let mut writer = snapshots.create(LogId { term: 1, index: 2 }).unwrap();
+    postcard::to_io(&outcomes, &mut writer).unwrap();
+    io::copy(&mut io::repeat(7).take(600_000), &mut writer).unwrap();
+    let id = writer.finish().unwrap();
+    let hash = xxh3_64(&snapshots.read_chunk(id, 0, id.size).unwrap());
+    assert_frozen("large-snapshot.xxh3", format!("{hash:016x}\n"));
+}

@@ -1,0 +1,140 @@
+//! Each kind of packet.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use super::*;
+use crate::consensus::{Body, Message, ReadId, VoteKind};
+use crate::encoding::Slice;
+use crate::engine::packet::*;
+use crate::entry::Timestamp;
+use crate::id::{LogId, SnapshotId};
+use crate::machine::{Checksum, Deadline};
+use crate::status::{Fault, PeerFault, Role, ServerReport};
+
+const ID: LogId = LogId { term: 7, index: 300 };
+
+#[test]
+fn packets_keep_their_encoding() {
+    let mut lines = String::new();
+    for content in contents() {
+        let packet = Packet {
+            cluster: Some(CLUSTER),
+            from: PeerIdentity { pid: PID, member: MEMBER },
+            to: Pid::new(2),
+            to_member: Some(MemberId(0xa2)),
+            clock: Timestamp(400),
+            relays: vec![Pid::new(3)],
+            relayed_keys: vec![Key("k".into())],
+            content,
+        };
+        let bytes = packet.encode();
+        assert_eq!(Packet::decode(&bytes), Ok(packet));
+        writeln!(lines, "{bytes:x}").unwrap();
+    }
+    assert_frozen("packets.hex", lines);
+}
+
+fn contents() -> Vec<Content> {
+    use JoinResponse::*;
+    let chunk = Chunk { snapshot: SnapshotId { last: ID, size: 1 }, attempt: 2, offset: 3 };
+    let mut all = vec![
+        Content::Retransmit(Retransmit { session: SESSION, attempt: 1, last: 2 }),
+        Content::InstallSnapshot(chunk, Slice("data".into())),
+        Content::Checksums(vec![Checksum { first: 1, last: 2, value: 3 }]),
+        Content::Deadline(Deadline { time: Timestamp(1), after: 2 }),
+        Content::SetTarget(SetTarget { replaces: 1, servers: membership().target }),
+        Content::JoinRequest(JoinRequest {
+            challenge: Some(2),
+            bootstrap: Some(vec![PID]),
+            version: 3,
+        }),
+    ];
+    all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: 8, body })));
+    all.extend(proposals().into_iter().map(Content::Proposal));
+    for result in all_variants([ChunkResult::Received(4), ChunkResult::Done, ChunkResult::Damaged])
+    {
+        all.push(Content::InstallSnapshotResponse(chunk, result));
+    }
+    for response in all_variants([Challenge(1), Pending, NotListed, NoLeader, ForeignCluster]) {
+        all.push(Content::JoinResponse(response));
+    }
+    for eviction in all_variants([Eviction::Removed, Eviction::LostEntries]) {
+        all.push(Content::Evict(eviction));
+    }
+    all_variants(all.into_iter().chain(inquiries()))
+}
+
+fn bodies() -> Vec<Body> {
+    let id = ReadId { nonce: 1, number: 2 };
+    let kinds = all_variants([VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]);
+    all_variants(kinds.into_iter().map(|kind| Body::RequestVote { kind, last: ID }).chain([
+        Body::RequestVoteResponse { kind: VoteKind::PreVote, term: 2, last: ID, is_granted: true },
+        Body::AppendEntries { attempt: 1, previous: ID, entries: files::entries(), commit: 2 },
+        Body::AppendEntriesResponse { received: 1, durable: ID },
+        Body::AppendEntriesRejected { attempt: 1, hint: ID },
+        Body::Heartbeat { round: 1, matched: ID, commit: 2 },
+        Body::HeartbeatResponse { round: 1, durable: ID },
+        Body::HeartbeatRejected { missing: 1, start: ID },
+        Body::StaleTerm,
+        Body::ReadIndex { id },
+        Body::ReadIndexResponse { id, index: 3 },
+        Body::TransferLeader { to: MEMBER },
+        Body::TimeoutNow,
+    ]))
+}
+
+fn proposals() -> Vec<Proposal> {
+    let (session, commands) = (SESSION, vec!["command".into()]);
+    all_variants([
+        Proposal::OpenSession(OpenSession {
+            replaces: Some(SessionId { nonce: 1, ..session }),
+            ..open_session()
+        }),
+        Proposal::Commands(Commands {
+            session,
+            attempt: 1,
+            previous: 2,
+            acknowledged: 3,
+            commands,
+        }),
+        Proposal::Acknowledge { session, sequence: 1 },
+    ])
+}
+
+fn inquiries() -> impl Iterator<Item = Content> {
+    use Role::*;
+    let request = |goal| StatusRequest { inquiry: 1, sent: Duration::new(2, 3), goal: Some(goal) };
+    let response = move |role| StatusResponse {
+        request: request(Goal::Probe),
+        baseline: Some(Baseline { term: 4, index: 5, voters: [(PID, MEMBER)].into() }),
+        version: 6,
+        is_serving: true,
+        contacts: [(PID, Duration::new(7, 8))].into(),
+        report: ServerReport {
+            role,
+            term: 9,
+            committed: 10,
+            durable: 11,
+            applied: 12,
+            problem: Some("problem".into()),
+            waiting: Some("waiting".into()),
+            faults: faults(),
+        },
+    };
+    let goals = all_variants([Goal::Committed, Goal::Probe]).into_iter();
+    let roles = all_variants([Joining, Learner, Follower, Candidate, Leader, Stopped]).into_iter();
+    let responses = roles.map(response).map(Box::new).map(Content::StatusResponse);
+    goals.map(request).map(Content::StatusRequest).chain(responses)
+}
+
+fn faults() -> Vec<Fault> {
+    use Fault::*;
+    use PeerFault::*;
+    let version = ProtocolVersion { own: 2, peer: 4, own_oldest: 1, peer_oldest: 3 };
+    let of_links = [Left, UnknownHost, Refused, Unreachable, OneWay, Handshake];
+    let of_processes = [version, Cloned, ForeignCluster, LostData, NotListed];
+    let of_peers = all_variants(of_links.into_iter().chain(of_processes));
+    let others = [UnlistedKey, OwnKeyRejected, MissingKey, ClusterName, TransportVersion(9)];
+    all_variants(of_peers.into_iter().map(|fault| Peer(PID, fault)).chain(others))
+}
