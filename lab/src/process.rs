@@ -1,37 +1,62 @@
-//! Servers in processes of their own. Each process is this test program, which runs one ignored
-//! test.
+//! Runs other programs.
 
-use std::env;
-use std::io::{self, Read};
-use std::process::{Command, Stdio, exit};
-use std::thread;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::{env, fs};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use anyhow::{Context, Result, ensure};
+use nix::sched::{CloneFlags, unshare};
 
-const ROLE: &str = "RAFT_CLUSTER_TEST_ROLE";
+/// A child process. Dropping this kills it.
+pub struct Process(pub Child);
 
-/// Returns a command that runs one ignored test of this program in this role. `test` is the full
-/// name of the test. The test gets its role from [`own_role`], and ends when its standard input is
-/// closed.
-pub fn program_with(test: &str, role: &impl Serialize) -> Command {
-    let mut program = Command::new(env::current_exe().unwrap());
-    program
-        .args(["--exact", test, "--ignored", "--nocapture"])
-        .env(ROLE, serde_json::to_string(role).unwrap())
-        .stdin(Stdio::piped());
-    program
+impl Process {
+    pub fn spawn(command: &mut Command) -> Result<Self> {
+        command.spawn().map(Self).with_context(|| format!("cannot start {command:?}"))
+    }
 }
 
-/// Returns the role of this process, if it was started with one.
-pub fn own_role<R: DeserializeOwned>() -> Option<R> {
-    Some(serde_json::from_str(&env::var(ROLE).ok()?).unwrap())
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).expect("a child can be killed");
+    }
 }
 
-/// Exits this process when its parent ends.
-pub fn end_with_parent() {
-    thread::spawn(|| {
-        let _ = io::stdin().read(&mut [0]);
-        exit(1);
-    });
+/// Runs a command that must succeed, and returns its output.
+pub fn run(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    ensure!(output.status.success(), "{command:?} ended with {}: {stdout}{stderr}", output.status);
+    Ok(stdout.into_owned())
+}
+
+/// Returns a command that runs a shell script until its first error.
+pub fn shell(script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]);
+    command
+}
+
+/// Builds `raft-kv` and `raftctl`, and returns their directory. `PROGRAMS` can name another one.
+pub fn programs() -> Result<PathBuf> {
+    if let Some(directory) = env::var_os("PROGRAMS") {
+        return Ok(fs::canonicalize(directory)?);
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let arguments = "build --profile test -p raft-kv -p raftctl --target-dir target";
+    run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&root))?;
+    Ok(root.join("target/debug"))
+}
+
+/// Returns the peak resident memory of this process.
+pub fn peak_memory_bytes() -> Result<usize> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    Ok(kib.context("the kernel does not report VmHWM")?.trim().parse::<usize>()? << 10)
+}
+
+/// Restricts further mounts to this thread and its children. They vanish with the last of these.
+pub fn isolate_mounts() -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS).context("cannot create a mount namespace; run as root")?;
+    run(&mut shell("mount --make-rprivate /")).map(drop)
 }

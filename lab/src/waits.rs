@@ -1,118 +1,57 @@
-//! Waits with a time limit. The message of a timeout says what the test waited for.
+//! Waits with a time limit. The message of a timeout names the awaited condition.
 
-use std::convert::Infallible;
 use std::fmt::Debug;
-use std::io::{self, Write};
-use std::process::abort;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
-use raft_cluster::{Receiver, Report, Server};
+use anyhow::{Result, ensure};
+use raft_cluster::{Envelope, Mailbox, PeerState, PeerStats, Server};
 
 /// The limit for one wait. No wait comes near it, even on a busy machine.
 pub const BOUND: Duration = Duration::from_secs(60);
 
-/// The limit for a whole test.
-pub const TEST_BOUND: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The interval between two looks.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(1);
-
-/// Runs an action that may hang. After the limit, this prints what the test waited for, and aborts
-/// the whole test program. A hanging thread cannot be ended alone, and a panic could hang again
-/// when it drops values.
-pub fn within<T>(bound: Duration, what: impl Into<String>, wait: impl FnOnce() -> T) -> T {
-    let _watchdog = Watchdog::new(bound, what);
-    wait()
-}
-
-/// Aborts the test program if this is not dropped within its limit.
-pub struct Watchdog {
-    /// Dropping this ends the thread.
-    well: Option<Sender<Infallible>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Watchdog {
-    pub fn new(bound: Duration, what: impl Into<String>) -> Self {
-        let (well, news) = bounded(0);
-        let what = what.into();
-        let test = thread::current().name().unwrap_or("a thread of a test").to_owned();
-        let watch = move || {
-            if news.recv_timeout(bound) == Err(RecvTimeoutError::Timeout) {
-                give_up(&test, &what, bound);
-            }
-        };
-        Self { well: Some(well), thread: Some(thread::spawn(watch)) }
-    }
-
-    /// Watches a test until all its values are dropped.
-    pub fn of_this_test() -> Self {
-        Self::new(TEST_BOUND, "the test to end")
-    }
-}
-
-impl Drop for Watchdog {
-    fn drop(&mut self) {
-        self.well = None;
-        if let Some(thread) = self.thread.take() {
-            // The thread returns nothing, and does not panic.
-            let _ = thread.join();
-        }
-    }
-}
-
-fn give_up(test: &str, what: &str, bound: Duration) -> ! {
-    let line = format!("\n{test} timed out after {bound:?}, waiting for {what}\n");
-    // The test runner does not capture direct writes to stderr. If this fails, the abort still
-    // shows the timeout.
-    let _ = io::stderr().write_all(line.as_bytes());
-    abort();
-}
-
-/// Calls `look` until its result is as wanted, and returns the result.
-///
-/// Use this only for changes that no channel reports, such as the statistics of a server.
-pub fn poll<T: Debug>(what: &str, mut look: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
+/// Calls `observe` until its result is as wanted, and returns that result.
+pub fn try_poll<T: Debug>(
+    what: &str,
+    mut observe: impl FnMut() -> Result<T>,
+    is_wanted: impl Fn(&T) -> bool,
+) -> Result<T> {
     let started = Instant::now();
     loop {
-        let seen = look();
-        if wanted(&seen) {
-            return seen;
+        let value = observe()?;
+        if is_wanted(&value) {
+            return Ok(value);
         }
-        assert!(started.elapsed() < BOUND, "timed out waiting for {what}: {seen:?}");
-        // Nothing wakes this thread. Sleeping leaves the processor to the threads that it waits
-        // for.
-        thread::sleep(BETWEEN_LOOKS);
+        ensure!(started.elapsed() < BOUND, "timed out waiting for {what}: {value:?}");
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Yields items until the channel is disconnected. Panics if neither happens within [`BOUND`].
-pub fn until_end<T>(channel: &Receiver<T>) -> impl Iterator<Item = T> {
-    std::iter::from_fn(|| match channel.recv_timeout(BOUND) {
-        Ok(item) => Some(item),
-        Err(RecvTimeoutError::Disconnected) => None,
-        Err(RecvTimeoutError::Timeout) => {
-            panic!("timed out: the channel yields no item and stays connected")
-        }
-    })
+/// Works like [`try_poll`], but panics at the timeout.
+#[track_caller]
+pub fn poll<T: Debug>(
+    what: &str,
+    mut observe: impl FnMut() -> T,
+    is_wanted: impl Fn(&T) -> bool,
+) -> T {
+    try_poll(what, || Ok(observe()), is_wanted).unwrap()
 }
 
-/// Checks that the channel is disconnected without another item.
-pub fn assert_ends<T: Debug>(channel: &Receiver<T>) {
-    let next = until_end(channel).next();
-    assert!(next.is_none(), "the channel yields {next:?} instead of its end");
+/// Waits until the statistics of all peers are as wanted.
+#[track_caller]
+pub fn await_peers(server: &Server, is_wanted: impl Fn(&PeerStats) -> bool) {
+    let what = format!("the peers of server {}", server.pid());
+    poll(&what, || server.stats().peers, |peers| peers.iter().all(&is_wanted));
 }
 
-/// Waits until the server ends without a shutdown.
-pub fn join(server: Server) -> Report {
-    let what = format!("server {} to end by itself", server.pid());
-    within(BOUND, what, || server.join())
+#[track_caller]
+pub fn await_all_up(server: &Server) {
+    await_peers(server, |peer| peer.state == PeerState::Up);
 }
 
-/// Shuts the server down, and waits for its end.
-pub fn shut_down(server: Server) -> Report {
-    let what = format!("the shutdown of server {}", server.pid());
-    within(BOUND, what, || server.shutdown())
+#[track_caller]
+pub fn receive(mailbox: &Mailbox) -> Envelope {
+    mailbox.inbox.recv_timeout(BOUND).expect("an envelope arrives")
 }

@@ -1,18 +1,19 @@
 //! Sends the same random requests to `raft-kv` and to `redis-server` 7, and compares the replies.
 //!
 //! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run.
-//! The test builds `raft-kv`, unless `RAFT_KV` is the absolute path of the program.
+//! The test builds `raft-kv`, unless `PROGRAMS` is a directory that has it.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use fastrand::Rng;
 use lab::BOUND;
-use lab::addresses::free_addresses;
+use lab::process::{Process, programs};
+use lab::servers::free_address;
 use lab::waits::poll;
 use serde_json::json;
 
@@ -80,9 +81,9 @@ fn replies_equal_those_of_redis() {
     let seed = env::var("SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let random = &mut Rng::with_seed(seed);
-    let program = env::var_os("RAFT_KV").map_or_else(build, PathBuf::from);
+    let program = programs().unwrap().join("raft-kv");
     let directory = tempfile::tempdir().unwrap();
-    let addresses = free_addresses(4).unwrap();
+    let addresses = [(); 4].map(|()| free_address());
     let _redis = start_redis(directory.path(), addresses[0]);
     let _servers = start_cluster(&program, directory.path(), &addresses[1..]);
     let mut clients = [1, 2, 3].map(|pid| [pid, 0].map(|at| Client::connect(addresses[at])));
@@ -204,20 +205,10 @@ impl Client {
     }
 }
 
-/// Builds `raft-kv`, and returns its path.
-fn build() -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--profile", "test", "--package", "raft-kv", "--target-dir"]).arg(target);
-    cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    assert!(cargo.status().unwrap().success(), "cannot build the program");
-    target.join("debug/raft-kv")
-}
-
 fn start_redis(directory: &Path, address: SocketAddr) -> Process {
     let mut command = Command::new("redis-server");
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-    Process::start(command.args(["--save", "", "--protected-mode", "no"]), directory)
+    start(command.args(["--save", "", "--protected-mode", "no"]), directory)
 }
 
 fn start_cluster(program: &Path, directory: &Path, addresses: &[SocketAddr]) -> [Process; 3] {
@@ -228,26 +219,10 @@ fn start_cluster(program: &Path, directory: &Path, addresses: &[SocketAddr]) -> 
     let config = json!({"object": {"total": 3, "Servers": servers}});
     fs::write(directory.join("config.json"), config.to_string()).unwrap();
     ["1", "2", "3"].map(|pid| {
-        Process::start(
-            Command::new(program).args(["--pid", pid, "--config", "config.json"]),
-            directory,
-        )
+        start(Command::new(program).args(["--pid", pid, "--config", "config.json"]), directory)
     })
 }
 
-/// Kills the process when it is dropped.
-struct Process(Child);
-
-impl Process {
-    fn start(command: &mut Command, directory: &Path) -> Self {
-        let child = command.current_dir(directory).stdout(Stdio::null()).spawn();
-        Self(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
+fn start(command: &mut Command, directory: &Path) -> Process {
+    Process::spawn(command.current_dir(directory).stdout(Stdio::null())).unwrap()
 }

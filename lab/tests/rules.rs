@@ -1,31 +1,48 @@
-//! `promtool` (`apt-get install prometheus`) checks the alert rules of `docs/operations.md` and the
-//! dashboard `docs/grafana.json`.
+//! `promtool` checks the metrics, the alert rules of `docs/operations.md`, and `docs/grafana.json`.
 
 use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
 
-use lab::prometheus::{promtool, rules};
+use anyhow::Result;
+use lab::process::{run, shell};
+use lab::servers::{ONE, Servers, TWO};
+use lab::waits::await_all_up;
+use raft_cluster::prometheus;
 use serde_json::{Value, json};
 
-/// Writes this text to a file for `use_file`.
-fn with_file(text: &str, use_file: impl FnOnce(&str)) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("rules.yml");
-    fs::write(&file, text).unwrap();
-    use_file(file.to_str().unwrap());
-}
+/// A metric of one server: its pid, the name without the prefix, further labels, and the values.
+type Series = (u32, &'static str, &'static str, &'static str);
 
-fn check(rules: &str) {
-    with_file(rules, |file| promtool(&["check", "rules", file], ""));
+const CONSTANT: &str = "1x8";
+const RISING: &str = "0+10x8";
+const FAILURES: &str = "peer_connection_failures_total";
+
+const THREE_RUNS: Series = (3, "server_info", "pid='3'", CONSTANT);
+const THREE_IS_UP: Series = (2, "peer_state", "peer='3',state='up'", CONSTANT);
+const THREE_IS_DOWN: Series = (2, "peer_state", "peer='3',state='down'", CONSTANT);
+const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
+
+#[test]
+fn the_metrics_are_valid() -> Result<()> {
+    let servers = Servers::on_loopback(2);
+    let (one, _two) = (servers.start(ONE)?, servers.start(TWO)?);
+    await_all_up(&one.1);
+    let endpoint = prometheus::serve("127.0.0.1:0", one.1.monitor())?;
+    let mut connection = TcpStream::connect(endpoint.address())?;
+    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
+    let response = io::read_to_string(connection)?;
+    promtool("check metrics <body", &[("body", response.split_once("\r\n\r\n").unwrap().1)])
 }
 
 #[test]
-fn the_rules_are_valid() {
-    rules().into_iter().for_each(check);
+fn the_rules_are_valid() -> Result<()> {
+    rules().try_for_each(|rules| promtool("check rules file", &[("file", rules)]))
 }
 
 #[test]
-fn the_expressions_of_the_dashboard_are_valid() {
-    let dashboard: Value = serde_json::from_str(include_str!("../../docs/grafana.json")).unwrap();
+fn the_expressions_of_the_dashboard_are_valid() -> Result<()> {
+    let dashboard: Value = serde_json::from_str(include_str!("../../docs/grafana.json"))?;
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let rule = |(number, target): (usize, &Value)| {
@@ -35,49 +52,82 @@ fn the_expressions_of_the_dashboard_are_valid() {
     };
     let rules: Vec<_> = targets.enumerate().map(rule).collect();
     assert!(!rules.is_empty());
-    check(&json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string());
+    let file = json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string();
+    promtool("check rules file", &[("file", &file)])
+}
+
+#[test]
+fn the_rules_name_a_faulty_server() -> Result<()> {
+    for (fault, state, symptom) in [
+        ("name unknown", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='name'", RISING)),
+        ("port taken", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='handshake'", RISING)),
+        ("not running", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='refused'", RISING)),
+        ("stopped", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='unanswered'", RISING)),
+        ("other cluster", THREE_RUNS, (3, "rejected_total", "reason='other_cluster'", RISING)),
+        ("other key", THREE_RUNS, (3, "rejected_total", "reason='wrong_server_key'", RISING)),
+        ("slow reader", THREE_RUNS, (3, "inbox_blocked_seconds_total", "", RISING)),
+    ] {
+        assert_culprit(&[state, symptom], Some(&format!("fault='{fault}',pid='3'")))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_rules_name_a_faulty_link() -> Result<()> {
+    for (fault, state, symptom) in [
+        ("line cut", THREE_IS_DOWN, (1, "peer_state", "peer='3',state='up'", CONSTANT)),
+        ("lossy line", THREE_IS_UP, RESENDS),
+        ("window full", THREE_IS_UP, (2, "peer_blocked_seconds_total", "peer='3'", RISING)),
+    ] {
+        let culprit = format!("fault='{fault}',pid='2',peer='3'");
+        assert_culprit(&[THREE_RUNS, state, symptom], Some(&culprit))?;
+    }
+    Ok(())
 }
 
 /// A suspended server acknowledges late, so its peers resend messages.
 #[test]
-fn a_connection_is_not_blamed_for_a_suspended_server() {
-    let lossy = r#"{fault="lossy line",pid="2",peer="3"}"#;
-    let starved = r#"{fault="starved",pid="3"}"#;
-    let (always, once) = ("0+1x8", "0x4 20 40x2");
-    let tests = [
-        resends(always, 0.0, Some(lossy)),
-        resends(always, 1.5, None),
-        resends(always, 6.0, Some(starved)),
-        resends(once, 0.0, None),
-    ];
-    let culprit = rules().into_iter().find(|block| block.contains("raft-cluster-culprit")).unwrap();
-    with_file(culprit, |rules| {
-        let test = json!({"rule_files": [rules], "evaluation_interval": "15s", "tests": tests});
-        with_file(&test.to_string(), |test| promtool(&["test", "rules", test], ""));
-    });
+fn a_link_is_not_blamed_for_a_suspended_server() -> Result<()> {
+    for (paused, culprit) in [("0+1.5x8", None), ("0+6x8", Some("fault='starved',pid='3'"))] {
+        let pauses = (3, "paused_seconds_total", "", paused);
+        assert_culprit(&[THREE_RUNS, THREE_IS_UP, RESENDS, pauses], culprit)?;
+    }
+    let one_burst = (2, "peer_resent_messages_total", "peer='3'", "0x4 20 40x2");
+    assert_culprit(&[THREE_RUNS, THREE_IS_UP, one_burst], None)
 }
 
-/// Returns a test of the rules, and the culprit that they must find. Server 2 resends messages to
-/// server 3, which is suspended for `paused` seconds between two scrapes.
-fn resends(resent: &str, paused: f64, culprit: Option<&str>) -> Value {
-    let series = |name: &str, labels: &str, values: &str| {
-        let series = format!("raft_cluster_{name}{{{labels}}}");
+/// Checks the labels of the only culprit after two minutes. Server 2 always runs and hears server 1.
+fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
+    let healthy = [
+        (2, "server_info", "pid='2'", CONSTANT),
+        (2, "peer_state", "peer='1',state='up'", CONSTANT),
+    ];
+    let input = healthy.iter().chain(series).map(|(pid, name, labels, values)| {
+        let series = format!("raft_cluster_{name}{{instance='{pid}',{labels}}}");
         json!({"series": series, "values": values})
-    };
-    let sample = |labels| json!({"labels": labels, "value": 1});
-    json!({
+    });
+    let expected = culprit.map(|labels| json!({"labels": format!("{{{labels}}}"), "value": 1}));
+    let test = json!({"rule_files": ["rules"], "evaluation_interval": "15s", "tests": [{
         "interval": "15s",
-        "input_series": [
-            series("server_info", r#"instance="two",pid="2""#, "1x8"),
-            series("server_info", r#"instance="three",pid="3""#, "1x8"),
-            series("peer_state", r#"instance="two",peer="3",state="up""#, "1x8"),
-            series("peer_resent_messages_total", r#"instance="two",peer="3""#, resent),
-            series("paused_seconds_total", r#"instance="three""#, &format!("0+{paused}x8")),
-        ],
+        "input_series": input.collect::<Vec<_>>(),
         "promql_expr_test": [{
             "expr": "group by (fault, pid, peer) (raft_cluster:culprit)",
             "eval_time": "2m",
-            "exp_samples": culprit.map(sample).as_slice(),
+            "exp_samples": expected.as_slice(),
         }],
-    })
+    }]});
+    let rules = rules().find(|block| block.contains("raft-cluster-culprit")).unwrap();
+    promtool("test rules test", &[("rules", rules), ("test", &test.to_string())])
+}
+
+fn rules() -> impl Iterator<Item = &'static str> {
+    let blocks = include_str!("../../docs/operations.md").split("```yaml\n").skip(1);
+    blocks.map(|block| block.split_once("```").unwrap().0)
+}
+
+/// Runs `promtool` in a directory with these files.
+fn promtool(arguments: &str, files: &[(&str, &str)]) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    files.iter().try_for_each(|(name, text)| fs::write(directory.path().join(name), text))?;
+    run(shell(&format!("promtool {arguments}")).current_dir(&directory)).map(drop)
 }

@@ -1,285 +1,230 @@
-//! Hostile input to the port of a server. The server must serve its peers in bounded memory, and
-//! must not deliver messages under a false name.
-//!
-//! Each test attacks a server in a separate process over loopback TCP, first without keys and then
-//! with keys. Afterwards, messages between the server and a real peer must arrive once and in
-//! order. The peak memory of the server must stay within a bound.
+//! A server under attack serves its peers in bounded memory, and delivers only their messages.
 
-mod flood;
-mod siege;
 mod victim;
-mod zmtp;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::thread;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
+use std::{iter, thread};
 
-use raft_cluster::crossbeam_channel::{TryRecvError, bounded};
+use anyhow::Result;
+use fastrand::Rng;
+use lab::servers::{Servers, free_address};
+use raft_cluster::Pid;
+use socket2::SockRef;
 
-use siege::{Siege, VICTIM, assert_answers, raise_file_limit};
-use victim::Order;
-use zmtp::{GREETING, begin_command, greeting, introduce, introduction, part, ping};
+use victim::{Request, Victim, assert_echoes, connect};
 
-/// Writes the bytes, and waits until the server closes the connection.
-pub fn throw(mut stream: TcpStream, bytes: &[u8]) {
-    // The server may close the connection before it has read everything.
-    let _ = stream.write_all(bytes).and_then(|()| stream.shutdown(Shutdown::Write));
-    let mut buffer = [0; 4_096];
-    loop {
-        match stream.read(&mut buffer) {
-            Ok(1..) => {}
-            Ok(0) => return,
-            Err(error) => {
-                assert_ne!(error.kind(), ErrorKind::WouldBlock, "the connection stays open");
-                return;
-            }
-        }
-    }
-}
+/// Frames of ZMTP, the protocol of libzmq.
+const READY: &[u8] = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\x06DEALER";
+const PING: &[u8] = b"\x04\x17\x04PING\0\0sixteen bytes...";
+const MESSAGE: &[u8] = b"\x02\0\0\0\0\0\0\0\x08nonsense";
 
-fn random(random: &mut fastrand::Rng, length: usize) -> Vec<u8> {
-    std::iter::repeat_with(|| random.u8(..)).take(length).collect()
-}
+/// The header of a TLS record of 16 KiB.
+const TLS_RECORD: &[u8] = b"\x16\x03\x01\x40\x00";
+
+/// Takes a connection to some stage of the handshake.
+type Stage = fn(&mut TcpStream) -> io::Result<()>;
+
+const STAGES: [Stage; 3] = [|_| Ok(()), |stream| stream.write_all(&greeting("NULL")), handshake];
 
 #[test]
-fn invalid_zmtp_does_no_harm() {
-    let seed = 0xbad;
-    println!("seed {seed}");
-    let hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
-    let mut rng = fastrand::Rng::with_seed(seed);
-    let mut garbage: Vec<Vec<u8>> = vec![
+fn garbage_is_rejected_at_each_stage_of_the_handshake() -> Result<()> {
+    let mut garbage = vec![
         b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec(),
-        b"SSH-2.0-OpenSSH_9.6\r\n".to_vec(),
-        [&hello[..], &random(&mut rng, 506)].concat(),
+        [TLS_RECORD, &noise(500)].concat(),
+        [greeting("PLAIN"), noise(1_000)].concat(),
+        [greeting("unknown"), noise(1_000)].concat(),
         vec![0; 10_000],
         vec![0xff; 10_000],
-        [greeting("NULL"), random(&mut rng, 1_000)].concat(),
-        [greeting("PLAIN"), random(&mut rng, 1_000)].concat(),
-        [greeting("no such mechanism"), random(&mut rng, 1_000)].concat(),
-        // A command of the greatest possible length.
-        [greeting("NULL"), vec![6, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]].concat(),
-        [introduction("DEALER", &[]), random(&mut rng, 1_000)].concat(),
-    ];
-    garbage.extend((0..100).map(|_| {
-        let length = rng.usize(1..4_096);
-        random(&mut rng, length)
-    }));
-    // Messages and commands that are too long, empty or unknown, and random bytes.
-    let no_messages = [
-        vec![2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
-        vec![6, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+        // Frames that are too long, empty or unexpected.
+        command_header(usize::MAX >> 1),
+        [&[2][..], &[0xff; 8]].concat(),
         vec![4, 0],
         vec![5, 1, 0],
-        vec![4, 6, 5, b'E', b'R', b'R', b'O', b'R'],
-        random(&mut rng, 10_000),
+        b"\x04\x06\x05ERROR".to_vec(),
     ];
-    Siege::each(|siege| {
-        for bytes in &garbage {
-            throw(siege.connect(), bytes);
+    garbage.extend((1..4_096).step_by(41).map(noise));
+    Victim::each(|mut victim| {
+        for (stage, bytes) in STAGES.iter().flat_map(|stage| iter::repeat(stage).zip(&garbage)) {
+            let mut stream = connect(victim.address);
+            assert_no_timeout(stage(&mut stream).and_then(|()| stream.write_all(bytes)));
+            assert_no_timeout(stream.shutdown(Shutdown::Write));
+            await_close(stream);
         }
-        for bytes in &no_messages {
-            let mut stream = siege.connect();
-            // A server with keys closes the connection here.
-            let _ = introduce(&mut stream, &[]);
-            throw(stream, bytes);
-        }
-        let report = siege.assert_unharmed(16 << 10);
-        assert!(report.rejected > 0);
-        assert_eq!(report.delivered.len(), 1, "{report:?}");
-    });
-}
-
-/// Starts a connection.
-type Begin = fn(&mut TcpStream) -> io::Result<()>;
-
-#[test]
-fn endless_bytes_from_a_client_that_does_not_read_do_no_harm() {
-    /// More bytes than the server may grow by. Small messages take several times their size in
-    /// memory, so fewer bytes are enough.
-    const NOISE: usize = 32 << 20;
-    const SMALL: usize = NOISE / 4;
-    let noise = random(&mut fastrand::Rng::with_seed(7), 64 << 10);
-    let nothing: Begin = |_| Ok(());
-    let greet: Begin = |stream| stream.write_all(&greeting("NULL"));
-    let introduce: Begin = |stream| introduce(stream, &[]);
-    let streams = [
-        (nothing, noise.clone(), NOISE),
-        (greet, noise.clone(), NOISE),
-        (introduce, noise, NOISE),
-        (introduce, ping().repeat(2_000), SMALL),
-        (introduce, part(b"nonsense", false).repeat(4_000), SMALL),
-    ];
-    Siege::each(|siege| {
-        for (begin, endless, bytes) in &streams {
-            let mut stream = siege.connect();
-            let mut result = begin(&mut stream);
-            let mut written = 0;
-            while result.is_ok() && written < *bytes {
-                result = stream.write_all(endless);
-                written += endless.len();
-            }
-            let timeout = result.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-            assert!(!timeout, "the server neither reads nor closes the connection");
-        }
-        siege.assert_unharmed(24 << 10);
-    });
-}
-
-/// How many connections are held open, if the system allows this many files.
-const CONNECTIONS: u64 = 2_000;
-
-#[test]
-fn thousands_of_incomplete_handshakes_keep_no_peer_out() {
-    let count = CONNECTIONS.min((raise_file_limit() - 300) / 2);
-    println!("{count} connections");
-    let introduction = introduction("DEALER", &[]);
-    let beginnings = [
-        &[][..],
-        &introduction[..5],
-        &introduction[..GREETING / 2],
-        &introduction[..GREETING],
-        &introduction[..GREETING + 10],
-        b"\x16\x03\x01\x02\x00\x01",
-    ];
-    Siege::each(|siege| {
-        let mut held = Vec::new();
-        for beginning in beginnings.iter().cycle().take(count as usize) {
-            let mut stream = siege.connect();
-            // The server closes some connections at their first bytes.
-            let _ = stream.write_all(beginning);
-            held.push(stream);
-        }
-        siege.assert_serving();
-        let (mailbox, _late) = siege.late_peer();
-        assert_answers(&mailbox, 0..100);
-        for mut stream in held {
-            let mut rest = Vec::new();
-            if let Err(error) = stream.read_to_end(&mut rest) {
-                assert_ne!(error.kind(), ErrorKind::WouldBlock, "the connection stays open");
-            }
-        }
-        siege.assert_unharmed(128 << 10);
-    });
-}
-
-/// How many connections start a command that they never finish.
-const STREAMS: usize = 10;
-
-/// How many bytes each of them writes at most.
-const PUSHED: usize = 60 << 20;
-
-/// How many bytes are written at once.
-const CHUNK: usize = 64 << 10;
-
-/// How long a blocked connection tries to write.
-const PATIENCE: Duration = Duration::from_millis(200);
-
-/// Starts a command of `claimed` bytes on a new connection. Writes as much as the server reads, but
-/// never the end.
-fn begin(siege: &Siege, claimed: usize) -> TcpStream {
-    let mut stream = siege.connect();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
-    let beginning = [greeting("NULL"), begin_command(claimed)].concat();
-    let mut result = stream.write_all(&beginning);
-    let mut left = PUSHED.min(claimed - 1);
-    while result.is_ok() && left > 0 {
-        let chunk = left.min(CHUNK);
-        result = stream.write_all(&vec![1; chunk]);
-        left -= chunk;
-    }
-    stream
-}
-
-/// Starts such commands on [`STREAMS`] connections at once.
-fn begin_everywhere(siege: &Siege, claimed: usize) -> Vec<TcpStream> {
-    thread::scope(|scope| {
-        let begin = || begin(siege, claimed);
-        let begun: Vec<_> = (0..STREAMS).map(|_| scope.spawn(begin)).collect();
-        begun.into_iter().map(|stream| stream.join().unwrap()).collect()
+        assert!(victim.assert_unharmed(16)?.rejected > 0);
+        Ok(())
     })
 }
 
-/// Waits until the server closes the connection.
-fn assert_ends(mut stream: TcpStream) {
-    if let Err(error) = stream.read_to_end(&mut Vec::new()) {
-        assert_ne!(error.kind(), ErrorKind::WouldBlock, "the connection stays open");
-    }
-}
-
 #[test]
-fn large_commands_in_the_handshake_take_no_memory() {
-    Siege::each(|siege| {
-        // The server must not read a command that is larger than any frame.
-        for claimed in [PUSHED, (1 << 20) - 1] {
-            let begun = begin_everywhere(siege, claimed);
-            siege.assert_unharmed(24 << 10);
-            begun.into_iter().for_each(assert_ends);
-            siege.assert_unharmed(24 << 10);
+fn endless_bytes_from_a_client_that_does_not_read_take_bounded_memory() -> Result<()> {
+    let mut attacks = STAGES.map(|stage| (stage, noise(64 << 10).repeat(512))).to_vec();
+    attacks.extend([PING, MESSAGE].map(|frame| (handshake as Stage, frame.repeat(500_000))));
+    Victim::each(|mut victim| {
+        for (stage, bytes) in &attacks {
+            let mut stream = connect(victim.address);
+            assert_no_timeout(stage(&mut stream).and_then(|()| stream.write_all(bytes)));
         }
-    });
-}
-
-/// More failed handshakes than libzmq can queue events for.
-const FAILURES: u64 = 5_000;
-
-/// Opens a connection whose handshake fails, with or without keys.
-fn fail(victim: SocketAddr) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(victim)?;
-    stream.write_all(&greeting("PLAIN"))?;
-    Ok(stream)
+        victim.assert_unharmed(24).map(drop)
+    })
 }
 
 #[test]
-fn failed_handshakes_during_a_full_inbox_do_not_block_peers_forever() {
-    let at_once = FAILURES.min((raise_file_limit() - 300) / 2) as usize;
-    Siege::each(|siege| {
-        let known = siege.victim.order(Order::Ignore).rejected;
-        let (late, _late) = siege.late_peer();
-        thread::scope(|scope| {
-            let talk = scope.spawn(|| assert_answers(&late, 0..6_000));
-            let mut connections = Vec::new();
-            for _ in 0..FAILURES {
-                connections.push(fail(siege.address(VICTIM)).unwrap());
-                if connections.len() == at_once {
-                    connections.clear();
-                }
-            }
-            siege.await_report(|report| report.rejected >= known + FAILURES);
-            siege.victim.order(Order::Listen);
-            talk.join().unwrap();
-        });
-        siege.assert_unharmed(160 << 10);
-    });
+fn thousands_of_incomplete_handshakes_keep_no_peer_out() -> Result<()> {
+    let zmtp = [&greeting("NULL"), READY].concat();
+    let prefixes = [&[], &zmtp[..5], &zmtp[..32], &zmtp[..64], &zmtp[..74], TLS_RECORD];
+    Victim::each(|mut victim| {
+        let prefixes = prefixes.iter().cycle().take(2_000);
+        let open: Vec<_> = prefixes.map(|bytes| send(connect(victim.address), bytes)).collect();
+        victim.assert_unharmed(128)?;
+        assert_echoes(&victim.start_late_peer()?.0, 0..100);
+        open.into_iter().for_each(await_close);
+        victim.assert_unharmed(128).map(drop)
+    })
 }
 
 #[test]
-fn clients_with_unlisted_keys_do_not_delay_peers() {
-    let mut siege = Siege::with_keys();
-    let known = siege.await_report(|_| true).rejected;
-    for round in 1..=25 {
-        let _strangers: Vec<_> = (0..25).map(|_| siege.stranger()).collect();
-        siege.await_report(|report| report.rejected >= known + round * 100);
-    }
-    siege.assert_unharmed(64 << 10);
-}
-
-#[test]
-fn a_server_under_attack_can_shut_down() {
-    Siege::each(|siege| {
-        thread::scope(|scope| {
-            let (over, is_over) = bounded::<()>(0);
-            let siege = &mut *siege;
-            let address = siege.address(VICTIM);
-            scope.spawn(move || {
-                while is_over.try_recv() == Err(TryRecvError::Empty) {
-                    // The connection is refused after the server has ended.
-                    let _ = fail(address);
+fn large_commands_in_the_handshake_take_bounded_memory() -> Result<()> {
+    Victim::each(|mut victim| {
+        for length in [60 << 20, (1 << 20) - 1] {
+            let incomplete =
+                [greeting("NULL"), command_header(length), vec![1; length - 1]].concat();
+            thread::scope(|scope| {
+                for _ in 0..10 {
+                    scope.spawn(|| await_close(send(connect(victim.address), &incomplete)));
                 }
             });
-            siege.await_report(|report| report.rejected > 1_000);
-            siege.victim.order(Order::End);
-            drop(over);
+        }
+        victim.assert_unharmed(24).map(drop)
+    })
+}
+
+/// There are more failures than libzmq can queue events for.
+#[test]
+fn failed_handshakes_during_a_full_inbox_do_not_block_peers() -> Result<()> {
+    Victim::each(|mut victim| {
+        let before = victim.call(Request::StopReading)?.rejected;
+        let (mailbox, _server) = victim.start_late_peer()?;
+        let peer = thread::spawn(move || assert_echoes(&mailbox, 0..6_000));
+        let fail = |_| send(connect(victim.address), &greeting("PLAIN"));
+        let _open: Vec<_> = (0..5_000).map(fail).collect();
+        victim.await_report(|report| report.rejected >= before + 5_000)?;
+        victim.call(Request::ResumeReading)?;
+        peer.join().unwrap();
+        victim.assert_unharmed(160).map(drop)
+    })
+}
+
+#[test]
+fn clients_with_unlisted_keys_take_bounded_memory() -> Result<()> {
+    let mut victim = Victim::with_keys()?;
+    let mut servers = Servers::at([victim.address]).with_keys();
+    for round in 1..=25 {
+        let start = |_| {
+            servers.urls.insert(9, free_address().to_string());
+            servers.start_with(Pid::new(9), |builder| builder.linger(Duration::ZERO))
+        };
+        let _clients: Vec<_> = (0..25).map(start).collect::<Result<_>>()?;
+        victim.await_report(|report| report.rejected >= round * 100)?;
+    }
+    victim.assert_unharmed(64).map(drop)
+}
+
+#[test]
+fn a_server_under_attack_can_shut_down() -> Result<()> {
+    Victim::each(|mut victim| {
+        let address = victim.address;
+        thread::spawn(move || {
+            while let Ok(stream) = TcpStream::connect(address) {
+                send(stream, &greeting("PLAIN"));
+            }
         });
-    });
+        victim.await_report(|report| report.rejected > 1_000)?;
+        victim.call(Request::ShutDown).map(drop)
+    })
+}
+
+#[test]
+fn floods_of_idle_connections_take_bounded_resources() -> Result<()> {
+    flood(Some)?;
+    flood(|stream| Some(send(stream, &[0x5a; 1_000])))?;
+    flood(|stream| Some(send(stream, &[TLS_RECORD, &[1; 16_000]].concat())))
+}
+
+#[test]
+fn a_flood_of_endless_records_takes_bounded_resources() -> Result<()> {
+    flood(|mut stream| {
+        let record = [TLS_RECORD, &[1; 16 << 10]].concat();
+        while stream.write_all(&record).is_ok() {}
+        None
+    })
+}
+
+/// libzmq can fail to close some of these connections.
+#[test]
+fn a_flood_of_resets_with_unread_data_takes_bounded_resources() -> Result<()> {
+    flood(|stream| {
+        SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        send(stream, &[1; 64 << 10]);
+        None
+    })
+}
+
+/// Attacks a server with keys on 10,000 connections. Those that `attack` returns stay open.
+fn flood(attack: fn(TcpStream) -> Option<TcpStream>) -> Result<()> {
+    let mut victim = Victim::with_keys()?;
+    let address = victim.address;
+    let attacker = move || (0..500).filter_map(|_| attack(connect(address))).collect::<Vec<_>>();
+    let attackers = [attacker; 20].map(thread::spawn);
+    while !attackers.iter().all(thread::JoinHandle::is_finished) {
+        let report = victim.assert_unharmed(128)?;
+        assert!(report.descriptors < 2_000, "{report:?}");
+    }
+    let _open = attackers.map(|attacker| attacker.join().unwrap());
+    assert_echoes(&victim.start_late_peer()?.0, 0..100);
+    // SECURITY.md says how many descriptors libzmq may keep.
+    let max_descriptors = victim.initial.descriptors + 128;
+    victim.await_report(|report| report.descriptors <= max_descriptors)?;
+    victim.assert_unharmed(128).map(drop)
+}
+
+/// Returns the greeting of ZMTP 3.1 with this security mechanism.
+fn greeting(mechanism: &str) -> Vec<u8> {
+    let mut bytes = [b"\xff\0\0\0\0\0\0\0\x01\x7f\x03\x01", mechanism.as_bytes()].concat();
+    bytes.resize(64, 0);
+    bytes
+}
+
+fn handshake(stream: &mut TcpStream) -> io::Result<()> {
+    stream.write_all(&[&greeting("NULL"), READY].concat())?;
+    let mut greeting_and_header = [0; 66];
+    stream.read_exact(&mut greeting_and_header)?;
+    stream.read_exact(&mut vec![0; greeting_and_header[65].into()])
+}
+
+fn command_header(length: usize) -> Vec<u8> {
+    [&[6][..], &(length as u64).to_be_bytes()].concat()
+}
+
+/// Returns random bytes that depend only on their number.
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    Rng::with_seed(length as u64).fill(&mut bytes);
+    bytes
+}
+
+fn send(mut stream: TcpStream, bytes: &[u8]) -> TcpStream {
+    assert_no_timeout(stream.write_all(bytes));
+    stream
+}
+
+fn await_close(mut stream: TcpStream) {
+    assert_no_timeout(stream.read_to_end(&mut Vec::new()));
+}
+
+/// Allows all other errors, because the server may close a hostile connection at any time.
+fn assert_no_timeout<T>(result: io::Result<T>) {
+    let is_timeout = result.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    assert!(!is_timeout, "the server keeps a hostile connection open");
 }

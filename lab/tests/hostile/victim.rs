@@ -1,174 +1,139 @@
-//! The attacked server, in a process of its own. The process is this test program, which runs
-//! [`a_server_under_attack`].
-//!
-//! The server returns every message of a real peer. It answers every order with a [`Report`] on its
-//! standard output, which no attack reaches.
+//! The attacked server in a process of its own, and a peer whose messages it echoes.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Stdio, exit};
-use std::thread;
+use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::time::Duration;
+use std::{fs, thread};
 
-use crossbeam_channel::{Receiver, bounded, never, select, unbounded};
-use raft_cluster::{Config, Envelope, Mailbox, Pid, Server};
+use anyhow::Result;
+use lab::BOUND;
+use lab::process::peak_memory_bytes;
+use lab::servers::{ONE, Servers, THREE, TWO};
+use lab::waits::{receive, try_poll};
+use lab::worker::{self, Worker};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use parking_lot::Mutex;
+use raft_cluster::{Builder, Envelope, Mailbox, Server};
 use serde::{Deserialize, Serialize};
 
-use lab::process::{own_role, program_with};
-use lab::{BOUND, within};
-
-/// The window and the largest message of all servers, in bytes.
-pub const WINDOW: usize = 1 << 20;
-
-/// The peer timeout of all servers.
-pub const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+pub struct Victim {
+    pub address: SocketAddr,
+    /// The state before the attack.
+    pub initial: Report,
+    servers: Servers,
+    peer: (Mailbox, Server),
+    worker: Worker,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Role {
-    pub config: String,
-    pub secret: Option<String>,
-    /// The pids whose messages it answers.
-    pub friends: Vec<u32>,
-}
-
-/// Orders to the server. It answers each one with a report.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Order {
+pub enum Request {
     Report,
-    /// Stop reading the inbox.
-    Ignore,
-    /// Read the inbox again.
-    Listen,
-    /// Shut down.
-    End,
+    StopReading,
+    ResumeReading,
+    ShutDown,
 }
 
-/// The state of the server.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
     pub rejected: u64,
-    /// How many messages were delivered, by the pid of the sender.
-    pub delivered: BTreeMap<u32, u64>,
-}
-
-/// The running server. Dropping this kills it.
-pub struct Victim {
-    process: Child,
-    orders: ChildStdin,
-    reports: Receiver<Report>,
+    pub descriptors: usize,
+    memory_bytes: usize,
 }
 
 impl Victim {
-    /// Starts the server. It listens when this returns.
-    pub fn start(role: &Role) -> Self {
-        let mut program = program_with("victim::a_server_under_attack", role);
-        let mut process = program.stdout(Stdio::piped()).spawn().unwrap();
-        let orders = process.stdin.take().unwrap();
-        let reports = reports(process.stdout.take().unwrap());
-        let mut victim = Self { process, orders, reports };
-        victim.order(Order::Report);
-        victim
+    /// Runs an attack on a server without keys, and on one with keys.
+    pub fn each(attack: impl Fn(Self) -> Result<()>) -> Result<()> {
+        attack(Self::start(Servers::on_loopback(3))?)?;
+        attack(Self::with_keys()?)
     }
 
-    pub fn order(&mut self, order: Order) -> Report {
-        writeln!(self.orders, "{}", serde_json::to_string(&order).unwrap()).unwrap();
-        self.reports.recv_timeout(BOUND).expect("the server answers")
+    pub fn with_keys() -> Result<Self> {
+        Self::start(Servers::on_loopback(3).with_keys())
     }
 
-    /// Returns how many file descriptors the server has open.
-    pub fn descriptors(&self) -> usize {
-        fs::read_dir(format!("/proc/{}/fd", self.process.id())).unwrap().count()
+    fn start(servers: Servers) -> Result<Self> {
+        let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        assert!(max_files > 11_000, "raise the hard limit of open files");
+        setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
+        let mut worker = Worker::spawn(&servers)?;
+        let peer = servers.start_with(TWO, options)?;
+        assert_echoes(&peer.0, 0..200);
+        let (address, initial) = (servers.url(ONE).parse()?, worker.call(&Request::Report)?);
+        Ok(Self { address, initial, servers, peer, worker })
     }
 
-    /// Returns the peak memory of the server, in KiB.
-    pub fn peak(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        peak.trim().trim_end_matches(" kB").parse().unwrap()
+    pub fn call(&mut self, request: Request) -> Result<Report> {
+        self.worker.call(&request)
+    }
+
+    pub fn await_report(&mut self, is_wanted: impl Fn(&Report) -> bool) -> Result<Report> {
+        try_poll("the victim", || self.call(Request::Report), is_wanted)
+    }
+
+    /// Starts a peer that has not connected before.
+    pub fn start_late_peer(&self) -> Result<(Mailbox, Server)> {
+        self.servers.start_with(THREE, options)
+    }
+
+    /// Checks that the victim serves its peer, and that its peak memory has grown within this bound.
+    pub fn assert_unharmed(&mut self, max_growth_mib: usize) -> Result<Report> {
+        assert_echoes(&self.peer.0, 0..200);
+        let report = self.call(Request::Report)?;
+        let growth = report.memory_bytes.saturating_sub(self.initial.memory_bytes);
+        assert!(growth <= max_growth_mib << 20, "the victim has grown by {growth} bytes");
+        Ok(report)
     }
 }
 
-fn reports(stdout: ChildStdout) -> Receiver<Report> {
-    let (sender, reports) = unbounded();
-    thread::spawn(move || {
-        for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            // The test runner prints some text before the first report.
-            let Some(report) = line.find("{\"rejected\"") else { continue };
-            let _ = sender.send(serde_json::from_str(&line[report..]).unwrap());
-        }
-    });
-    reports
+pub fn connect(address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(address).unwrap();
+    stream.set_write_timeout(Some(BOUND)).unwrap();
+    stream.set_read_timeout(Some(BOUND)).unwrap();
+    stream
 }
 
-impl Drop for Victim {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.process.kill();
-        let _ = within(BOUND, "the killed victim to end", || self.process.wait());
+pub fn assert_echoes(mailbox: &Mailbox, ids: Range<i64>) {
+    for id in ids.clone() {
+        mailbox.outbox.send_timeout(Envelope::to(ONE, "genuine").with_id(id), BOUND).unwrap();
     }
+    ids.for_each(|id| assert_eq!(receive(mailbox).msg, id.to_string()));
+}
+
+fn options(builder: Builder<'_>) -> Builder<'_> {
+    builder
+        .heartbeat(Duration::from_millis(100))
+        .peer_timeout(Duration::from_secs(1))
+        .linger(Duration::from_millis(200))
+        .window(1 << 20)
+        .max_message(1 << 20)
 }
 
 #[test]
-#[ignore = "the other tests run it as a separate process"]
-fn a_server_under_attack() {
-    let Some(role) = own_role::<Role>() else { return };
-    crate::siege::raise_file_limit();
-    let config: Config = role.config.parse().unwrap();
-    let builder = crate::siege::tuned(Server::builder(&config, Pid::new(1)));
-    let builder = match &role.secret {
-        Some(secret) => builder.secret_key(secret.parse().unwrap()),
-        None => builder,
-    };
-    let (mailbox, server) = builder.start().unwrap();
-    let report = serve(&mailbox, &server, &role.friends);
-    server.shutdown();
-    report.tell();
-}
-
-fn serve(mailbox: &Mailbox, server: &Server, friends: &[u32]) -> Report {
-    let orders = orders();
-    let nothing = never();
-    let mut inbox = &mailbox.inbox;
-    let mut report = Report::default();
-    loop {
-        select! {
-            recv(inbox) -> envelope => {
-                let Envelope { from, msg_id, msg, .. } = envelope.expect("the inbox stays open");
-                *report.delivered.entry(from.as_u32()).or_default() += 1;
-                if friends.contains(&from.as_u32()) {
-                    let answer = Envelope::to(from, msg).with_id(msg_id);
-                    mailbox.outbox.send_timeout(answer, BOUND).unwrap();
-                }
-            }
-            recv(orders) -> order => {
-                match order.unwrap() {
-                    Order::Report => {}
-                    Order::Ignore => inbox = &nothing,
-                    Order::Listen => inbox = &mailbox.inbox,
-                    Order::End => return report,
-                }
-                report.rejected = server.stats().rejected;
-                report.tell();
-            }
-        }
-    }
-}
-
-/// Reads the orders from standard input. The process exits when that is closed.
-fn orders() -> Receiver<Order> {
-    let (sender, orders) = bounded(0);
+#[ignore = "the other tests run it as the victim"]
+fn worker() -> Result<()> {
+    static READING: Mutex<()> = Mutex::new(());
+    let Some(servers) = worker::role::<Servers>()? else { return Ok(()) };
+    let (mailbox, server) = servers.start_with(ONE, options)?;
     thread::spawn(move || {
-        for line in io::stdin().lines() {
-            sender.send(serde_json::from_str(&line.unwrap()).unwrap()).unwrap();
+        for envelope in mailbox.inbox {
+            drop(READING.lock());
+            let is_genuine = [TWO, THREE].contains(&envelope.from) && envelope.msg == "genuine";
+            assert!(is_genuine, "{envelope:?}");
+            mailbox.outbox.send(envelope.reply(envelope.msg_id.to_string())).unwrap();
         }
-        exit(1);
     });
-    orders
-}
-
-impl Report {
-    fn tell(&self) {
-        println!("{}", serde_json::to_string(self).unwrap());
+    let respond = |rejected| {
+        let descriptors = fs::read_dir("/proc/self/fd")?.count();
+        worker::respond(&Report { rejected, descriptors, memory_bytes: peak_memory_bytes()? })
+    };
+    let mut pause = None;
+    loop {
+        match worker::request()? {
+            Request::Report => {}
+            Request::StopReading => pause = Some(READING.lock()),
+            Request::ResumeReading => drop(pause.take()),
+            Request::ShutDown => return respond(server.shutdown().stats.rejected),
+        }
+        respond(server.stats().rejected)?;
     }
 }

@@ -3,11 +3,12 @@
 //! Each machine is a container with systemd, and all share one network namespace. The scripts in `bin/` start a
 //! container, and stand in for `ssh` and `scp`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use lab::netns::{add_address, in_own_network};
+use lab::network::Namespace;
+use lab::process::programs;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -23,11 +24,11 @@ pub struct Site {
 
 impl Site {
     /// Runs a test with machines on which nothing is installed.
-    pub fn with(test: impl FnOnce(&Self) + Send) {
-        let programs = env::var_os("PROGRAMS").map_or_else(build, PathBuf::from);
-        let result = in_own_network(|| {
-            // On the loopback interface, this adds every address of the subnet.
-            add_address("10.0.0.254/23")?;
+    pub fn with(test: impl FnOnce(&Self)) {
+        let (programs, network) = (programs().unwrap(), Namespace::new().unwrap());
+        // On the loopback interface, this adds every address of the subnet.
+        network.run("ip address add 10.0.0.254/23 dev lo").unwrap();
+        let result = network.enter(|| {
             test(&Self::new(&programs));
             Ok(())
         });
@@ -123,14 +124,4 @@ pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
 fn procedure(heading: &str) -> String {
     let found = procedures().find(|(name, _)| *name == heading);
     found.unwrap_or_else(|| panic!("the runbook has no commands for {heading:?}")).1
-}
-
-/// Builds `raft-kv` and `raftctl`, and returns their directory.
-fn build() -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--profile", "test", "-p", "raft-kv", "-p", "raftctl", "--target-dir"]);
-    cargo.arg(target).current_dir(format!("{LAB}/.."));
-    assert!(cargo.status().unwrap().success(), "cannot build the programs");
-    target.join("debug")
 }

@@ -1,0 +1,98 @@
+//! Compares `raft-cluster` with raw libzmq under the same traffic.
+//!
+//! The contenders take turns. Each turn is a new process, because the state of the allocator changes
+//! the results. All servers run in that process, and use TCP on loopback. Receivers check each
+//! message, and the library must have all acknowledgements in the end. Connecting does not count.
+
+mod contender;
+mod traffic;
+
+use anyhow::{Result, ensure};
+use clap::Parser;
+use lab::table::{Sample, Table};
+use lab::worker::{self, Worker};
+
+use contender::{Contender, Layout};
+use traffic::Traffic;
+
+/// Compares raft-cluster with raw libzmq.
+#[derive(Parser)]
+struct Args {
+    /// Measure only the rows whose name contains this text
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    rows: String,
+    /// How many turns each contender has
+    #[arg(long, value_name = "N", default_value_t = 7)]
+    rounds: u32,
+    /// The approximate duration of a turn
+    #[arg(long, value_name = "S", default_value_t = 1.0)]
+    seconds: f64,
+    /// Passed by `cargo bench`
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+struct Row {
+    name: String,
+    traffic: Traffic,
+    contenders: &'static [Contender],
+}
+
+fn main() -> Result<()> {
+    if let Some((traffic, contender, seconds)) = worker::role()? {
+        return worker::respond(&Traffic::measure(traffic, contender, seconds)?);
+    }
+    let args = Args::parse();
+    let mut tables = [throughput_rows(), latency_rows()];
+    tables.iter_mut().for_each(|rows| rows.retain(|row| row.name.contains(&args.rows)));
+    ensure!(!tables.iter().all(Vec::is_empty), "no row contains {:?}", args.rows);
+    for rows in tables.iter().filter(|rows| !rows.is_empty()) {
+        println!("{}", measure(rows, &args)?);
+    }
+    Ok(())
+}
+
+fn measure(rows: &[Row], args: &Args) -> Result<Table> {
+    let mut table = Table::with_baseline(Contender::Libzmq.name());
+    for round in 1..=args.rounds {
+        eprintln!("round {round} of {}", args.rounds);
+        for Row { name, traffic, contenders } in rows {
+            for contender in *contenders {
+                let mut worker = Worker::spawn(&(traffic, contender, args.seconds))?;
+                for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
+                    table.record(&format!("{name}: {figure}"), contender.name(), sample);
+                }
+            }
+        }
+    }
+    Ok(table)
+}
+
+fn throughput_rows() -> Vec<Row> {
+    use Contender::{Channels, Library, Libzmq, WithKeys};
+    let row = |name: &str, servers, senders, message_bytes, contenders| {
+        let traffic = Traffic::Flood(Layout { servers, senders, message_bytes });
+        Row { name: name.to_owned(), traffic, contenders }
+    };
+    vec![
+        row("broadcast to 4 peers, 8 B", 5, 1, 8, &[Library, Libzmq, Channels]),
+        row("broadcast to 4 peers, 64 B", 5, 1, 64, &[Library, Libzmq, Channels, WithKeys]),
+        row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10, &[Library, Libzmq]),
+        row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10, &[Library, Libzmq, WithKeys]),
+        row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20, &[Library, Libzmq]),
+        row("broadcast to 32 peers, 64 B", 33, 1, 64, &[Library, Libzmq]),
+        row("all five broadcast, 64 B", 5, 5, 64, &[Library, Libzmq, Channels]),
+        row("one to one, 64 B", 2, 1, 64, &[Library, Libzmq, Channels]),
+    ]
+}
+
+fn latency_rows() -> Vec<Row> {
+    let contenders = &[Contender::Library, Contender::Sleep, Contender::Spin, Contender::Libzmq];
+    let paced = [1_000, 20_000, 200_000].map(|per_second| Row {
+        name: format!("{per_second} round trips per second"),
+        traffic: Traffic::Paced { per_second },
+        contenders,
+    });
+    let name = "one round trip after the other".to_owned();
+    paced.into_iter().chain([Row { name, traffic: Traffic::PingPong, contenders }]).collect()
+}

@@ -1,0 +1,200 @@
+//! Frames of bincode over TCP. Appends are pipelined, and connections are reused.
+
+use std::io;
+
+use futures_util::{Stream, StreamExt, stream};
+use lab::servers::Servers;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
+    VoteResponse,
+};
+use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::machine::Snapshot;
+use super::{Raft, Types};
+
+type Rpc<T> = Result<T, RPCError<Types>>;
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    Append(AppendEntriesRequest<Types>),
+    Vote(VoteRequest<Types>),
+    Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, u64),
+    /// The rest of the connection has only appends.
+    Stream,
+}
+
+pub async fn listen(listener: TcpListener, raft: Raft) {
+    loop {
+        tokio::spawn(answer(listener.accept().await.unwrap().0, raft.clone()));
+    }
+}
+
+/// Serves a connection until it fails. The peer then connects again.
+async fn answer(socket: TcpStream, raft: Raft) -> anyhow::Result<()> {
+    let (mut reader, mut writer) = split(socket)?;
+    loop {
+        match reader.receive().await? {
+            Request::Append(request) => writer.send(raft.append_entries(request).await?).await?,
+            Request::Vote(request) => writer.send(raft.vote(request).await?).await?,
+            Request::Snapshot(vote, meta, snapshot) => {
+                let snapshot = Snapshot { meta, snapshot };
+                writer.send(raft.install_full_snapshot(vote, snapshot).await?).await?
+            }
+            Request::Stream => break,
+        }
+    }
+    let requests =
+        stream::unfold(reader, |mut reader| async { Some((reader.receive().await.ok()?, reader)) });
+    let mut results = raft.stream_append(requests).boxed();
+    while let Some(result) = results.next().await {
+        writer.send(result?).await?;
+    }
+    Ok(())
+}
+
+pub struct Network(pub Servers);
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: u64, _: &()) -> Peer {
+        Peer { address: self.0.urls[&(target as u32)].clone(), idle: None }
+    }
+}
+
+pub struct Peer {
+    address: String,
+    idle: Option<(Reader, Writer)>,
+}
+
+impl Peer {
+    async fn connect(&mut self) -> io::Result<(Reader, Writer)> {
+        match self.idle.take() {
+            Some(connection) => Ok(connection),
+            None => split(TcpStream::connect(&self.address).await?),
+        }
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &mut self,
+        request: Request,
+    ) -> Result<T, Unreachable<Types>> {
+        let (mut reader, mut writer) = self.connect().await.map_err(unreachable)?;
+        writer.send(request).await.map_err(unreachable)?;
+        let response = reader.receive().await.map_err(unreachable)?;
+        self.idle = Some((reader, writer));
+        Ok(response)
+    }
+}
+
+fn unreachable(error: io::Error) -> Unreachable<Types> {
+    Unreachable::new(&error)
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = u64;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<AppendEntriesResponse<Types>> {
+        Ok(self.call(Request::Append(request)).await?)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        // A heartbeat is a stream of one request. It must not cost a connection.
+        if input.size_hint().1 == Some(1) {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(async move {
+            let (reader, mut writer) = self.connect().await.map_err(unreachable)?;
+            writer.send(Request::Stream).await.map_err(unreachable)?;
+            // The set aborts the task when openraft drops the stream.
+            let mut task = tokio::task::JoinSet::new();
+            let (sent, expected) = tokio::sync::mpsc::unbounded_channel();
+            task.spawn(async move {
+                while let Some(request) = input.next().await {
+                    if sent.send(()).is_err() || writer.send(request).await.is_err() {
+                        break;
+                    }
+                }
+            });
+            let results = stream::unfold((reader, expected, task), |mut state| async move {
+                let (reader, expected, _task) = &mut state;
+                expected.recv().await?;
+                Some((reader.receive().await.map_err(|error| unreachable(error).into()), state))
+            });
+            Ok(Box::pin(results) as BoxStream<'s, _>)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<VoteResponse<Types>> {
+        Ok(self.call(Request::Vote(request)).await?)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: Snapshot,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        Ok(self.call(Request::Snapshot(vote, snapshot.meta, snapshot.snapshot)).await?)
+    }
+}
+
+struct Reader {
+    socket: BufReader<OwnedReadHalf>,
+    buffer: Vec<u8>,
+}
+
+struct Writer {
+    socket: OwnedWriteHalf,
+    buffer: Vec<u8>,
+}
+
+fn split(socket: TcpStream) -> io::Result<(Reader, Writer)> {
+    socket.set_nodelay(true)?;
+    let (reader, writer) = socket.into_split();
+    let reader = Reader { socket: BufReader::with_capacity(64 << 10, reader), buffer: Vec::new() };
+    Ok((reader, Writer { socket: writer, buffer: Vec::new() }))
+}
+
+impl Reader {
+    async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        let length = self.socket.read_u32_le().await? as usize;
+        self.buffer.resize(length.max(self.buffer.len()), 0);
+        self.socket.read_exact(&mut self.buffer[..length]).await?;
+        bincode::deserialize(&self.buffer[..length]).map_err(io::Error::other)
+    }
+}
+
+impl Writer {
+    async fn send(&mut self, value: impl Serialize) -> io::Result<()> {
+        self.buffer.resize(4, 0);
+        bincode::serialize_into(&mut self.buffer, &value).map_err(io::Error::other)?;
+        let length = self.buffer.len() as u32 - 4;
+        self.buffer[..4].copy_from_slice(&length.to_le_bytes());
+        self.socket.write_all(&self.buffer).await
+    }
+}

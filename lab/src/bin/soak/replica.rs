@@ -1,0 +1,117 @@
+//! The workload of `raft-replica`: all servers write and read while one or two of them fail.
+//!
+//! The history must be linearizable, and all servers must end with the same state. The workload also
+//! measures the gaps: for how long the healthy servers get no response after each kind of fault.
+
+mod cluster;
+mod counters;
+mod faults;
+mod history;
+mod probe;
+pub mod server;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use clap::{ValueEnum, value_parser};
+use fastrand::Rng;
+use lab::table::{Sample, Table};
+
+use crate::log;
+use cluster::Cluster;
+use faults::Fault;
+use probe::Probe;
+
+#[derive(Clone, clap::Args)]
+pub struct Options {
+    /// The number of servers. With five or more, two can fail at once
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(3..))]
+    servers: u32,
+    /// How many writes of a server may wait for responses
+    #[arg(long, value_name = "N", default_value_t = 256)]
+    pending: usize,
+    /// The faults to choose from
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Fault::value_variants().to_vec())]
+    faults: Vec<Fault>,
+    /// Print the events of all servers
+    #[arg(long)]
+    verbose: bool,
+}
+
+pub fn soak(end: Instant, random: &mut Rng, options: &Options) -> Result<()> {
+    let mut cluster = Cluster::start(options.clone())?;
+    let outcome = run_rounds(&mut cluster, end, &options.faults, random);
+    if let Err(error) = &outcome {
+        log(&format!("the run has failed, so the history may lack the final state: {error:#}"));
+    }
+    // An overloaded machine can fail the run, but it cannot change this verdict.
+    log(&format!("linearizable: {}", cluster.into_history().check()?));
+    outcome
+}
+
+fn run_rounds(
+    cluster: &mut Cluster,
+    end: Instant,
+    faults: &[Fault],
+    random: &mut Rng,
+) -> Result<()> {
+    let (probe, mut gaps) = (Probe::start()?, Table::default());
+    while Instant::now() < end {
+        let leader = cluster.settle()?;
+        let plan = plan(cluster.all().collect(), leader, faults, random);
+        let Some(gap) = run_round(cluster, &plan, &probe, random)? else { continue };
+        let row = if let [(fault, _)] = plan[..] { &format!("{fault:?}") } else { "two faults" };
+        let hits_leader = plan.iter().any(|(_, at)| *at == leader);
+        let column = if hits_leader { "at the leader" } else { "at a follower" };
+        gaps.record(row, column, Sample::Time(gap));
+    }
+    println!("\nThe longest gap at a healthy server, as median and range:\n\n{gaps}");
+    cluster.finish()
+}
+
+/// Chooses one or two faults, and their servers. The leader fails more often than all others together.
+fn plan(
+    mut servers: Vec<usize>,
+    leader: usize,
+    faults: &[Fault],
+    random: &mut Rng,
+) -> Vec<(Fault, usize)> {
+    random.shuffle(&mut servers);
+    if random.bool() {
+        servers.sort_by_key(|at| *at != leader);
+    }
+    let faults = [(); 2].map(|()| faults[random.usize(..faults.len())]);
+    let can_overlap = servers.len() >= 5 && faults.into_iter().all(Fault::can_overlap);
+    let count = if can_overlap && random.u8(..3) == 0 { 2 } else { 1 };
+    faults.into_iter().zip(servers).take(count).collect()
+}
+
+/// Injects and repairs the faults. Returns the longest gap, if any server stayed healthy.
+fn run_round(
+    cluster: &mut Cluster,
+    plan: &[(Fault, usize)],
+    probe: &Probe,
+    random: &mut Rng,
+) -> Result<Option<Duration>> {
+    probe.take_longest();
+    let mut impairments = Vec::new();
+    for &(fault, at) in plan {
+        log(&format!("{fault:?} at server {}", cluster.pid(at)));
+        impairments.push(fault.inject(cluster, at, random)?);
+        thread::sleep(Duration::from_millis(random.u64(..1_000)));
+    }
+    // Some faults last until the other servers have taken a snapshot.
+    let max_millis = if random.u8(..10) == 0 { 20_000 } else { 3_000 };
+    thread::sleep(Duration::from_millis(random.u64(1_000..max_millis)));
+    let longest = cluster.longest_gap()?;
+    if let Some((gap, pid)) = longest {
+        let pause = probe.take_longest();
+        log(&format!("longest gap: {gap:.1?} at server {pid}, {pause:.1?} at this machine"));
+    }
+    for (&(fault, at), impairment) in plan.iter().zip(impairments) {
+        impairment.heal()?;
+        fault.repair(cluster, at)?;
+    }
+    Ok(longest.map(|(gap, _)| gap))
+}

@@ -1,0 +1,92 @@
+//! Addresses, configurations and keys of servers.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
+use std::process;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use anyhow::Result;
+use raft_cluster::{Builder, Config, Mailbox, Pid, SecretKey, Server, ServerEntry};
+use serde::{Deserialize, Serialize};
+
+pub const ONE: Pid = Pid::new(1);
+pub const TWO: Pid = Pid::new(2);
+pub const THREE: Pid = Pid::new(3);
+
+/// A configuration that can be edited, and sent to a worker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Servers {
+    /// The url of each pid.
+    pub urls: BTreeMap<u32, String>,
+    has_keys: bool,
+}
+
+impl Servers {
+    /// Lists these urls as servers 1, 2 and so on.
+    pub fn at(urls: impl IntoIterator<Item: ToString>) -> Self {
+        let urls = (1..).zip(urls.into_iter().map(|url| url.to_string())).collect();
+        Self { urls, has_keys: false }
+    }
+
+    pub fn on_loopback(count: usize) -> Self {
+        Self::at((0..count).map(|_| free_address()))
+    }
+
+    /// Gives each server its [`secret_key`].
+    pub fn with_keys(self) -> Self {
+        Self { has_keys: true, ..self }
+    }
+
+    pub fn url(&self, pid: Pid) -> &str {
+        &self.urls[&pid.as_u32()]
+    }
+
+    pub fn config(&self) -> Result<Config> {
+        let mut builder = Config::builder();
+        for (&pid, url) in &self.urls {
+            let mut entry = ServerEntry::new(Pid::new(pid), url);
+            if self.has_keys {
+                entry = entry.public_key(secret_key(Pid::new(pid)).public_key());
+            }
+            builder = builder.entry(entry);
+        }
+        Ok(builder.build()?)
+    }
+
+    /// Starts a server without an idle timeout.
+    pub fn start(&self, pid: Pid) -> Result<(Mailbox, Server)> {
+        self.start_with(pid, |builder| builder)
+    }
+
+    pub fn start_with(
+        &self,
+        pid: Pid,
+        options: impl FnOnce(Builder<'_>) -> Builder<'_>,
+    ) -> Result<(Mailbox, Server)> {
+        let config = self.config()?;
+        let mut builder = Server::builder(&config, pid).idle_timeout(None);
+        if self.has_keys {
+            builder = builder.secret_key(secret_key(pid));
+        }
+        Ok(options(builder).start()?)
+    }
+}
+
+/// Derives a key from a pid, so that all processes know it. It protects nothing.
+pub fn secret_key(pid: Pid) -> SecretKey {
+    let base64 = format!("MC4CAQAwBQYDK2VwBCIEIA{:042}", pid.as_u32());
+    let pem = format!("-----BEGIN PRIVATE KEY-----\n{base64}\n-----END PRIVATE KEY-----\n");
+    pem.parse().expect("any 32 bytes are a key")
+}
+
+/// Returns an address that stays free, because each process uses a loopback address of its own.
+pub fn free_address() -> SocketAddr {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(1024);
+    let [_, high, middle, low] = process::id().to_be_bytes();
+    let host = [127, 64 | high, middle, low];
+    // Another program may hold a port on all addresses.
+    (0..100)
+        .map(|_| SocketAddr::from((host, NEXT_PORT.fetch_add(1, Ordering::Relaxed))))
+        .find(|address| TcpListener::bind(address).is_ok())
+        .expect("a loopback port is free")
+}

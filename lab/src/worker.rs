@@ -1,0 +1,140 @@
+//! Workers: child processes that run the current program in another role.
+//!
+//! A program checks [`role`] before it parses its arguments. A test program does so in an ignored
+//! test named `worker`. Requests and responses are lines of JSON on a socket, which is the worker's
+//! standard input. Notifications use its standard output.
+
+use std::fmt::Debug;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{self, Command, Stdio};
+use std::thread::{self, JoinHandle};
+use std::{env, panic};
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use socket2::SockRef;
+
+use crate::process::Process;
+use crate::waits::{BOUND, try_poll};
+
+const ROLE: &str = "LAB_WORKER_ROLE";
+
+/// The parent's handle of a worker. Dropping it kills the worker and handles its last notifications.
+pub struct Worker {
+    process: Process,
+    socket: BufReader<UnixStream>,
+    subscriber: Option<JoinHandle<()>>,
+}
+
+impl Worker {
+    /// Starts a worker. It ends with the calling thread at the latest.
+    pub fn spawn(role: &impl Serialize) -> Result<Self> {
+        let (socket, remote) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(2 * BOUND))?;
+        let process = Process::spawn(
+            Command::new("/proc/self/exe")
+                .args(["worker", "--ignored", "--nocapture"])
+                .env(ROLE, serde_json::to_string(role)?)
+                .stdin(OwnedFd::from(remote))
+                .stdout(Stdio::piped()),
+        )?;
+        Ok(Self { process, socket: BufReader::new(socket), subscriber: None })
+    }
+
+    /// Calls `handle` in another thread for each value that the worker passes to [`notify`].
+    pub fn subscribe<T: DeserializeOwned>(&mut self, handle: impl Fn(T) + Send + 'static) {
+        let output = BufReader::new(self.process.0.stdout.take().expect("there is one subscriber"));
+        self.subscriber = Some(thread::spawn(move || {
+            for notification in serde_json::Deserializer::from_reader(output).into_iter() {
+                match notification {
+                    // The worker was killed in the middle of a line.
+                    Err(error) if error.is_eof() => break,
+                    notification => handle(notification.expect("a notification is valid")),
+                }
+            }
+        }));
+    }
+
+    /// Sends a request, and waits for the response.
+    pub fn call<T: DeserializeOwned>(&mut self, request: &(impl Serialize + Debug)) -> Result<T> {
+        self.send(request)?;
+        self.receive().with_context(|| format!("no response to {request:?}"))
+    }
+
+    pub fn send(&self, request: &impl Serialize) -> Result<()> {
+        write_line(self.socket.get_ref(), request).context("the worker has ended")
+    }
+
+    pub fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
+        let line = (&mut self.socket).lines().next().context("the worker has ended")??;
+        Ok(serde_json::from_str(&line)?)
+    }
+
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill(Pid::from_raw(self.process.0.id().try_into()?), signal)?)
+    }
+
+    /// Kills the worker. Fails if it has already ended, so that a kill cannot hide a failure.
+    pub fn kill(&mut self) -> Result<()> {
+        self.process.0.kill()?;
+        let status = self.process.0.wait()?;
+        ensure!(status.signal() == Some(Signal::SIGKILL as i32), "a worker ended with {status}");
+        Ok(())
+    }
+
+    /// Waits until the worker ends successfully.
+    pub fn join(mut self) -> Result<()> {
+        try_poll("a worker to end", || Ok(self.process.0.try_wait()?), Option::is_some)?;
+        let status = self.process.0.wait()?;
+        ensure!(status.success(), "a worker ended with {status}");
+        Ok(())
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        if let Some(subscriber) = self.subscriber.take() {
+            self.process.0.kill().expect("a child can be killed");
+            subscriber.join().expect("the subscriber does not panic");
+        }
+    }
+}
+
+/// Returns the role of this process if it is a worker. A panic in any thread then ends the process.
+pub fn role<T: DeserializeOwned>() -> Result<Option<T>> {
+    let Some(role) = env::var_os(ROLE) else { return Ok(None) };
+    set_pdeathsig(Signal::SIGKILL)?;
+    let print = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        print(info);
+        process::exit(101);
+    }));
+    Ok(Some(serde_json::from_slice(role.as_encoded_bytes())?))
+}
+
+/// Waits for the parent's next request.
+pub fn request<T: DeserializeOwned>() -> Result<T> {
+    let line = io::stdin().lines().next().context("the parent has ended")??;
+    Ok(serde_json::from_str(&line)?)
+}
+
+pub fn respond(response: &impl Serialize) -> Result<()> {
+    write_line(&*SockRef::from(&io::stdin()), response)
+}
+
+/// Sends a value to the parent's subscriber. It arrives even if this process is killed next.
+pub fn notify(notification: &impl Serialize) -> Result<()> {
+    write_line(io::stdout(), notification)
+}
+
+fn write_line(mut writer: impl Write, value: &impl Serialize) -> Result<()> {
+    let line = serde_json::to_string(value)? + "\n";
+    Ok(writer.write_all(line.as_bytes())?)
+}

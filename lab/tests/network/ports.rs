@@ -1,0 +1,93 @@
+//! Another socket holds the port of a peer at first. The peer then receives all earlier messages.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use anyhow::Result;
+use lab::BOUND;
+use lab::network::Namespace;
+use lab::servers::{ONE, THREE, TWO, free_address};
+use lab::waits::{poll, receive, try_poll};
+use raft_cluster::Envelope;
+use socket2::SockRef;
+
+use crate::{exchange, servers_at};
+
+/// `occupy` holds the port of server 2 until server 1 has connected. Its result stays open.
+fn assert_delivered_after<T>(occupy: impl FnOnce(SocketAddr) -> Result<T>) -> Result<()> {
+    let addresses = [free_address(), free_address()];
+    let servers = servers_at(addresses);
+    let start = |pid| servers.start_with(pid, |it| it.heartbeat(Duration::from_millis(50)));
+    let one = start(ONE)?;
+    (0..1_000).try_for_each(|id| one.0.outbox.send(Envelope::to(TWO, "early").with_id(id)))?;
+    let _open = occupy(addresses[1])?;
+    let two = start(TWO)?;
+    (0..1_000).for_each(|id| assert_eq!(receive(&two.0).msg_id, id));
+    assert!(one.1.shutdown().all_acknowledged());
+    Ok(())
+}
+
+fn listen(address: SocketAddr) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    SockRef::from(&listener).set_read_timeout(Some(BOUND))?;
+    Ok(listener)
+}
+
+#[test]
+fn messages_wait_while_another_zmq_socket_holds_the_port() -> Result<()> {
+    [zmq::REP, zmq::ROUTER, zmq::DEALER, zmq::PUB, zmq::PULL].into_iter().try_for_each(|kind| {
+        assert_delivered_after(|address| {
+            let context = zmq::Context::new();
+            let (socket, monitor) = (context.socket(kind)?, context.socket(zmq::PAIR)?);
+            socket.monitor("inproc://monitor", zmq::SocketEvent::ACCEPTED as i32)?;
+            monitor.connect("inproc://monitor")?;
+            socket.bind(&format!("tcp://{address}"))?;
+            for _ in 0..4 {
+                poll("a connection", || monitor.recv_multipart(zmq::DONTWAIT), Result::is_ok)?;
+            }
+            Ok(())
+        })
+    })
+}
+
+#[test]
+fn messages_wait_while_an_http_server_holds_the_port() -> Result<()> {
+    assert_delivered_after(|address| {
+        for connection in listen(address)?.incoming().take(6) {
+            let mut connection = connection?;
+            // Some connections only check that a program listens.
+            if connection.read_exact(&mut [0; 10]).is_ok() {
+                connection.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")?;
+            }
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn messages_wait_while_a_silent_program_holds_the_port() -> Result<()> {
+    assert_delivered_after(|address| {
+        let listener = listen(address)?;
+        Ok([listener.accept()?, listener.accept()?])
+    })
+}
+
+/// A socket that connects to a free port may be given that very port, and connect to itself.
+#[test]
+fn a_connection_to_itself_does_not_keep_the_port() -> Result<()> {
+    for host in ["127.0.0.1", "[::1]", "10.0.0.1"] {
+        let namespace = Namespace::new()?;
+        namespace.run("ip address add 10.0.0.1 dev lo")?;
+        namespace.run("sysctl net.ipv4.ip_local_port_range='45000 45009'")?;
+        // The kernel prefers even ports for some sockets, and odd ones for others.
+        let servers = servers_at([4_001, 45_002, 45_003].map(|port| format!("{host}:{port}")));
+        let one = namespace.enter(|| servers.start(ONE))?;
+        let loops = || namespace.run("ss -tnH state synchronized | awk '$4 == $5'");
+        try_poll("a connection to itself", loops, |lines| !lines.is_empty())?;
+        for pid in [TWO, THREE] {
+            exchange(&one, &namespace.enter(|| servers.start(pid))?)?;
+        }
+    }
+    Ok(())
+}
