@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, never};
+use fastrand::Rng;
 
 use crate::id::{Incarnation, Pid};
 use crate::link::frame::{
@@ -109,4 +110,12 @@ pub(crate) fn assemble(
     let transport =
         Transport { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
     (plan.assemble(transport, now), departures, arrivals)
+}
+
+/// Checks a property with many random generators. The output of a failed test ends with the seed.
+pub(crate) fn for_each_seed(check: impl Fn(&mut Rng)) {
+    for seed in 0..256 {
+        println!("seed {seed}");
+        check(&mut Rng::with_seed(seed));
+    }
 }

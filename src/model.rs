@@ -296,14 +296,10 @@ fn in_pieces(faults: Faults) -> Scope {
 }
 
 #[test]
-fn link_keeps_its_promises_if_both_servers_are_cut_off() {
-    check(scope(Faults::Cuts));
-}
-
-#[test]
 #[ignore = "takes half a minute; `.ci/run` runs it"]
 fn link_keeps_its_promises_under_each_fault() {
     check(scope(Faults::Restarts));
+    check(scope(Faults::Cuts));
     check(in_pieces(Faults::Cuts));
     check(Scope { frames: [2, 1], ..scope(Faults::Late) });
     check(scope(Faults::Leaving));

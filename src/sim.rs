@@ -21,7 +21,6 @@ mod crashes;
 mod faults;
 mod message;
 mod network;
-mod pauses;
 mod peer_state;
 mod plan;
 mod process;
@@ -32,55 +31,11 @@ use std::panic::{RefUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
 use std::thread;
 
+use plan::Plan;
 use world::World;
 
 /// How many seeds are run, unless `SIMULATION_SEEDS` is set.
 const SEEDS: u64 = 200;
-
-fn play(seed: u64) {
-    let mut world = World::new(seed);
-    world.run_with_faults();
-    world.heal();
-    world.idle();
-    world.check_questions();
-    world.check_delivery();
-    world.leave();
-}
-
-/// Runs a seed with slow links and no faults.
-fn play_slowly(seed: u64) {
-    let mut world = World::with_slow_lines(seed);
-    world.run_with_faults();
-    world.assert_no_drops_or_resends();
-    world.heal();
-    world.idle();
-    world.check_questions();
-    world.leave();
-}
-
-/// Runs a seed with large messages beside short ones, and with connections that break.
-fn play_bulk(seed: u64) {
-    let mut world = World::with_bulk(seed);
-    world.run_with_faults();
-    world.heal();
-    world.idle();
-    world.check_delivery();
-    world.leave();
-}
-
-/// Runs a seed in which one machine sleeps for an hour. Apart from that, only the network has
-/// faults.
-fn play_asleep(seed: u64) {
-    let mut world = World::without_server_faults(seed);
-    world.run_with_faults();
-    world.heal();
-    world.sleep();
-    world.heal();
-    world.idle();
-    world.check_questions();
-    world.check_delivery();
-    world.leave();
-}
 
 /// Whether a single seed is run, with all its frames printed.
 fn is_traced() -> bool {
@@ -122,20 +77,53 @@ fn play_all(seeds: u64, play: impl Fn(u64) + RefUnwindSafe + Sync) {
 
 #[test]
 fn servers_keep_their_promises_for_every_seed() {
-    play_all(seeds(), play);
+    play_all(seeds(), |seed| {
+        let mut world = World::new(seed, |plan, _| plan);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_questions();
+        world.check_delivery();
+        world.leave();
+    });
 }
 
 #[test]
 fn large_messages_survive_broken_connections() {
-    play_all(seeds() / 5, play_bulk);
+    play_all(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_bulk);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_delivery();
+        world.leave();
+    });
 }
 
 #[test]
 fn slow_links_alone_cause_no_resends_and_no_drops() {
-    play_all(seeds() / 10, play_slowly);
+    play_all(seeds() / 10, |seed| {
+        let mut world = World::new(seed, Plan::slowed_down);
+        world.run_with_faults();
+        world.assert_no_drops_or_resends();
+        world.heal();
+        world.idle();
+        world.check_questions();
+        world.leave();
+    });
 }
 
 #[test]
 fn a_machine_that_slept_for_an_hour_is_heard_within_seconds() {
-    play_all(seeds() / 100, play_asleep);
+    play_all(seeds() / 100, |seed| {
+        let mut world = World::new(seed, |plan, _| plan.without_server_faults());
+        world.run_with_faults();
+        world.heal();
+        world.sleep();
+        world.heal();
+        world.idle();
+        world.check_questions();
+        world.check_delivery();
+        world.leave();
+    });
 }

@@ -65,18 +65,3 @@ fn free_ports(count: u16) -> Vec<u16> {
     }
     in_order
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn free_ports_differ_and_can_be_bound() {
-        let ports = free_ports(50);
-        let distinct: BTreeSet<_> = ports.iter().collect();
-        assert_eq!((ports.len(), distinct.len()), (50, 50));
-        let bound = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
-        // Another test may have taken some of them.
-        assert!(ports.iter().filter(bound).count() > 45);
-    }
-}

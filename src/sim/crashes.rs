@@ -1,11 +1,12 @@
-//! Tests how soon a dead process is detected, and that no live process counts as down.
+//! Tests how soon a dead process is detected. Live and paused processes must not count as dead.
 //!
 //! Only the tests themselves cause faults here. Under other faults, the
 //! [`peer_state`](super::peer_state) of each peer checks that no live process counts as down.
 
 use std::time::Duration;
 
-use super::plan::{HEARTBEAT, RECONNECT_GRACE, up_to};
+use super::plan::{HEARTBEAT, LINGER, Plan, RECONNECT_GRACE, up_to};
+use super::process::NEVER;
 use super::world::World;
 use crate::id::Pid;
 
@@ -18,7 +19,7 @@ const ATTEMPT: Duration = Duration::from_millis(210);
 /// Runs `act` in worlds with two servers that hear each other.
 fn play(act: fn(&mut World)) {
     super::play_all(super::seeds() / 10, |seed| {
-        let mut world = World::undisturbed(seed);
+        let mut world = World::new(seed, Plan::undisturbed);
         world.run_for(HEARTBEAT * 2);
         assert!(world.is_up(ONE, TWO) && world.is_up(TWO, ONE));
         act(&mut world);
@@ -103,7 +104,7 @@ fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
 #[test]
 fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
     super::play_all(super::seeds() / 10, |seed| {
-        let mut world = World::undisturbed(seed);
+        let mut world = World::new(seed, Plan::undisturbed);
         world.run_for(HEARTBEAT * 2);
         world.heal();
         world.part(TWO);
@@ -112,5 +113,36 @@ fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
         world.kill(TWO, world.now);
         world.part(ONE);
         world.end_within(RECONNECT_GRACE + ATTEMPT);
+    });
+}
+
+/// The output thread has no heartbeats to send here, because its attempts to connect get no answer.
+#[test]
+fn pause_without_a_connection_does_not_use_up_the_linger_time() {
+    super::play_all(super::seeds() / 10, |seed| {
+        let mut world = World::new(seed, Plan::undisturbed);
+        world.isolate(ONE, NEVER);
+        world.run_for(HEARTBEAT);
+        world.processes[0].shut_down(false, world.now);
+        world.run_for(HEARTBEAT / 10);
+        world.processes[0].pause(world.now + LINGER, world.now);
+        world.run_for(LINGER + LINGER / 2);
+        assert_eq!(world.processes[0].pid, ONE, "the server has ended");
+    });
+}
+
+/// The paused server sees only the beginning of the first outage and the whole second one.
+#[test]
+fn refusals_before_and_after_a_pause_do_not_add_up() {
+    super::play_all(super::seeds() / 10, |seed| {
+        let mut world = World::new(seed, Plan::undisturbed);
+        world.run_for(HEARTBEAT * 2);
+        world.kill(TWO, world.now + RECONNECT_GRACE / 2);
+        world.run_for(RECONNECT_GRACE / 4);
+        world.processes[0].pause(world.now + HEARTBEAT * 3, world.now);
+        world.run_for(HEARTBEAT * 3 - HEARTBEAT / 100);
+        world.kill(TWO, world.now + RECONNECT_GRACE * 9 / 10);
+        world.run_for(HEARTBEAT);
+        assert_eq!(world.downs(), 0);
     });
 }

@@ -102,6 +102,8 @@ pub(super) enum WallClock {
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) servers: u32,
+    /// Whether some servers start later than others.
+    pub(super) late_starts: bool,
     /// How long faults happen.
     pub(super) chaos: Duration,
     /// The longest time from one fault to the next.
@@ -152,11 +154,10 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let pick = |rng: &mut Rng, choices: &[u32]| choices[rng.usize(..choices.len())];
-        let millis = |rng: &mut Rng, choices: &[u32]| {
-            Duration::from_millis(u64::from(choices[rng.usize(..choices.len())]))
-        };
+        let millis = |rng: &mut Rng, choices| Duration::from_millis(pick(rng, choices).into());
         Self {
             servers: pick(rng, &[2, 2, 2, 3, 3, 4]),
+            late_starts: true,
             chaos: millis(rng, &[2_000, 8_000, 15_000]),
             fault_interval: millis(rng, &[300, 1_000, 4_000]),
             faults: FAULTS.into_iter().filter(|_| rng.u32(..3) == 0).collect(),
@@ -188,14 +189,13 @@ impl Plan {
                 .flatten(),
         }
     }
-}
 
-impl Plan {
     /// Replaces all faults with slow links.
     pub(super) fn slowed_down(self, rng: &mut Rng) -> Self {
         Self {
             faults: Vec::new(),
             clock: WallClock::Steady,
+            late_starts: false,
             loss: 0,
             repeats: 0,
             detours: 0,
@@ -213,6 +213,7 @@ impl Plan {
     pub(super) fn with_bulk(self, rng: &mut Rng) -> Self {
         Self {
             servers: 2,
+            late_starts: true,
             faults: vec![Fault::Reset, Fault::Stick],
             fault_interval: Duration::from_millis(300),
             windows: Windows::Same(60_000),
@@ -236,9 +237,7 @@ impl Plan {
     pub(super) fn without_server_faults(self) -> Self {
         Self { faults: Vec::new(), clock: WallClock::Steady, idle_timeout: None, ..self }
     }
-}
 
-impl Plan {
     /// Two servers that send all the time, without faults.
     pub(super) fn undisturbed(self, rng: &mut Rng) -> Self {
         let think_time = Duration::from_millis(50);

@@ -5,7 +5,6 @@ mod answers;
 mod application;
 mod asking;
 mod checks;
-mod ending;
 mod feedback_wire;
 mod membership;
 mod questions;
@@ -19,10 +18,8 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use crate::id::{Incarnation, Pid};
 use crate::link::frame::{ClusterId, Header};
 use crate::link::{Limits, Presence};
-use crate::message::Envelope;
 use crate::server::assembly::{Parts, PeerFactory, Plan as ServerPlan, Transport};
 use crate::sim::audit::ProcessId;
-use crate::sim::message::{self, QuestionId, Record};
 use crate::sim::network::SimNetwork;
 use crate::sim::peer_state::PeerStates;
 use crate::sim::plan::{HEARTBEAT, LINGER, Plan, up_to};
@@ -338,23 +335,6 @@ impl Process {
         }
         let acknowledged = self.output.logic.as_mut().map(Output::take_acknowledged);
         self.check_output(acknowledged.unwrap_or_default(), world);
-    }
-
-    /// Checks the effects of a turn of the output thread.
-    fn check_output(&mut self, acknowledged: Vec<(Pid, Envelope)>, world: &mut Context<'_>) {
-        for (peer, envelope) in acknowledged {
-            world.network.traffic.acknowledged_bytes += envelope.msg.len() as u64;
-            let by = self.feedback.peer_processes.get(&peer).copied().flatten();
-            world.audit.acknowledge(peer, Record::of(&envelope), by);
-            if message::is_answer(&envelope) {
-                world.audit.questions.acknowledge(QuestionId::of(&envelope), by);
-            }
-        }
-        self.depart(world);
-        self.read_events(world);
-        self.check_answers(world);
-        self.note_output_change(world);
-        self.check_accounts(world);
     }
 
     /// Passes the frames that were sent to the network.

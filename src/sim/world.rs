@@ -56,45 +56,13 @@ enum Phase {
 }
 
 impl World {
-    pub(super) fn new(seed: u64) -> Self {
+    /// Draws a plan from the seed. `adapt` changes it for a scenario.
+    pub(super) fn new(seed: u64, adapt: fn(Plan, &mut Rng) -> Plan) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng);
-        Self::with_plan(plan, rng)
-    }
-
-    pub(super) fn with_slow_lines(seed: u64) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng).slowed_down(&mut rng);
-        let mut world = Self::with_plan(plan, rng);
-        world.starts.iter_mut().for_each(|(_, at)| *at = Duration::ZERO);
-        world
-    }
-
-    pub(super) fn with_bulk(seed: u64) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng).with_bulk(&mut rng);
-        Self::with_plan(plan, rng)
-    }
-
-    pub(super) fn without_server_faults(seed: u64) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng).without_server_faults();
-        Self::with_plan(plan, rng)
-    }
-
-    /// Two servers without faults, unless the test causes them.
-    pub(super) fn undisturbed(seed: u64) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let plan = Plan::draw(&mut rng).undisturbed(&mut rng);
-        let mut world = Self::with_plan(plan, rng);
-        world.starts.iter_mut().for_each(|(_, at)| *at = Duration::ZERO);
-        world
-    }
-
-    fn with_plan(plan: Plan, mut rng: Rng) -> Self {
+        let plan = adapt(Plan::draw(&mut rng), &mut rng);
         let starts = (1..=plan.servers).map(|pid| {
             let late = if rng.u32(..4) == 0 { up_to(&mut rng, LONGEST) } else { Duration::ZERO };
-            (Pid::new(pid), late)
+            (Pid::new(pid), if plan.late_starts { late } else { Duration::ZERO })
         });
         Self {
             now: Duration::ZERO,

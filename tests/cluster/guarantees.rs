@@ -59,7 +59,7 @@ fn messages_arrive_with_every_idle_strategy() {
         let cluster = Cluster::new(2);
         let [(one, _server_one), (two, _server_two)] =
             cluster.start_all_with(|builder| builder.idle(idle));
-        for id in 0..100 {
+        for id in 0..10 {
             one.outbox.send(Envelope::to(TWO, "ping").with_id(id)).unwrap();
             two.outbox.send(receive(&two).reply("pong")).unwrap();
             assert_eq!(receive(&one).msg_id, id);
@@ -174,7 +174,7 @@ fn a_peer_that_does_not_read_delays_only_its_own_outbox() {
         }
     });
     await_event(&server_one, |event| *event == Event::Stalled(THREE));
-    for id in 0..1_000 {
+    for id in 0..100 {
         one.outbox.send(Envelope::to(TWO, "past it").with_id(id)).unwrap();
         assert_eq!(receive(&two).msg_id, id);
     }

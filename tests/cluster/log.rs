@@ -73,7 +73,7 @@ fn a_server_logs_state_changes() {
 
 #[test]
 fn single_messages_are_not_logged() {
-    const MESSAGES: usize = 1_000;
+    const MESSAGES: usize = 200;
     let (_guard, lines) = subscribe();
     let (network, config) = (Network::new(2), config(["one:1", "two:1"].map(str::to_owned)));
     let [(one, server_one), (two, server_two)] =

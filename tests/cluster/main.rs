@@ -4,7 +4,6 @@
 //! as retransmission and timeouts, in virtual time. So no test here sleeps or measures a duration.
 //! Each waits for an event, with one generous bound.
 
-#[path = "../support/mod.rs"]
 mod support;
 
 mod ending;

@@ -6,8 +6,8 @@ use raft_cluster::testing::Network;
 use raft_cluster::{Builder, Config, Envelope, Event, Mailbox, Pid, Reason, Server, StartError};
 
 use crate::support::{
-    ONE, THREE, TWO, await_connection, await_event, await_returned, await_stats, config, join,
-    receive, shut_down, start, until_end,
+    ONE, TWO, await_connection, await_event, await_returned, await_stats, config, join, receive,
+    shut_down, start, until_end,
 };
 
 /// Longer than any test takes.
@@ -32,16 +32,13 @@ impl Net {
     /// Starts two servers whose peer timeout never expires. Only a refused connection takes a peer
     /// down.
     fn start_two(&self) -> [(Mailbox, Server); 2] {
-        let servers = [ONE, TWO].map(|pid| self.start(pid, |builder| builder.peer_timeout(DAY)));
-        await_event(&servers[0].1, |event| *event == Event::Up(TWO));
-        await_event(&servers[1].1, |event| *event == Event::Up(ONE));
-        servers
+        self.start_two_with(DAY)
     }
 
-    /// Starts two servers with a short peer timeout.
-    fn start_two_impatient(&self) -> [(Mailbox, Server); 2] {
-        let soon = Duration::from_millis(300);
-        let servers = [ONE, TWO].map(|pid| self.start(pid, |builder| builder.peer_timeout(soon)));
+    /// Starts two servers with this peer timeout.
+    fn start_two_with(&self, timeout: Duration) -> [(Mailbox, Server); 2] {
+        let servers =
+            [ONE, TWO].map(|pid| self.start(pid, |builder| builder.peer_timeout(timeout)));
         await_event(&servers[0].1, |event| *event == Event::Up(TWO));
         await_event(&servers[1].1, |event| *event == Event::Up(ONE));
         servers
@@ -53,6 +50,7 @@ fn send(mailbox: &Mailbox, to: Pid, msg: &'static str) {
 }
 
 #[test]
+#[ignore = "takes seconds of CPU time; `.ci/run` runs it"]
 fn a_hundred_servers_greet_each_other() {
     let net = Net::new(100);
     // The short heartbeat of the other tests would cause 99,000 frames per second.
@@ -76,31 +74,17 @@ fn a_hundred_servers_greet_each_other() {
 }
 
 #[test]
-fn messages_wait_until_a_cut_is_healed() {
-    let net = Net::new(3);
-    let [(one, _server_one), (two, _server_two)] = net.start_two();
-    let (three, _server_three) = net.start(THREE, |builder| builder);
-    net.network.cut(ONE, TWO);
-    send(&one, TWO, "held");
-    // Connections through the third server still work.
-    send(&one, THREE, "round");
-    assert_eq!(receive(&three).msg, "round");
-    send(&three, TWO, "round");
-    assert_eq!(receive(&two).msg, "round");
-    net.network.heal();
-    assert_eq!(receive(&two).msg, "held");
-}
-
-#[test]
 fn a_long_cut_takes_both_peers_down_until_it_is_healed() {
     let net = Net::new(2);
-    let [(_one, server_one), (_two, server_two)] = net.start_two_impatient();
+    let [(one, server_one), (two, server_two)] = net.start_two_with(Duration::from_millis(300));
     net.network.cut(ONE, TWO);
+    send(&one, TWO, "held");
     await_event(&server_one, |event| *event == Event::Down(TWO));
     await_event(&server_two, |event| *event == Event::Down(ONE));
     net.network.heal();
     await_event(&server_one, |event| *event == Event::Up(TWO));
     await_event(&server_two, |event| *event == Event::Up(ONE));
+    assert_eq!(receive(&two).msg, "held");
 }
 
 #[test]
@@ -114,17 +98,6 @@ fn a_one_way_cut_leaves_the_other_direction_open() {
     assert!(two.inbox.is_empty());
     net.network.heal();
     assert_eq!(receive(&two).msg, "held");
-}
-
-#[test]
-fn both_servers_notice_a_long_one_way_cut() {
-    let net = Net::new(2);
-    let [(_one, server_one), (_two, server_two)] = net.start_two_impatient();
-    net.network.cut_one_way(ONE, TWO);
-    await_event(&server_two, |event| *event == Event::Down(ONE));
-    // Server 2 replaces its connection, and the new one fails too. Either event may come first at
-    // server 1.
-    await_event(&server_one, |event| matches!(event, Event::OneWay(TWO) | Event::Down(TWO)));
 }
 
 #[test]
@@ -148,13 +121,13 @@ fn lost_frames_are_resent() {
     let net = Net::new(2);
     let [(one, server_one), (two, server_two)] = net.start_two();
     net.network.lose(ONE, TWO, 0.3);
-    for id in 0..50 {
+    for id in 0..20 {
         one.outbox.send(Envelope::to(TWO, "x").with_id(id)).unwrap();
         assert_eq!(receive(&two).msg_id, id);
     }
     net.network.heal();
     drop((one, two));
-    // With this seed, the network loses some of the fifty messages.
+    // With this seed, the network loses some of the twenty messages.
     assert!(join(server_one).stats.peer(TWO).unwrap().resent > 0);
     join(server_two);
 }

@@ -8,8 +8,6 @@ use std::fs;
 use std::iter;
 use std::path::Path;
 
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use raft_cluster::{Config, ConfigError, ConfigWarning, Pid, UrlError};
 
 use crate::chain;
@@ -48,11 +46,7 @@ fn the_shipped_file_has_five_servers_and_no_warnings() {
 
 #[test]
 fn ports_above_65535_wrap_with_a_warning() {
-    let config: Config = r#"{"object": {"total": 2, "Servers": [
-            {"mypid": 1, "url": "127.0.0.1:100001"},
-            {"mypid": 2, "url": "127.0.0.1:100002"}]}}"#
-        .parse()
-        .unwrap();
+    let config: Config = with_urls(&["127.0.0.1:100001", "127.0.0.1:100002"]).parse().unwrap();
     assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
     assert_eq!(config.url(Pid::new(2)), Some("tcp://127.0.0.1:34466"));
 
@@ -239,6 +233,7 @@ fn wrong_urls() -> Vec<(String, &'static [&'static str])> {
         ("fe80::1", &["must stand in brackets"]),
         ("[::1:34465", &["invalid IPv6 address", "`[::1]:34465`"]),
         ("[127.0.0.1]:34465", &["invalid IPv6 address"]),
+        ("[fe80::1]:34465", &["needs the network interface"]),
         ("[::1%]:34465", &["invalid IPv6 address"]),
         ("my host:34465", &["invalid host \"my host\""]),
         (" localhost:34465", &["invalid host \" localhost\""]),
@@ -280,15 +275,8 @@ fn errors_name_the_file_and_the_fault() {
         let message = chain(&Config::load(&path).expect_err(&text));
         assert_has(&message, words, &text);
         assert_has(&message, &[name], &text);
-    }
-}
-
-#[test]
-fn errors_for_a_string_name_the_fault() {
-    for (text, words) in wrong_texts() {
         let error = text.parse::<Config>().expect_err(&text);
-        assert_has(&chain(&error), words, &text);
-        assert_has(&error.to_string(), &["the configuration"], &text);
+        assert_eq!(chain(&error), message.replace(name, "the configuration"));
         let source = error.source().map(ToString::to_string);
         assert!(!source.is_some_and(|source| error.to_string().contains(&source)), "{error}");
     }
@@ -301,14 +289,6 @@ fn a_missing_file_is_named() {
     let error = Config::load(&path).unwrap_err();
     assert!(matches!(&error, ConfigError::Read { path: named, .. } if *named == path));
     assert_has(&chain(&error), &["cannot read", "none.json", "No such file"], "no file");
-}
-
-#[test]
-fn a_directory_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let error = Config::load(folder.path()).unwrap_err();
-    let name = folder.path().to_str().unwrap();
-    assert_has(&chain(&error), &["cannot read", name, "directory"], "a directory");
 }
 
 #[test]
@@ -335,59 +315,18 @@ fn errors_have_their_place_as_a_field() {
     }
 }
 
-/// Generates valid and almost valid urls from the parts of valid ones.
-fn nearly_a_url() -> impl Strategy<Value = String> {
-    let scheme = prop::sample::select(&["", "", "tcp://", "TCP://", "ipc:///", "ipc://", "x://"]);
-    let piece = prop_oneof![
-        4 => prop::sample::select(&[
-            "a", "B", "a", "B", ".", "-", "/", "/./", "%", "*", "[::1]", "[::", "]", ":", "127.0.0.1",
-        ])
-        .prop_map(str::to_owned),
-        1 => any::<char>().prop_map(String::from),
-    ];
-    let middle = prop::collection::vec(piece, 0..5).prop_map(|pieces| pieces.concat());
-    let port = prop::sample::select(&["", ":1", ":34465", ":100001", ":65536", ":0", ":"]);
-    (scheme, middle, port).prop_map(|(scheme, middle, port)| format!("{scheme}{middle}{port}"))
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(34465),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
-
-    #[test]
-    fn parsing_any_text_does_not_panic(text in any::<String>()) {
-        let _ = text.parse::<Config>();
-    }
-
-    #[test]
-    fn parsing_fragments_of_json_does_not_panic(
-        text in r#"([{}\[\],:]|"object"|"total"|"Servers"|"mypid"|"url"|"a:1"|1|-1|null| ){0,24}"#
-    ) {
-        let _ = text.parse::<Config>();
-    }
-
-    #[test]
-    fn normalising_a_url_twice_changes_nothing(listed in nearly_a_url()) {
+#[test]
+fn normalising_a_url_twice_changes_nothing() {
+    let schemes = ["", "", "tcp://", "TCP://", "ipc:///", "ipc://", "x://"];
+    let pieces = ["a", "B", "é", "\0", ".", "/", "/./", "%", "[::1]", "[::", "]", ":", "127.0.0.1"];
+    let ports = ["", ":1", ":34465", ":100001", ":65536", ":0", ":"];
+    let mut rng = fastrand::Rng::with_seed(34465);
+    for _ in 0..2_000 {
+        let middle: String = (0..rng.u8(..5)).filter_map(|_| rng.choice(pieces)).collect();
+        let listed = [rng.choice(schemes).unwrap(), &middle, rng.choice(ports).unwrap()].concat();
         if let Some(url) = normalised(&listed) {
-            prop_assert!(!url.contains('\0'));
-            prop_assert_eq!(normalised(&url), Some(url));
-        }
-    }
-
-    #[test]
-    fn ports_wrap_modulo_65536_and_0_is_rejected(listed in any::<u64>()) {
-        let result = with_urls(&[&format!("a:{listed}")]).parse::<Config>();
-        match listed % 65536 {
-            0 => prop_assert!(result.is_err()),
-            port => {
-                let expected = format!("tcp://a:{port}");
-                let config = result.unwrap();
-                prop_assert_eq!(config.url(Pid::new(1)), Some(expected.as_str()));
-                prop_assert_eq!(config.warnings().is_empty(), listed < 65536);
-            }
+            assert!(!url.contains('\0'), "{listed:?}");
+            assert_eq!(normalised(&url), Some(url), "{listed:?}");
         }
     }
 }

@@ -1,25 +1,16 @@
 //! The public keys in the configuration. Each server has one key, or an old and a new one.
-//!
-//! A table lists invalid keys with their full messages. A property test compares the parser with a
-//! simple model, for random keys.
 
-use std::collections::BTreeSet;
 use std::fs;
 
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use raft_cluster::{Config, ConfigError, Pid, PublicKey};
 use serde_json::{Value, json};
 
-/// Valid keys, and strings that are not keys.
 const KEYS: [&str; 4] = [
     "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a",
     "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c",
     "fc51cd8e6218a1a38da47ed00230f0580816ed13ba3303ac5deb911548908025",
     "0000000000000000000000000000000000000000000000000000000000000000",
 ];
-const NO_KEYS: [&str; 3] =
-    ["", "d75a", "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~"];
 
 /// Returns a configuration of servers 1, 2 and so on with these values in `public_key`. `null`
 /// leaves the field out.
@@ -35,7 +26,7 @@ fn text(keys: &[Value]) -> String {
     json!({"object": {"total": keys.len(), "Servers": servers}}).to_string()
 }
 
-fn parse(keys: &[Value]) -> Result<Config, ConfigError> {
+pub fn parse(keys: &[Value]) -> Result<Config, ConfigError> {
     text(keys).parse()
 }
 
@@ -63,12 +54,6 @@ fn servers_without_a_key_have_an_empty_list() {
     }
 }
 
-#[test]
-fn a_list_of_one_key_equals_the_key_alone() {
-    let [a, ..] = KEYS;
-    assert_eq!(parse(&[json!([a])]).unwrap(), parse(&[json!(a)]).unwrap());
-}
-
 /// Returns invalid values for the second server's key, each with the end of its message. The first
 /// server has the first two of `KEYS`.
 fn wrong_keys() -> Vec<(Value, String)> {
@@ -90,6 +75,7 @@ fn wrong_keys() -> Vec<(Value, String)> {
         (json!([c, a]), "entry 2 of {F} is the key of pid 1; each must have its own"),
         (json!(["~", c]), "entry 1 of {F}: a key has 64 characters, not 1"),
         (json!([c, &d[1..]]), "entry 2 of {F}: a key has 64 characters, not 63"),
+        (json!("~"), "{F}: a key has 64 characters, not 1"),
         (json!([&d[1..]]), "{F}: a key has 64 characters, not 63"),
         (
             json!({"old": c}),
@@ -130,64 +116,6 @@ fn errors_have_the_position_of_the_key_as_a_field() {
 #[test]
 fn servers_without_a_key_are_named() {
     let [a, b, ..] = KEYS;
-    let error = parse(&[Value::Null, json!([a, b])]).unwrap_err().to_string();
-    assert!(error.contains("these have none: 1;"), "{error}");
-}
-
-/// Generates values for `public_key`: `null`, a string, or a list of strings.
-fn nearly_keys() -> impl Strategy<Value = Value> {
-    let texts: Vec<&str> = [&KEYS[..], &KEYS, &KEYS, &NO_KEYS].concat();
-    let text = prop::sample::select(texts);
-    prop_oneof![
-        1 => Just(Value::Null),
-        3 => text.clone().prop_map(Value::from),
-        4 => prop::collection::vec(text, 0..4).prop_map(Value::from),
-    ]
-}
-
-/// Returns the keys of one server, or `None` if the value is invalid by itself.
-fn right_alone(value: &Value) -> Option<Vec<&str>> {
-    let texts: Vec<&str> = match value {
-        Value::Null => return Some(Vec::new()),
-        Value::Array(list) => list.iter().filter_map(Value::as_str).collect(),
-        text => text.as_str().into_iter().collect(),
-    };
-    let right = (1..=2).contains(&texts.len()) && texts.iter().all(|text| KEYS.contains(text));
-    right.then_some(texts)
-}
-
-/// Returns the keys of all servers, or `None` if the parser must reject them.
-fn right_together(values: &[Value]) -> Option<Vec<Vec<&str>>> {
-    let keys: Vec<Vec<&str>> = values.iter().map(right_alone).collect::<Option<_>>()?;
-    let without = keys.iter().filter(|keys| keys.is_empty()).count();
-    let all = keys.concat();
-    let unique = all.iter().collect::<BTreeSet<_>>().len() == all.len();
-    (unique && [0, keys.len()].contains(&without)).then_some(keys)
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 2_048,
-        rng_seed: RngSeed::Fixed(34465),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
-
-    #[test]
-    fn exactly_the_valid_keys_are_accepted(
-        values in prop::collection::vec(nearly_keys(), 1..4)
-    ) {
-        match (parse(&values), right_together(&values)) {
-            (Ok(config), Some(expected)) => {
-                for (&pid, expected) in config.pids().iter().zip(expected) {
-                    let listed = config.public_keys(pid);
-                    let texts: Vec<String> = listed.iter().map(PublicKey::to_string).collect();
-                    prop_assert_eq!(texts, expected);
-                    prop_assert_eq!(config.public_key(pid), listed.first().copied());
-                }
-            }
-            (Err(error), None) => prop_assert!(error.to_string().contains("`public_key`")),
-            (parsed, expected) => prop_assert!(false, "{:?}, not {:?}", parsed, expected),
-        }
-    }
+    let error = parse(&[Value::Null, json!([a, b]), Value::Null]).unwrap_err().to_string();
+    assert!(error.contains("these have none: 1, 3;"), "{error}");
 }

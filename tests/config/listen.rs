@@ -1,6 +1,6 @@
 //! Where servers listen.
 
-use raft_cluster::{Config, ConfigError, Pid, ServerEntry, UrlError};
+use raft_cluster::{Config, ConfigError, Pid, ServerEntry};
 
 use crate::chain;
 
@@ -36,14 +36,4 @@ fn several_servers_may_listen_on_the_same_address() {
         .unwrap();
     let listen = [1, 2, 3].map(|pid| config.listen(Pid::new(pid)).is_some());
     assert_eq!(listen, [true, true, false]);
-}
-
-#[test]
-fn a_link_local_address_needs_a_network_interface() {
-    let build = |url| Config::builder().server(Pid::new(1), url).build();
-    match build("[fe80::1]:34465") {
-        Err(ConfigError::InvalidUrl { reason, .. }) => assert_eq!(reason, UrlError::NoInterface),
-        other => panic!("{other:?}"),
-    }
-    assert!(build("[fe80::1%eth0]:34465").is_ok());
 }

@@ -4,8 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use raft_cluster::{
-    Config, ConfigError, KeyError, KeyFileError, Pid, PublicKey, SecretKey, Server, ServerEntry,
-    StartError,
+    Config, KeyError, KeyFileError, Pid, PublicKey, SecretKey, Server, ServerEntry, StartError,
 };
 
 use serde_json::json;
@@ -130,7 +129,7 @@ fn a_secret_key_is_never_shown() {
     assert_eq!(format!("{key:?} {key:#?}"), "SecretKey(..) SecretKey(..)");
 
     let [(_, one), (_, two)] = PAIRS;
-    let config = with_keys(&[Some(two), Some(one)]).unwrap();
+    let config = crate::keys::parse(&[json!(two), json!(one)]).unwrap();
     let builder = Server::builder(&config, Pid::new(1)).secret_key(key);
     let shown = format!("{builder:?}");
     let error = builder.start().map(drop).unwrap_err();
@@ -138,48 +137,6 @@ fn a_secret_key_is_never_shown() {
     for part in [SECRET_PART, "9d61b19d", "157, 97"] {
         assert!(!shown.contains(part), "{part:?} is in: {shown}");
     }
-}
-
-/// Returns a configuration of servers 1, 2 and so on with these public keys.
-fn with_keys(keys: &[Option<&str>]) -> Result<Config, ConfigError> {
-    let server = |(pid, key): (usize, &Option<&str>)| match key {
-        Some(key) => json!({"mypid": pid, "url": format!("a:{pid}"), "Public_Key": key}),
-        None => json!({"mypid": pid, "url": format!("a:{pid}")}),
-    };
-    let servers: Vec<_> = (1..).zip(keys).map(server).collect();
-    json!({"object": {"total": keys.len(), "Servers": servers}}).to_string().parse()
-}
-
-#[test]
-fn either_all_servers_have_keys_or_none() {
-    let [(_, one), (_, two)] = PAIRS;
-    let config = with_keys(&[Some(one), Some(two)]).unwrap();
-    assert_eq!(config.public_key(Pid::new(2)), Some(two.parse().unwrap()));
-    assert_eq!(config.public_key(Pid::new(3)), None);
-    assert_eq!(with_keys(&[None, None]).unwrap().public_key(Pid::new(1)), None);
-
-    let error = with_keys(&[None, Some(one), None, Some(two)]).unwrap_err();
-    let ConfigError::MissingKeys { ref without, .. } = error else { panic!("{error}") };
-    assert_eq!(without[..], [1, 3].map(Pid::new));
-    assert!(error.to_string().contains("none: 1, 3;"), "{error}");
-}
-
-#[test]
-fn an_invalid_key_is_reported_with_its_server() {
-    let [(_, one), (_, two)] = PAIRS;
-    let table = [
-        (&[Some(one), Some(one)][..], "server 2 (pid 2): field `public_key` is the key of pid 1"),
-        (&[Some(one), Some(&two[1..])], "server 2 (pid 2): field `public_key`: a key has 64"),
-        (&[Some("~")], "server 1 (pid 1): field `public_key`: a key has 64 characters, not 1"),
-    ];
-    for (keys, words) in table {
-        let error = with_keys(keys).unwrap_err().to_string();
-        assert!(error.contains(words), "{words:?} is not in: {error}");
-    }
-    let text =
-        r#"{"object": {"total": 1, "Servers": [{"mypid": 1, "url": "a:1", "public_key": 7}]}}"#;
-    let error = text.parse::<Config>().unwrap_err().to_string();
-    assert!(error.contains("`public_key` must be a string"), "{error}");
 }
 
 #[test]

@@ -2,257 +2,159 @@
 //! is allocated for a length that a header only claims.
 
 mod golden;
-mod kinds;
 
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
+use fastrand::Rng;
 
 use super::*;
+use crate::fixtures::{OWN, PEER, for_each_seed, header, pack, process};
 use crate::id::Session;
 use crate::message::Envelope;
 
-fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
-    prop::collection::vec(any::<u8>(), 0..most).prop_map(Bytes::from)
+fn any_envelope(rng: &mut Rng) -> Envelope {
+    let delivery = Delivery::from_wire(rng.u8(..));
+    // An id often equals the previous one, or follows it.
+    let ids = [0, 1, 2, i64::MAX, i64::MIN, rng.i64(..)];
+    Envelope {
+        to: if rng.bool() { Recipient::Broadcast } else { PEER.into() },
+        from: OWN,
+        session: Session::of(process(if delivery.is_bound() { 2 } else { 1 })),
+        msg_id: rng.choice(ids).unwrap(),
+        msg: (0..rng.usize(..40)).map(|_| rng.u8(..)).collect(),
+        delivery,
+        role: rng.choice([Role::MESSAGE, Role::QUESTION, Role::ANSWER]).unwrap(),
+    }
 }
 
-fn recipient(to: Pid) -> impl Strategy<Value = Recipient> {
-    any::<bool>().prop_map(
-        move |broadcast| {
-            if broadcast { Recipient::Broadcast } else { Recipient::Peer(to) }
-        },
-    )
+fn any_envelopes(rng: &mut Rng) -> Vec<Envelope> {
+    (0..rng.usize(..20)).map(|_| any_envelope(rng)).collect()
 }
 
-fn role() -> impl Strategy<Value = Role> {
-    prop_oneof![Just(Role::MESSAGE), Just(Role::QUESTION), Just(Role::ANSWER)]
+fn any_payload(rng: &mut Rng) -> Payload {
+    let Envelope { to, msg_id, role, msg, .. } = any_envelope(rng);
+    match rng.u8(..4) {
+        0 => Payload::HEARTBEAT,
+        1 => Payload::GOODBYE,
+        2 => Payload::single(Kind::Single { to, msg_id, role }, Delivery::NONE, msg),
+        _ => pack(&any_envelopes(rng)),
+    }
 }
 
-/// Ids that often equal the previous one, or follow it.
-fn msg_id() -> impl Strategy<Value = i64> {
-    prop_oneof![0..3_i64, any::<i64>(), Just(i64::MAX), Just(i64::MIN)]
+/// Returns a frame with any flags, and a payload or a fragment of one.
+fn any_frame(rng: &mut Rng) -> Frame {
+    let mut header = Header {
+        to: PEER,
+        stream: StreamId::from_wire(rng.u16(..STREAMS as u16)).unwrap(),
+        missed: rng.u64(..),
+        wants_ack: rng.bool(),
+        settled: rng.bool(),
+        resumed: rng.bool(),
+        ..golden::header_of_all_fields()
+    };
+    header.acknowledgement.intake =
+        rng.choice([Intake::Open, Intake::Closed, Intake::Ended]).unwrap();
+    let mut payload = any_payload(rng);
+    if payload.len() > 1 && rng.bool() {
+        header.position.offset = rng.u32(..payload.whole_len);
+        payload = payload.piece(header.position.offset as usize, rng.usize(..payload.len()));
+    }
+    Frame { header, payload }
 }
 
-fn envelopes(from: Pid, to: Pid) -> impl Strategy<Value = Vec<Envelope>> {
-    let delivery = any::<u8>().prop_map(Delivery::from_wire);
-    let envelope = (recipient(to), msg_id(), bytes(40), delivery, role());
-    let envelope = envelope.prop_map(move |(to, msg_id, msg, delivery, role)| {
-        let session = Session::of(process(if delivery.is_bound() { 2 } else { 1 }));
-        Envelope { to, from, session, msg_id, msg, delivery, role }
+/// Decodes a frame after setting these bits in one byte of its header.
+fn with_bits(at: usize, bits: u8, payload: Payload) -> Result<Frame, DecodeError> {
+    let mut header = encode_header(&header(5), &payload);
+    header[at] |= bits;
+    decode(&header, payload.body)
+}
+
+#[test]
+fn decoding_reverses_encoding() {
+    for_each_seed(|rng| {
+        let frame = any_frame(rng);
+        let header = encode_header(&frame.header, &frame.payload);
+        assert_eq!(decode(&header, frame.payload.body.clone()), Ok(frame));
     });
-    prop::collection::vec(envelope, 1..20)
 }
 
-fn process(number: u64) -> Incarnation {
-    Incarnation::from_wire(number).unwrap()
-}
-
-/// Returns the envelopes of a payload from the first server to the second, as if undelivered.
-fn returned(payload: Payload) -> Vec<Envelope> {
-    let (own, peer) = (Pid::new(1), Pid::new(2));
-    Envelopes::returned(payload, own, process(1), peer, Some(process(2))).collect()
-}
-
-fn batch(envelopes: &[Envelope]) -> Payload {
-    let mut batch = Batch::default();
-    envelopes.iter().for_each(|envelope| batch.push(envelope));
-    batch.take()
-}
-
-fn payload(to: Pid) -> impl Strategy<Value = Payload> {
-    let single = (recipient(to), any::<i64>(), role(), bytes(100));
-    let single = single.prop_map(|(to, msg_id, role, msg)| {
-        Payload::single(Kind::Single { to, msg_id, role }, Delivery::NONE, msg)
+#[test]
+fn returned_envelopes_equal_the_sent_ones() {
+    for_each_seed(|rng| {
+        let sent = any_envelopes(rng);
+        let returned = Envelopes::returned(pack(&sent), OWN, process(1), PEER, Some(process(2)));
+        let all_fields = |it: Envelope| (it.session, it.delivery, it.role, it);
+        assert!(returned.map(all_fields).eq(sent.into_iter().map(all_fields)));
     });
-    prop_oneof![
-        Just(Payload::HEARTBEAT),
-        Just(Payload::GOODBYE),
-        Just(Payload::empty(Kind::Batch { envelopes: 0 })),
-        single,
-        envelopes(Pid::new(1), to).prop_map(|envelopes| batch(&envelopes)),
-    ]
 }
 
-/// A payload or a part of it, with its offset.
-fn piece(to: Pid) -> impl Strategy<Value = (Payload, u32)> {
-    (payload(to), any::<(u32, usize)>()).prop_map(|(payload, (offset, max))| {
-        if payload.len() < 2 {
-            return (payload, 0);
+#[test]
+fn received_envelopes_have_no_delivery_options() {
+    for_each_seed(|rng| {
+        let sent = any_envelopes(rng);
+        let received: Vec<_> = Envelopes::received(pack(&sent), OWN, process(3), PEER).collect();
+        assert_eq!(received, sent);
+        for (received, sent) in received.iter().zip(&sent) {
+            assert_eq!(received.session, Session::of(process(3)));
+            assert_eq!(received.delivery, Delivery::NONE);
+            assert_eq!(received.is_question(), sent.is_question());
+            assert_eq!(received.role.answers(), sent.role == Role::ANSWER);
+            assert_eq!(received.role.to_wire(), 0, "a received role is not sent again");
         }
-        let offset = offset as usize % payload.len();
-        (payload.piece(offset, max % payload.len()), offset as u32)
-    })
+    });
 }
 
-fn position() -> impl Strategy<Value = Position> {
-    (sequence(), any::<u32>()).prop_map(|(sequence, offset)| Position { sequence, offset })
-}
-
-fn progress() -> impl Strategy<Value = Progress> {
-    let progress = (position(), any::<u32>());
-    progress.prop_map(|(next, nack)| Progress { next, nack: Epoch::from_wire(nack) })
-}
-
-fn sequence() -> impl Strategy<Value = Sequence> {
-    (1..=u64::MAX / 2).prop_map(|number| Sequence::from_wire(number).unwrap())
-}
-
-prop_compose! {
-    fn acknowledgement()(
-        of in any::<u64>(),
-        streams in prop::array::uniform8(progress()),
-        silence in any::<u32>(),
-        delay in any::<u32>(),
-        intake in prop_oneof![Just(Intake::Open), Just(Intake::Closed), Just(Intake::Ended)],
-    ) -> Acknowledgement {
-        Acknowledgement {
-            of: Incarnation::from_wire(of),
-            streams,
-            silence: Silence::from_wire(silence),
-            intake,
-            delay: Stamp::from_wire(delay),
-        }
-    }
-}
-
-prop_compose! {
-    fn header()(
-        pids in any::<(u32, u32)>(),
-        cluster in any::<u64>(),
-        incarnation in 1..=u64::MAX,
-        indices in (sequence(), sequence()),
-        epoch in 1..=u32::MAX,
-        missed in any::<u64>(),
-        stream in 0..STREAMS as u16,
-        max_message in any::<u32>(),
-        wants_ack in prop_oneof![Just(false), Just(true)],
-        (settled, resumed) in any::<(bool, bool)>(),
-        stamp in any::<u32>(),
-        acknowledgement in acknowledgement(),
-    ) -> Header {
-        Header {
-            cluster: ClusterId::from_wire(cluster),
-            from: Pid::new(pids.0),
-            to: Pid::new(pids.1),
-            incarnation: Incarnation::from_wire(incarnation).unwrap(),
-            stream: StreamId::from_wire(stream).unwrap(),
-            position: Position::start_of(indices.0.max(indices.1)),
-            base: indices.0.min(indices.1),
-            epoch: Epoch::from_wire(epoch).unwrap(),
-            missed,
-            max_message,
-            wants_ack,
-            stamp: Stamp::from_wire(stamp),
-            settled,
-            resumed,
-            acknowledgement,
-        }
-    }
-}
-
-fn frame() -> impl Strategy<Value = Frame> {
-    header().prop_flat_map(|header| {
-        piece(header.to).prop_map(move |(payload, offset)| {
-            let position = Position { offset, ..header.position };
-            Frame { header: Header { position, ..header }, payload }
-        })
-    })
-}
-
-fn encode(frame: &Frame) -> ([u8; HEADER_LEN], Bytes) {
-    (encode_header(&frame.header, &frame.payload), frame.payload.clone().body)
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn decoding_reverses_encoding(frame in frame()) {
-        let (header, body) = encode(&frame);
-        prop_assert_eq!(decode(&header, body), Ok(frame));
-    }
-
-    #[test]
-    fn batches_preserve_envelopes_and_their_order(envelopes in envelopes(Pid::new(1), Pid::new(2))) {
-        let payload = batch(&envelopes);
-        let back = returned(payload.clone());
-        prop_assert_eq!(&back, &envelopes);
-        for (back, sent) in back.iter().zip(&envelopes) {
-            prop_assert_eq!((back.session, back.delivery), (sent.session, sent.delivery));
-            prop_assert_eq!(back.role, sent.role);
-        }
-        prop_assert_eq!(payload.delivery.is_for_one_process(), envelopes.iter().any(|it| it.delivery.is_for_one_process()));
-        // The receiver does not learn the delivery options.
-        let received = Envelopes::received(payload, Pid::new(1), process(3), Pid::new(2));
-        for (received, sent) in received.zip(&envelopes) {
-            prop_assert_eq!(received.session, Session::of(process(3)));
-            prop_assert_eq!(received.delivery, Delivery::default());
-            prop_assert_eq!(received.is_question(), sent.is_question());
-            prop_assert_eq!(received.role.answers(), sent.role == Role::ANSWER);
-            prop_assert_eq!(received.role.to_wire(), 0, "a received role is not sent again");
-            prop_assert_eq!((received.to, received.msg_id), (sent.to, sent.msg_id));
-        }
-    }
-
-    #[test]
-    fn truncated_header_is_rejected(frame in frame()) {
-        let (header, body) = encode(&frame);
-        for length in 0..HEADER_LEN {
-            let error = DecodeError::HeaderLength(length);
-            prop_assert_eq!(decode(&header[..length], body.clone()), Err(error));
-        }
-    }
-
-    #[test]
-    fn truncated_batch_is_a_fragment(envelopes in envelopes(Pid::new(1), Pid::new(2)), header in header()) {
-        let frame = Frame { header, payload: batch(&envelopes) };
-        let (header, body) = encode(&frame);
-        prop_assert_eq!(decode(&header, Bytes::new()), Err(DecodeError::Body));
-        for length in 1..body.len() {
-            let frame = decode(&header, body.slice(..length));
-            prop_assert!(frame.unwrap().payload.is_fragment());
-        }
-    }
-
-    #[test]
-    fn pieces_of_a_payload_can_be_assembled(payload in payload(Pid::new(2)), max in 1..60_usize) {
-        let mut body = Vec::new();
-        while body.len() < payload.len() {
-            let piece = payload.piece(body.len(), max);
-            prop_assert!((1..=max).contains(&piece.len()));
-            body.extend_from_slice(&piece.body);
-            prop_assert_eq!((piece.kind, piece.whole_len), (payload.kind, payload.whole_len));
-        }
-        prop_assert_eq!(whole(payload.kind, body.into()), Some(payload));
-    }
-
-    #[test]
-    fn batches_can_be_split_by_size(envelopes in envelopes(Pid::new(1), Pid::new(2)), max in 0..40_usize) {
-        let (small, large) = split(batch(&envelopes), |_, length| length > max);
+#[test]
+fn batches_can_be_split_by_size() {
+    for_each_seed(|rng| {
+        let (envelopes, max) = (any_envelopes(rng), rng.usize(..40));
+        let (small, large) = split(pack(&envelopes), |_, length| length > max);
         let (over, under): (Vec<_>, _) = envelopes.into_iter().partition(|it| it.msg.len() > max);
-        prop_assert_eq!((small, large), (batch(&under), batch(&over)));
-    }
+        assert_eq!((small, large), (pack(&under), pack(&over)));
+    });
+}
 
-    /// If a damaged frame can be decoded, it contains as many envelopes as it claims.
-    #[test]
-    fn damaged_bytes_do_no_harm(frame in frame(), damage in 1..=u8::MAX) {
-        let (header, body) = encode(&frame);
-        for at in 0..header.len() + body.len() {
-            let (mut header, mut body) = (header, body.to_vec());
-            match at.checked_sub(HEADER_LEN) {
-                None => header[at] ^= damage,
-                Some(at) => body[at] ^= damage,
-            }
-            if let Ok(frame) = decode(&header, body.into()) {
-                let promised = frame.payload.envelopes();
-                let envelopes = Envelopes::received(frame.payload, Pid::new(1), process(1), Pid::new(2));
-                prop_assert_eq!(envelopes.count() as u64, promised);
-            }
+/// It either is rejected, or has exactly the bytes of a valid frame with all its envelopes.
+#[test]
+fn damaged_frame_does_no_harm() {
+    for_each_seed(|rng| {
+        let Frame { header, payload } = any_frame(rng);
+        let bytes = [&encode_header(&header, &payload)[..], &payload.body].concat();
+        for at in 0..bytes.len() {
+            let mut bytes = bytes.clone();
+            bytes[at] ^= rng.u8(1..);
+            let body = bytes.split_off(HEADER_LEN).into();
+            let Ok(Frame { header, payload }) = decode(&bytes, body) else { continue };
+            assert_eq!(bytes, encode_header(&header, &payload));
+            let claimed = payload.envelopes();
+            assert_eq!(Envelopes::received(payload, OWN, process(1), PEER).count() as u64, claimed);
+        }
+    });
+}
+
+#[test]
+fn truncated_header_is_rejected() {
+    let header = encode_header(&header(5), &Payload::HEARTBEAT);
+    for length in 0..HEADER_LEN {
+        assert_eq!(decode(&header[..length], Bytes::new()), Err(DecodeError::HeaderLength(length)));
+    }
+}
+
+#[test]
+fn fields_of_other_kinds_are_rejected() {
+    let flags = [FLAG_BROADCAST, FLAG_QUESTION, FLAG_ANSWER].map(|flag| (5, flag));
+    let (envelopes, msg_id) = ((52, 1), (64, 1));
+    for payload in [Payload::HEARTBEAT, Payload::GOODBYE] {
+        for (at, bits) in flags.into_iter().chain([envelopes, msg_id]) {
+            let refused = Err(DecodeError::Field("kind"));
+            assert_eq!(with_bits(at, bits, payload.clone()), refused, "{bits} in byte {at}");
         }
     }
+}
 
-    #[test]
-    fn random_bytes_are_rejected(header in prop::collection::vec(any::<u8>(), 0..300), body in bytes(100)) {
-        prop_assert!(decode(&header, body).is_err());
+#[test]
+fn heartbeat_and_goodbye_with_a_length_are_rejected() {
+    let length = 92;
+    for payload in [Payload::HEARTBEAT, Payload::GOODBYE] {
+        assert_eq!(with_bits(length, 1, payload), Err(DecodeError::Body));
     }
 }
 
@@ -267,14 +169,12 @@ fn other_versions_are_reported_whatever_the_length_of_the_header() {
 
 #[test]
 fn unknown_stream_is_rejected() {
-    let mut header = encode_header(&any_header(), &Payload::HEARTBEAT);
-    header[6] = STREAMS as u8;
-    assert_eq!(decode(&header, Bytes::new()), Err(DecodeError::Field("stream")));
+    assert_eq!(with_bits(6, STREAMS as u8, Payload::HEARTBEAT), Err(DecodeError::Field("stream")));
 }
 
 #[test]
 fn goodbye_with_a_body_is_rejected() {
-    let (header, _) = encode(&Frame { header: any_header(), payload: Payload::GOODBYE });
+    let header = encode_header(&header(5), &Payload::GOODBYE);
     assert_eq!(decode(&header, Bytes::from_static(b"x")), Err(DecodeError::Body));
 }
 
@@ -284,8 +184,8 @@ fn fragment_outside_its_payload_is_rejected() {
         let kind = Kind::Batch { envelopes: 1 };
         let body = Bytes::from_static(body);
         let payload = Payload { whole_len: len, body, ..Payload::empty(kind) };
-        let position = Position { offset, ..any_header().position };
-        let header = encode_header(&Header { position, ..any_header() }, &payload);
+        let position = Position { offset, ..header(5).position };
+        let header = encode_header(&Header { position, ..header(5) }, &payload);
         decode(&header, payload.body).map(|frame| frame.payload.len())
     };
     assert_eq!(decode_at(7, b"abc", 10), Ok(3));
@@ -297,7 +197,7 @@ fn fragment_outside_its_payload_is_rejected() {
 
 #[test]
 fn numbers_out_of_range_are_rejected() {
-    let header = encode_header(&any_header(), &Payload::HEARTBEAT);
+    let header = encode_header(&header(5), &Payload::HEARTBEAT);
     for (at, field) in [(32, "sequence"), (40, "base"), (104, "next"), (216, "next")] {
         for edge in [0, u64::MAX, u64::MAX / 2 + 1] {
             let mut header = header;
@@ -311,7 +211,7 @@ fn numbers_out_of_range_are_rejected() {
 fn repeated_and_consecutive_ids_take_no_space() {
     let sent = |ids: &[i64]| {
         let envelopes: Vec<_> = ids.iter().map(|id| Envelope::broadcast("").with_id(*id)).collect();
-        batch(&envelopes).body.len()
+        pack(&envelopes).body.len()
     };
     assert_eq!(sent(&[0, 0, 0]), 12);
     assert_eq!(sent(&[7, 8, 9, 9]), 8 + 16);
@@ -340,34 +240,13 @@ fn small_batch_after_a_large_one_takes_little_memory() {
     );
 }
 
-fn any_header() -> Header {
-    let place = Sequence::from_wire(5).unwrap();
-    Header {
-        cluster: ClusterId::new(Some("test")),
-        from: Pid::new(1),
-        to: Pid::new(2),
-        incarnation: Incarnation::draw(),
-        stream: StreamId::MAILBOX,
-        position: Position::start_of(place),
-        base: place,
-        epoch: Epoch::FIRST,
-        missed: 0,
-        max_message: 100,
-        wants_ack: false,
-        stamp: Stamp::ZERO,
-        settled: false,
-        resumed: false,
-        acknowledgement: Acknowledgement::NONE,
-    }
-}
-
 #[test]
 fn envelope_is_never_both_question_and_answer() {
     let both = Role::QUESTION.to_wire() | Role::ANSWER.to_wire();
     assert_eq!(Role::from_wire(both), None);
     assert_eq!(Role::from_wire(!both), Some(Role::MESSAGE));
     let envelope = Envelope { role: Role::QUESTION, ..Envelope::to(Pid::new(2), "who leads?") };
-    let mut body = batch(&[envelope]).body.to_vec();
+    let mut body = pack(&[envelope]).body.to_vec();
     body[0] |= both;
     assert_eq!(measure(body.into()), None);
     let single = (KIND_SINGLE, 0, 0, FLAG_QUESTION | FLAG_ANSWER);

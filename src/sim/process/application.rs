@@ -24,7 +24,8 @@ use crate::threads::questions::Questions;
 pub(in crate::sim) struct Application {
     pub(in crate::sim) outbox: Option<Sender<Envelope>>,
     /// Opens additional outboxes, each for one peer.
-    outboxes: Arc<Outboxes>,
+    pub(super) outboxes: Arc<Outboxes>,
+    pub(super) questions: Arc<Questions>,
     /// The additional outboxes, with their peers and their numbers.
     further: Vec<(Pid, u32, Sender<Envelope>)>,
     /// How many additional outboxes were opened.
@@ -64,13 +65,13 @@ impl Application {
         events: Receiver<Event>,
         now: Duration,
     ) -> Self {
-        let outboxes = Arc::new(outboxes);
         Self {
             outbox: Some(mailbox.outbox),
-            outboxes: Arc::clone(&outboxes),
+            outboxes: Arc::new(outboxes),
+            questions,
             further: Vec::new(),
             opened: 0,
-            asking: Asking::new(questions, outboxes),
+            asking: Asking::default(),
             sessions: BTreeMap::new(),
             inbox: Some(mailbox.inbox),
             stop: Some(stop),
@@ -166,7 +167,7 @@ impl Process {
                     self.id
                 );
                 audit.questions.reach(QuestionId::of(&envelope), self.id);
-                self.app.asking.take_up(envelope);
+                self.app.asking.read.push(envelope);
             }
         }
     }
@@ -239,11 +240,11 @@ impl Process {
         };
         match outbox.try_send(envelope.clone()) {
             Ok(()) => {
-                let peers = self.links.iter().filter(|link| link.unlisted.is_none());
-                let peers = peers.map(|link| link.peer);
-                let peers: Vec<_> =
-                    peers.filter(|peer| message::is_for(&envelope, *peer)).collect();
-                self.note_put(&envelope, &peers, 0, world);
+                let listed = self.links.iter().filter(|link| link.unlisted.is_none());
+                for link in listed.filter(|link| message::is_for(&envelope, link.peer)) {
+                    world.audit.put(link.peer, Record::of(&envelope), 0, Mode::of(&envelope));
+                }
+                self.app.written += 1;
             }
             Err(TrySendError::Full(envelope)) => self.app.unsent = Some(envelope),
             // The server is shutting down.
@@ -275,9 +276,7 @@ impl Process {
         let (peer, lane) = (*peer, *lane);
         if outbox.try_send(envelope.clone()).is_ok() {
             // The recipient in the envelope does not matter here.
-            let listed = self.links.iter().any(|link| link.peer == peer && link.unlisted.is_none());
-            let peers: &[Pid] = if listed { &[peer] } else { &[] };
-            self.note_put(&envelope, peers, lane, world);
+            self.note_sent(peer, lane, Mode::of(&envelope), world);
         }
     }
 
@@ -296,14 +295,6 @@ impl Process {
             _ => Mode::None,
         };
         mode.apply(envelope)
-    }
-
-    fn note_put(&mut self, envelope: &Envelope, peers: &[Pid], lane: u32, world: &mut Context<'_>) {
-        let record = Record { writer: self.id, serial: self.app.written };
-        self.app.written += 1;
-        for peer in peers {
-            world.audit.put(*peer, record, lane, Mode::of(envelope));
-        }
     }
 
     /// Drops the inbox. If the application has written an odd number of envelopes, unread ones are

@@ -1,7 +1,6 @@
 //! The questions that an application asks and answers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
@@ -11,10 +10,9 @@ use crate::event::Reason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
-use crate::server::outboxes::Outboxes;
 use crate::sim::audit::Audit;
 use crate::sim::message::{QuestionId, Record};
-use crate::threads::questions::{Asked, NoAnswer, Questions};
+use crate::threads::questions::{Asked, NoAnswer};
 
 /// The numbers of further outboxes in the model. Answers overtake the envelopes in the inbox, so
 /// they need numbers of their own. Each asker has one number for questions and one for answers.
@@ -22,12 +20,11 @@ pub(super) const REPLIES: u32 = 1_000_000;
 const ASKERS: u32 = 1_000_001;
 
 /// The questions that the application asks, and those that it has to answer.
+#[derive(Default)]
 pub(in crate::sim) struct Asking {
-    pub(super) table: Arc<Questions>,
-    outboxes: Arc<Outboxes>,
     pub(super) asker: Option<Asker>,
     /// How many askers were created.
-    askers: u32,
+    pub(super) askers: u32,
     pub(super) asked: u64,
     pub(super) open: Vec<Question>,
     /// The questions that were read and not handled yet.
@@ -69,35 +66,6 @@ pub(super) struct Question {
 }
 
 impl Asking {
-    pub(super) fn new(table: Arc<Questions>, outboxes: Arc<Outboxes>) -> Self {
-        Self {
-            table,
-            outboxes,
-            asker: None,
-            askers: 0,
-            asked: 0,
-            open: Vec::new(),
-            read: Vec::new(),
-            owed: Vec::new(),
-            returned: Vec::new(),
-            answers: 0,
-            inquiries: BTreeMap::new(),
-            silent: BTreeMap::new(),
-        }
-    }
-
-    /// Creates another asker, for these peers.
-    pub(super) fn renew(&mut self, peers: &[Pid]) {
-        let (table, outboxes) = (Arc::clone(&self.table), Arc::clone(&self.outboxes));
-        self.asker = Some(Asker::new(table, outboxes, peers));
-        self.askers += 1;
-    }
-
-    /// Whether an asker was ever created.
-    pub(super) fn has_asked(&self) -> bool {
-        self.askers > 0
-    }
-
     /// Whether the asker or a question keeps an outbox open.
     pub(super) fn holds_outbox(&self) -> bool {
         self.asker.is_some() || self.open.iter().any(|question| question.unsent.is_some())
@@ -107,11 +75,6 @@ impl Asking {
     pub(super) fn lanes(&self) -> (u32, u32) {
         let questions = ASKERS + 2 * self.askers;
         (questions, questions + 1)
-    }
-
-    /// Records that a question was read from the inbox.
-    pub(super) fn take_up(&mut self, question: Envelope) {
-        self.read.push(question);
     }
 
     /// How many questions still have to be answered.

@@ -12,6 +12,7 @@ use super::{NEVER, Process};
 use crate::event::Reason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
+use crate::server::Asker;
 use crate::sim::audit::Audit;
 use crate::sim::message::{Mode, QuestionId, Record};
 use crate::sim::plan::up_to;
@@ -52,11 +53,13 @@ impl Process {
     /// Creates the first asker, for all current peers, and sometimes a new one.
     fn renew_asker(&mut self, calm: bool, world: &mut Context<'_>) {
         let leaves = self.app.outbox.is_none();
-        let renews = !self.app.asking.has_asked() || !calm && world.rng.u32(..30) == 0;
+        let renews = self.app.asking.askers == 0 || !calm && world.rng.u32(..30) == 0;
         if renews && !leaves {
             let listed = self.links.iter().filter(|link| link.unlisted.is_none());
             let listed: Vec<_> = listed.map(|link| link.peer).collect();
-            self.app.asking.renew(&listed);
+            let (questions, outboxes) = (self.app.questions.clone(), self.app.outboxes.clone());
+            self.app.asking.asker = Some(Asker::new(questions, outboxes, &listed));
+            self.app.asking.askers += 1;
             self.wake_both();
         }
     }
@@ -198,7 +201,7 @@ impl Process {
     /// Checks the results that the threads have passed to the askers, and that none is missing.
     /// Call this after each turn.
     pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
-        for passed in self.app.asking.table.take_passed() {
+        for passed in self.app.questions.take_passed() {
             match passed {
                 Passed::Answer(answer) => self.note_answer(&answer, world.audit),
                 Passed::Returned { peer, id, reason } => self.note_return(peer, id, reason, world),
@@ -218,7 +221,7 @@ impl Process {
             assert!(!waits, "{id:?} returned ({reason}), but its asker still waits");
         }
         let still_open = open.iter().filter(|question| !question.is_over).count();
-        assert_eq!(self.app.asking.table.open_count(), still_open, "{}: open questions", self.id);
+        assert_eq!(self.app.questions.open_count(), still_open, "{}: open questions", self.id);
         self.app.asking.open = open;
     }
 

@@ -79,11 +79,11 @@ impl World {
             self.isolate(sleeper, wakes);
         }
         self.processes.iter_mut().for_each(|process| process.app.extra_writes = 5);
-        self.run_until(self.now + HEARTBEAT / 20, |_| false);
+        self.run_for(HEARTBEAT / 20);
         if alone && self.rng.bool() {
             // When it wakes, it still has to send the envelopes that it lingers for.
             self.processes[asleep].shut_down(false, self.now);
-            self.run_until(self.now + HEARTBEAT / 20, |_| false);
+            self.run_for(HEARTBEAT / 20);
         }
         self.network.traffic = Traffic::default();
         self.processes[asleep].pause(wakes, self.now);
@@ -132,9 +132,9 @@ impl World {
     /// Checks that idle servers exchange heartbeats and nothing else.
     pub(in crate::sim) fn idle(&mut self) {
         // First, the last acknowledgements have to arrive, and stuck sockets have to be replaced.
-        self.run_until(self.now + HEARTBEAT * 5, |_| false);
+        self.run_for(HEARTBEAT * 5);
         self.network.traffic = Traffic::default();
-        self.run_until(self.now + HEARTBEAT * 10, |_| false);
+        self.run_for(HEARTBEAT * 10);
         self.check_all();
         let traffic = self.network.traffic;
         if self.all_healthy() {
@@ -155,7 +155,7 @@ impl World {
             process.app.extra_writes = 10;
         }
         // The applications have to write the envelopes first.
-        self.run_until(self.now + HEARTBEAT / 10, |_| false);
+        self.run_for(HEARTBEAT / 10);
         let done = self.run_until(self.now + HEARTBEAT, Self::is_quiet);
         assert!(done, "not delivered:\n{}", self.describe());
         assert_eq!(self.drops_and_resends(), before, "dropped or resent");
@@ -181,7 +181,7 @@ impl World {
             let unlucky = self.rng.usize(..self.processes.len().max(1));
             self.processes.iter_mut().skip(unlucky).take(1).for_each(Process::stop_reading);
             self.processes.iter_mut().for_each(|process| process.app.extra_writes = 20);
-            self.run_until(self.now + HEARTBEAT, |_| false);
+            self.run_for(HEARTBEAT);
         }
         self.processes.iter_mut().for_each(|process| process.leave(&mut self.audit));
         // A server that misses a peer waits for the whole linger time.

@@ -1,10 +1,8 @@
 //! Streams do not wait for each other.
 
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
-
 use super::fragments::{TEXT, arrived, frame, piece};
 use super::*;
+use crate::fixtures::for_each_seed;
 
 const OTHER: StreamId = StreamId::ANSWERS;
 
@@ -75,18 +73,15 @@ fn a_large_payload_waits_until_another_one_has_entered_the_inbox() {
     assert_eq!(arrived(&mut incoming), Some(&single(TEXT)));
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-    /// A hostile peer can send any header.
-    #[test]
-    fn no_frames_make_a_stream_go_back(
-        steps in prop::collection::vec((0..3_u16, 1..6_u64, 0..70_u32, 0..4_usize, 1..4_u64), 0..60)
-    ) {
+/// A hostile peer can send any header.
+#[test]
+fn no_frames_make_a_stream_go_back() {
+    for_each_seed(|rng| {
         let mut incoming = incoming(400);
         incoming.limits.large_message = 50;
         let mut entered = [0; 3];
-        for (millis, (stream, sequence, offset, kind, base)) in (0..).zip(steps) {
+        for millis in 0..60 {
+            let (sequence, offset, kind) = (rng.u64(1..6), rng.u32(..70), rng.u8(..4));
             let payload = match kind {
                 0 => Payload::HEARTBEAT,
                 1 => single(b"short"),
@@ -94,8 +89,8 @@ proptest! {
             };
             let offset = if kind < 2 { 0 } else { offset.min(60) };
             let mut frame = frame((sequence, offset), payload);
-            frame.header.stream = StreamId::from_wire(stream).unwrap();
-            frame.header.base = Sequence::from_wire(base.min(sequence)).unwrap();
+            frame.header.stream = StreamId::from_wire(rng.u16(..3)).unwrap();
+            frame.header.base = Sequence::from_wire(rng.u64(1..4).min(sequence)).unwrap();
             let _ = incoming.handle_frame(frame, at(millis));
             if sequence % 2 == 0 {
                 incoming.next_arrival();
@@ -103,9 +98,9 @@ proptest! {
             }
             let next = incoming.ack_to_send().streams.map(|stream| stream.next.sequence.to_wire());
             for (entered, next) in entered.iter_mut().zip(next) {
-                prop_assert!(*entered <= next, "a stream went back");
+                assert!(*entered <= next, "a stream went back");
                 *entered = next;
             }
         }
-    }
+    });
 }

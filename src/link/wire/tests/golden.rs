@@ -4,7 +4,7 @@
 use super::*;
 
 /// Each field has a different value, so that swapped fields are noticed.
-fn header_of_all_fields() -> Header {
+pub(super) fn header_of_all_fields() -> Header {
     Header {
         cluster: ClusterId::new(Some("orders")),
         from: Pid::new(0x0102_0304),
@@ -39,7 +39,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn envelopes() -> Payload {
-    batch(&[
+    pack(&[
         Envelope::broadcast("to all").with_id(7),
         Envelope::to(Pid::new(2), "to two").with_id(8),
         Envelope { role: Role::QUESTION, ..Envelope::to(Pid::new(2), "who leads?").with_id(-1) },
@@ -68,11 +68,8 @@ fn a_single_of_version_3_does_not_change() {
         role: Role::MESSAGE,
     };
     let payload = Payload::single(kind, Delivery::NONE, Bytes::from_static(b"all of you"));
-    let header = Header {
-        position: any_header().position,
-        base: any_header().base,
-        ..header_of_all_fields()
-    };
+    let header =
+        Header { position: header(5).position, base: header(5).position.sequence, ..header_of_all_fields() };
     assert_eq!(hex(&encode_header(&header, &payload)), SINGLE);
 }
 

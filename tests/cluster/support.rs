@@ -1,7 +1,5 @@
 //! Clusters for the tests, and waits with a time limit.
 
-#![allow(dead_code, unused_imports, reason = "each test program uses its own part of this")]
-
 mod proxy;
 
 use std::net::{Ipv4Addr, TcpListener};
