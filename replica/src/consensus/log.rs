@@ -83,15 +83,7 @@ impl Log {
 
     /// Returns the entries from an index on.
     pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
-        // Most searches are for a recent entry. Each later entry takes at least one index, which bounds the search.
-        let later = usize::try_from(self.last().index.saturating_sub(index)).unwrap_or(usize::MAX);
-        let (mut low, mut high) =
-            (self.entries.len().saturating_sub(later).saturating_sub(1), self.entries.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            if self.entries[middle].id.index < index { low = middle + 1 } else { high = middle }
-        }
-        self.entries.range(low..)
+        self.entries.range(self.entries.partition_point(|entry| entry.id.index < index)..)
     }
 
     /// Returns the last entry where this log can agree with another one that has `other`. It is not
