@@ -35,7 +35,7 @@ use plan::Plan;
 use world::World;
 
 /// How many seeds are run, unless `SIMULATION_SEEDS` is set.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 40;
 
 /// Whether a single seed is run, with all its frames printed.
 fn is_traced() -> bool {

@@ -423,3 +423,8 @@ pub use status::{
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Tests the examples on the front page of the repository, which use both libraries.
+#[cfg(doctest)]
+#[doc = include_str!("../tests/docs/front-page.md")]
+struct FrontPage;

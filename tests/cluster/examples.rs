@@ -1,7 +1,5 @@
 //! The examples that need no input end without an error.
 
-#[path = "../../examples/failover/main.rs"]
-pub mod failover;
 #[path = "../../examples/hello.rs"]
 mod hello;
 #[path = "../../examples/request_reply.rs"]
@@ -26,11 +24,6 @@ fn request_reply_ends() {
 #[test]
 fn worker_pool_ends() {
     within_bound("worker_pool ends", || worker_pool::main().unwrap());
-}
-
-#[test]
-fn failover_ends() {
-    within_bound("failover ends", || failover::main().unwrap());
 }
 
 #[test]

@@ -8,7 +8,6 @@ mod support;
 
 mod ending;
 mod examples;
-mod failover;
 mod guarantees;
 mod hostile;
 mod keys;

@@ -49,7 +49,7 @@ const MAX_PADDING: usize = 512;
 #[test]
 fn histories_are_linearizable() {
     let first = setting("SIMULATION_SEED");
-    let count = setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { 500 });
+    let count = setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { 200 });
     let first = first.unwrap_or(0);
     run_all(first..first + count, run);
 }

@@ -68,8 +68,11 @@ fn a_single_of_version_3_does_not_change() {
         role: Role::MESSAGE,
     };
     let payload = Payload::single(kind, Delivery::NONE, Bytes::from_static(b"all of you"));
-    let header =
-        Header { position: header(5).position, base: header(5).position.sequence, ..header_of_all_fields() };
+    let header = Header {
+        position: header(5).position,
+        base: header(5).position.sequence,
+        ..header_of_all_fields()
+    };
     assert_eq!(hex(&encode_header(&header, &payload)), SINGLE);
 }
 
