@@ -326,6 +326,8 @@ impl Raft {
 
     /// Drops entries that a snapshot has, while the log is larger than `keep_bytes`. The rest serves slow followers.
     pub(crate) fn compact(&mut self, to: u64, keep_bytes: usize) {
+        // Entries that the leader has only held back must not cost a follower a snapshot.
+        self.with_leader(Leader::flush);
         let to = to.min(self.commit()).min(self.node.writes.submitted());
         self.node.log.compact(to, keep_bytes);
     }

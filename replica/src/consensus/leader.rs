@@ -101,6 +101,7 @@ impl Leader {
                 if self.transfer.is_none() && self.is_eligible(node, to) {
                     let elapsed = Duration::ZERO;
                     self.transfer = Some(Transfer { to, elapsed, has_sent_timeout_now: false });
+                    self.flush(node);
                 }
             }
             Body::HeartbeatResponse { round, .. } if round > self.round => {}
@@ -156,6 +157,11 @@ impl Leader {
         }
     }
 
+    /// Sends the entries that are held back.
+    pub(super) fn flush(&mut self, node: &mut Node) {
+        self.followers.iter_mut().for_each(|(id, progress)| progress.send_entries(node, *id));
+    }
+
     pub(super) fn send_messages(&mut self, node: &mut Node) {
         let is_heartbeat_due = self.until_heartbeat.is_zero();
         if is_heartbeat_due {
@@ -173,9 +179,7 @@ impl Leader {
         }
         for (&id, progress) in &mut self.followers {
             if progress.awaits_entries(node, id) || self.write_quorum.includes(id) {
-                while let Some(append) = progress.poll_append(node) {
-                    node.send(id, append);
-                }
+                progress.send_entries(node, id);
             }
             let confirms_read = progress.sent_round() < read_round && self.read_quorum.includes(id);
             if is_heartbeat_due || confirms_read || progress.awaits_commit(node, id) {

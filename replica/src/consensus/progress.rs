@@ -146,8 +146,14 @@ impl Progress {
         self.since_last_contact = Duration::ZERO;
     }
 
+    pub(super) fn send_entries(&mut self, node: &mut Node, to: MemberId) {
+        while let Some(append) = self.poll_append(node) {
+            node.send(to, append);
+        }
+    }
+
     /// Returns the next `AppendEntries` to send.
-    pub(super) fn poll_append(&mut self, node: &Node) -> Option<Body> {
+    fn poll_append(&mut self, node: &Node) -> Option<Body> {
         if self.sent < node.log.start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }

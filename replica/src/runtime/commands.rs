@@ -90,9 +90,10 @@ impl Commands {
     /// Returns the batches to propose now.
     pub(crate) fn poll(&self, now: Instant) -> Vec<Batch> {
         let State { fresh, proposed, held_until, .. } = &mut *self.state.lock();
-        let held = usize::from(held_until.is_some_and(|time| now < time));
+        let has_room = fresh.last().is_some_and(|(batch, _)| batch.size() < self.batch_bytes);
+        let held = usize::from(has_room && held_until.is_some_and(|time| now < time));
         let mut batches = Vec::new();
-        for (batch, waiting) in fresh.drain(..fresh.len().saturating_sub(held)) {
+        for (batch, waiting) in fresh.drain(..fresh.len() - held) {
             batches.push(batch.close());
             proposed.push_back(waiting);
             *held_until = Some(now + MAX_HOLD);
@@ -190,10 +191,10 @@ mod tests {
         assert_eq!([1, 4].map(|count| submit(&commands, count, now)), [[1], [3]]);
         assert_eq!(commands.poll_timeout(now), Some(MAX_HOLD));
         let now = now + MAX_HOLD;
-        assert_eq!(submit(&commands, 1, now), [2]);
+        assert_eq!([1, 3].map(|count| submit(&commands, count, now)), [[2], [3]]);
         while commands.complete(Arc::default(), now).is_some() {}
         assert!(submit(&commands, 1, now).is_empty());
-        assert_eq!(commands.poll_timeout(now), Some(2 * LINGER));
+        assert_eq!(commands.poll_timeout(now), Some(3 * LINGER));
     }
 
     #[test]

@@ -133,9 +133,10 @@ impl File for DirectoryFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn drop_cache(&self, end: u64) -> io::Result<()> {
+    fn drop_cache(&self, end: u64) {
         use rustix::fs::{Advice, fadvise};
-        with_path(&self.path, fadvise(&self.file, 0, std::num::NonZero::new(end), Advice::DontNeed))
+        // If this fails, the kernel frees the pages when it needs them.
+        let _ = fadvise(&self.file, 0, std::num::NonZero::new(end), Advice::DontNeed);
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -55,9 +55,7 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     fn allocate(&self, size: u64) -> io::Result<()>;
 
     /// Frees the page cache of the synced bytes before an offset, if the system can.
-    fn drop_cache(&self, _end: u64) -> io::Result<()> {
-        Ok(())
-    }
+    fn drop_cache(&self, _end: u64) {}
 
     /// Makes everything durable that was written to the file. After an error, write the bytes again:
     /// the page cache may still show them, and a later call can succeed, although the disk never gets them.

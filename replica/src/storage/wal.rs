@@ -158,7 +158,10 @@ impl<F: Files> Wal<F> {
         self.unsynced.truncate(length);
         result?;
         let step = end - end % CACHE_STEP;
-        if step > self.end { file.drop_cache(step) } else { Ok(()) }
+        if step > self.end {
+            file.drop_cache(step);
+        }
+        Ok(())
     }
 
     /// Continues the log after a snapshot that the disk has, and releases the segments before it.

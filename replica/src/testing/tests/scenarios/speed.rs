@@ -19,8 +19,7 @@ fn latency(
     [times[1_000], times[1_980]]
 }
 
-fn with_quick_disks(servers: u32) -> Scenario {
-    let mut cluster = Scenario::new(servers);
+fn with_quick_disks(mut cluster: Scenario) -> Scenario {
     cluster.network.delay = Duration::from_micros(50);
     cluster.servers.values_mut().for_each(|server| server.disk_delay = QUICK);
     cluster
@@ -29,7 +28,7 @@ fn with_quick_disks(servers: u32) -> Scenario {
 #[test]
 fn only_a_quorum_gets_packets_for_each_command_and_read() {
     for (servers, packets) in [(3, 2), (5, 4)] {
-        let mut cluster = with_quick_disks(servers);
+        let mut cluster = with_quick_disks(Scenario::new(servers));
         cluster.network.messages = 0;
         latency(&mut cluster, ONE, |cluster| cluster.read(ONE, |_| ()).unwrap());
         let percent = 100 * cluster.network.messages / (packets * 2 * 2_000);
@@ -41,7 +40,7 @@ fn only_a_quorum_gets_packets_for_each_command_and_read() {
 
 #[test]
 fn the_quorum_avoids_a_disk_that_has_become_slow() {
-    let mut cluster = with_quick_disks(3);
+    let mut cluster = with_quick_disks(Scenario::new(3));
     for slow in [ONE, TWO, THREE] {
         cluster.server(slow).disk_delay = 3 * QUICK;
         let [median, _] = latency(&mut cluster, ONE, |_| ());
@@ -54,7 +53,7 @@ fn the_quorum_avoids_a_disk_that_has_become_slow() {
 #[test]
 fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
     for period in [15, 50, 200] {
-        let (mut cluster, mut count) = (with_quick_disks(3), 0);
+        let (mut cluster, mut count) = (with_quick_disks(Scenario::new(3)), 0);
         let [_, tail] = latency(&mut cluster, ONE, |cluster| {
             count += 1;
             let delay = if count % period == 0 { millis(3) } else { QUICK };
@@ -66,7 +65,7 @@ fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
 
 #[test]
 fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
-    let mut cluster = with_quick_disks(3);
+    let mut cluster = with_quick_disks(Scenario::new(3));
     cluster.server(THREE).disk_delay = 2 * QUICK;
     let [_, tail] = latency(&mut cluster, THREE, |cluster| {
         cluster.write(ONE, [0]);
@@ -80,7 +79,7 @@ fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
 #[test]
 fn a_silent_member_of_the_quorum_delays_a_request_only_briefly() {
     for silent in [TWO, THREE] {
-        let mut cluster = with_quick_disks(3);
+        let mut cluster = with_quick_disks(Scenario::new(3));
         latency(&mut cluster, ONE, |cluster| cluster.read(ONE, |_| ()).unwrap());
         cluster.isolate(silent);
         let begun = cluster.now();
@@ -97,4 +96,13 @@ fn commands_fill_a_link_with_a_round_trip_of_100_ms() {
     cluster.network.window_bytes = 8 << 20;
     let time = cluster.write(ONE, (0..400).map(|id| Command::sized(id, 50_000)));
     assert!(time < millis(1_300), "{time:?} for the bytes of one second");
+}
+
+#[test]
+fn a_follower_outside_the_quorum_needs_no_snapshot() {
+    let mut cluster = with_quick_disks(Scenario::with_small_log(3));
+    for id in 0..300 {
+        cluster.write(ONE, [Command::sized(id, 500)]);
+    }
+    assert_eq!(cluster.network.snapshot_bytes, 0);
 }
