@@ -220,9 +220,10 @@ fn proves_membership(content: &Content) -> bool {
 mod tests {
     use super::*;
     use crate::consensus::Log;
-    use crate::engine::packet::JoinRequest;
+    use crate::encoding::Slice;
+    use crate::engine::packet::{Chunk, JoinRequest};
     use crate::engine::tests::{follower, keys, peer, pids};
-    use crate::id::LogId;
+    use crate::id::{LogId, SnapshotId};
     use crate::membership::tests::voters;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
@@ -302,5 +303,18 @@ mod tests {
         let body = Body::Heartbeat { round: 1, matched: LogId::default(), commit: 0 };
         assert!(admit(None, packet(CLUSTER, 2, Content::Raft(Message { term: 1, body }))).0);
         assert!(!admit(None, packet(CLUSTER, 2, ORDINARY)).0);
+    }
+
+    #[test]
+    fn a_member_with_entries_or_a_part_of_a_snapshot_never_leaves_its_cluster() {
+        let mut routers = [(); 3].map(|()| Router::new(peer(1, 1), CLUSTER, Settings::default()));
+        routers[1].handle_membership(&voters(&[1, 2]));
+        let snapshot = SnapshotId { last: LogId { term: 1, index: 1 }, size: 1 };
+        let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
+        let packet = packet(CLUSTER, 2, Content::InstallSnapshot(chunk, Slice(vec![0].into())));
+        let via = Neighbor { pid: Pid::new(2), keys: &[] };
+        routers[2].admit(via, packet, &follower(Log::default())).unwrap();
+        routers.iter_mut().for_each(Router::leave_if_empty);
+        assert_eq!(routers.map(|router| router.cluster()), [None, CLUSTER, CLUSTER]);
     }
 }

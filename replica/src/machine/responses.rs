@@ -79,4 +79,13 @@ mod tests {
         responses.release(&Sessions::default());
         assert!(responses.get(session, 4).is_none());
     }
+
+    #[test]
+    fn a_response_beyond_the_limit_does_not_cost_the_others_of_its_batch() {
+        let mut outcomes = Outcomes::with_capacity(3);
+        for size in [100, 900, 100] {
+            outcomes.push(Ok(&vec![0; size]), 1_000);
+        }
+        assert_eq!([0, 1, 2].map(|position| outcomes.get(position).is_ok()), [true, false, true]);
+    }
 }

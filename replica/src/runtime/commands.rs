@@ -211,4 +211,15 @@ mod tests {
         assert!([second, third].iter().all(|claim| claim.is_ready() && claim.outcome().is_none()));
         assert_eq!(submit(1).unwrap_err(), Rejection::Stopped);
     }
+
+    #[test]
+    fn small_commands_are_limited_by_count_and_give_all_their_room_back() {
+        let (commands, now) = (Commands::new(Signal::new().0, BATCH_BYTES), Instant::now());
+        (0..MAX_COUNT).for_each(|_| drop(commands.submit("x".into()).unwrap()));
+        assert_eq!(commands.submit("x".into()).unwrap_err(), Rejection::Busy);
+        commands.poll(now);
+        while commands.complete(Arc::default(), now).is_some() {}
+        let state = commands.state.lock();
+        assert_eq!((state.count, state.bytes), (0, 0));
+    }
 }

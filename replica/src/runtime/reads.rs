@@ -115,12 +115,15 @@ mod tests {
     }
 
     #[test]
-    fn abandoned_reads_take_no_memory() {
+    fn abandoned_reads_take_no_memory_and_the_others_end_with_the_server() {
         let reads = Reads::new(Signal::new().0);
+        let waiting = reads.submit();
         for number in 0..1_000 {
             drop(reads.submit());
             reads.poll(MAX_HOLD, || number);
         }
         assert!(reads.state.lock().begun.len() < 10);
+        reads.close();
+        assert!(waiting.is_ready() && reads.submit().is_ready());
     }
 }

@@ -91,3 +91,33 @@ impl Claim {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::Wake;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Task(AtomicBool);
+
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn the_latest_task_of_each_claim_is_woken() {
+        let slot = Arc::<Slot>::default();
+        let claims = [0, 1].map(|position| slot.claim(position));
+        let tasks = [0, 0, 1].map(|position| {
+            let task = Arc::<Task>::default();
+            claims[position].register(&Arc::clone(&task).into());
+            task
+        });
+        slot.fill(Completion::Readable);
+        assert_eq!(tasks.map(|task| task.0.load(Ordering::Relaxed)), [false, true, true]);
+    }
+}
