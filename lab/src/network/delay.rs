@@ -33,7 +33,7 @@ fn forward(from: Arc<Iface>, to: Arc<Iface>, delay: Duration) {
     thread::spawn(move || {
         for (due, packet) in in_flight {
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            // A deleted device loses the packet. The other one must stay open until it is deleted too.
+            // A deleted device loses the packet. An early return could close the other device.
             let _ = to.send(&packet);
         }
     });

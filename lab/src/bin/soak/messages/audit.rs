@@ -38,20 +38,21 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub fn heard(&self) -> Epoch {
+    /// Returns the epoch of the last message.
+    pub fn epoch(&self) -> Epoch {
         self.previous.epoch
     }
 
     /// Checks the next message. `missed` returns how many messages the server has reported as missed.
     pub fn check(&mut self, stamp: Stamp, own: Epoch, missed: impl Fn() -> u64) -> Result<()> {
-        if stamp.epoch.generation > self.heard().generation {
+        if stamp.epoch.generation > self.epoch().generation {
             self.begin_stream(stamp, own);
         }
-        ensure!(stamp.epoch.generation == self.heard().generation, "the sender has a successor");
+        ensure!(stamp.epoch.generation == self.epoch().generation, "the sender has a successor");
         ensure!(stamp.sequence >= self.next_sequence, "the message is repeated or reordered");
         ensure!(stamp.acknowledged <= self.arrived, "acknowledged messages did not arrive");
 
-        let was_removed = stamp.epoch != self.heard();
+        let was_removed = stamp.epoch != self.epoch();
         // A removal by this server has effects until the peer hears this server again.
         let has_removed = own.removals > 0 && self.previous.heard != own;
         if stamp.sequence > self.next_sequence && !was_removed && !has_removed {

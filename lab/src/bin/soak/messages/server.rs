@@ -129,7 +129,7 @@ impl Producer<'_> {
             let acknowledged = self.server.stats_of(pid(at)).map_or(0, |stats| stats.acknowledged);
             let peer = self.peers[at].lock();
             stamp.acknowledged = peer.earlier_acknowledged + acknowledged;
-            (stamp.epoch, stamp.heard) = (peer.epoch, peer.audit.heard());
+            (stamp.epoch, stamp.heard) = (peer.epoch, peer.audit.epoch());
         }
     }
 
@@ -252,7 +252,7 @@ impl Consumer<'_> {
             resent: stats.peers.iter().map(|peer| peer.resent).sum(),
             received: stats.messages_received,
             memory_bytes,
-            heard: self.peers.each_ref().map(|peer| peer.lock().audit.heard()),
+            heard: self.peers.each_ref().map(|peer| peer.lock().audit.epoch()),
         })
     }
 }
