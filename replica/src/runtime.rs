@@ -33,7 +33,9 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use crossbeam_channel::{
+    Receiver, RecvError, RecvTimeoutError, Select, Sender, bounded, unbounded,
+};
 use raft_cluster::Pid;
 
 pub(crate) use self::commands::Rejection;
@@ -88,7 +90,7 @@ impl Threads {
         })?;
         threads.spawn("upkeep", upkeep, move |upkeep, _| keep_up(upkeep, &log_ended))?;
         threads.spawn("apply", apply_jobs.1, move |jobs, shared| {
-            for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
+            while let (Ok(job), false) = (next_job(jobs), shared.has_stopped()) {
                 let (report, outcomes) = apply.run(job)?;
                 shared.report(report);
                 let now = Instant::now();
@@ -152,6 +154,13 @@ impl Drop for Threads {
     }
 }
 
+/// Blocks until a job arrives. `recv` would first yield several times, which takes milliseconds on a busy machine.
+fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
+    let mut select = Select::new();
+    select.recv(jobs);
+    select.select().recv(jobs)
+}
+
 fn write_log<F: Files>(
     log: &mut LogWorker<F>,
     jobs: &Receiver<LogJob>,
@@ -160,7 +169,7 @@ fn write_log<F: Files>(
 ) -> Result<(), Failure> {
     loop {
         if log.is_idle() {
-            let Ok(job) = jobs.recv() else { return Ok(()) };
+            let Ok(job) = next_job(jobs) else { return Ok(()) };
             log.push(job);
         }
         jobs.try_iter().for_each(|job| log.push(job));

@@ -12,7 +12,7 @@ use crate::threads::output::Output;
 impl Output {
     pub(super) fn take_changes(&mut self, now: Duration) {
         loop {
-            match self.setup.changes.try_recv() {
+            match self.received.change.take().map_or_else(|| self.setup.changes.try_recv(), Ok) {
                 Ok(change) => self.change(change, now),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => return self.setup.changes = never(),

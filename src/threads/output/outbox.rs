@@ -55,6 +55,11 @@ impl Outbox {
         }
     }
 
+    /// Keeps an envelope that was received from the [`source`](Self::source).
+    pub(super) fn handle_received(&mut self, envelope: Envelope) {
+        self.deferred.push_back(addressed(envelope, self.peer));
+    }
+
     /// Puts back the envelope that was taken out last.
     pub(super) fn put_back(&mut self, envelope: Envelope) {
         self.deferred.push_front(envelope);
