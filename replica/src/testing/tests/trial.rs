@@ -33,7 +33,7 @@ use self::releases::Releases;
 use self::site::Site;
 use super::journal::{Journal, Record};
 use super::{NameSeed, run_all, setting};
-use crate::consensus::Config;
+use crate::consensus::{Config, Raft};
 use crate::engine::Settings;
 use crate::event::Event;
 use crate::membership::{Key, listed_voters};
@@ -94,6 +94,9 @@ fn exercise(
         }
         begin_operations(site, max_padding, random);
         faults.step(&mut site.cluster);
+        if random.u8(..4) == 0 {
+            propose_at_isolated_leaders(site, random);
+        }
     }
     trace(&site.cluster, format_args!("operator: ends {faults:?}"));
     releases.end(&mut site.cluster);
@@ -152,6 +155,21 @@ fn begin_operations(site: &mut Site, max_padding: usize, random: &mut Rng) {
         } else {
             history.propose(cluster, server, random.usize(..=max_padding));
         }
+    }
+}
+
+/// Lets leaders without a quorum append batches, so that later entries and snapshots end within these.
+fn propose_at_isolated_leaders(site: &mut Site, random: &mut Rng) {
+    let (cluster, history) = (&mut site.cluster, &mut site.checks.borrow_mut().history);
+    let is_isolated = |pid: Pid, raft: &Raft| {
+        let membership = raft.log().membership();
+        !membership
+            .has_quorum(|id| id == raft.id() || cluster.reaches(pid, membership.members[&id].pid))
+    };
+    let isolated =
+        cluster.rafts().filter(|(pid, raft)| raft.is_leader() && is_isolated(*pid, raft));
+    for pid in isolated.map(|(pid, _)| pid).collect::<Vec<_>>() {
+        (0..random.u8(2..16)).for_each(|_| _ = history.propose(cluster, pid, 0));
     }
 }
 

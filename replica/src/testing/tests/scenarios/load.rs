@@ -108,6 +108,7 @@ fn a_server_with_100_000_conflicting_entries_recovers_in_a_second() {
     cluster.submit_all(ONE, 100_000..200_000);
     cluster.run(seconds(3));
     assert!(cluster.raft(ONE).unwrap().durable() > 100_000);
+    assert_eq!(cluster.status(ONE).unwrap().pending, 100_000);
     assert_eq!(cluster.problem(ONE), Some(Problem::Unreachable(vec![TWO, THREE])));
     cluster.kill(ONE);
     cluster.write(TWO, 0..100_000);
