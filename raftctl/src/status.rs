@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use console::style;
 use raft_replica::admin::{AdminError, Client};
-use raft_replica::{ClusterStatus, Pid, Role, ServerStatus, Status};
+use raft_replica::{ClusterStatus, Pid, Role, ServerStatus, Status, Warning};
 use serde_json::{Value, json};
 
 use crate::output::{Outcome, cell, table};
@@ -100,8 +100,15 @@ fn findings(cluster: &ClusterStatus) -> Vec<(String, Vec<Pid>)> {
     };
     for server in &cluster.servers {
         let Some(report) = &server.report else { continue };
-        let faults = report.faults.iter().map(ToString::to_string);
-        report.problem.iter().cloned().chain(faults).for_each(|text| add(server.pid, text));
+        if let Some(problem) = &report.problem {
+            add(server.pid, problem.clone());
+        }
+        for warning in &report.warnings {
+            add(server.pid, format!("warning: {warning}"));
+        }
+        for fault in &report.faults {
+            add(server.pid, fault.clone());
+        }
     }
     let Status { diverged, config_mismatches, .. } = &cluster.local;
     if !diverged.is_empty() {
@@ -141,10 +148,15 @@ fn to_json(cluster: &ClusterStatus) -> Value {
         "target": local.target,
         "waiting": waiting(cluster),
         "problem": local.problem.as_ref().map(ToString::to_string),
+        "warnings": local.warnings.iter().map(warning_to_json).collect::<Value>(),
         "faults": local.faults.iter().map(ToString::to_string).collect::<Value>(),
         "diverged": local.diverged,
         "config_mismatches": local.config_mismatches,
     })
+}
+
+fn warning_to_json(warning: &Warning) -> Value {
+    json!({"kind": warning.kind(), "text": warning.to_string()})
 }
 
 fn member_to_json(server: &ServerStatus) -> Value {
@@ -161,6 +173,7 @@ fn member_to_json(server: &ServerStatus) -> Value {
         "term": report.map(|report| report.term),
         "applied": report.map(|report| report.applied),
         "problem": report.and_then(|report| report.problem.as_ref()),
-        "faults": report.map(|report| report.faults.iter().map(ToString::to_string).collect::<Value>()),
+        "warnings": report.map(|report| &report.warnings),
+        "faults": report.map(|report| &report.faults),
     })
 }

@@ -384,7 +384,7 @@ pub use replica::{
 pub use runtime::SnapshotError;
 pub use status::{
     CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan, Problem,
-    ReconfigureError, Role, ServerReport, ServerStatus, Status, Step, Waiting,
+    ReconfigureError, Role, ServerReport, ServerStatus, Status, Step, Waiting, Warning,
 };
 
 /// Tests the example in the README.

@@ -16,6 +16,7 @@
 //! with `raft_cluster_`: see [`raft_cluster::prometheus`]. `docs/operating-a-replica.md` in the repository
 //! lists the metrics, and has rules for alerts.
 
+use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::engine::Question;
 use crate::machine::StateMachine;
 use crate::replica::Replica;
 use crate::runtime::Shared;
-use crate::status::{Role, Status};
+use crate::status::{Role, Status, Warning};
 
 /// How long a scrape waits for members that are silent or behind.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,13 +101,15 @@ fn gauges(
     status: &Status,
     tolerance: usize,
     disk: Samples,
-) -> [(&'static str, &'static str, Samples); 12] {
+) -> [(&'static str, &'static str, Samples); 13] {
     let one = |value: u64| vec![(Vec::new(), value as f64)];
     let role =
         |role: Role| (vec![("role", role.to_string())], f64::from(u8::from(status.role == role)));
     let peers = status.peers.iter();
     let durable = peers.map(|peer| (vec![("peer", peer.pid.to_string())], peer.durable as f64));
     let diverged = status.diverged.iter().map(|pid| (vec![("server", pid.to_string())], 1.0));
+    let kinds: BTreeSet<&str> = status.warnings.iter().map(Warning::kind).collect();
+    let warnings = kinds.into_iter().map(|kind| (vec![("kind", kind.to_owned())], 1.0));
     let leader = status.leader.map_or(-1.0, |pid| f64::from(pid.as_u32()));
     [
         ("role", "1 for the role of the server, 0 for the others.", ROLES.map(role).into()),
@@ -118,7 +121,8 @@ fn gauges(
         ("snapshot_index", "The last entry that the snapshot has.", one(status.snapshot)),
         ("peer_durable_index", "The last entry on the disk of a peer.", durable.collect()),
         ("pending_commands", "Commands that are not committed.", one(status.pending as u64)),
-        ("problem", "1 if the server makes no progress.", one(status.problem.is_some().into())),
+        ("problem", "1 if the server cannot serve.", one(status.problem.is_some().into())),
+        ("warning", "1 for each kind of warning that the server has.", warnings.collect()),
         ("diverged", "1 for a server that responds differently.", diverged.collect()),
         ("disk_bytes", "Size of the files in the data directory.", disk),
     ]

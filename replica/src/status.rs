@@ -3,6 +3,7 @@
 mod cluster;
 mod fault;
 mod plan;
+mod warning;
 
 use std::fmt;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::cluster::{CheckError, ClusterStatus, ServerReport, ServerStatus};
 pub use self::fault::{Fault, PeerFault};
 pub use self::plan::{Plan, ReconfigureError, Step};
+pub use self::warning::Warning;
 
 /// The state of a replica. [`Replica::status`](crate::Replica::status) returns it.
 ///
@@ -51,8 +53,10 @@ pub struct Status {
     /// If this server differs from a majority, it is in the list itself. With two servers, each one lists the
     /// other.
     pub diverged: Vec<Pid>,
-    /// Why this server makes no progress.
+    /// Why this server cannot serve.
     pub problem: Option<Problem>,
+    /// The conditions that need attention, although this server may still serve.
+    pub warnings: Vec<Warning>,
     /// Why this server cannot talk to others.
     pub faults: Vec<Fault>,
 }
@@ -115,7 +119,7 @@ pub struct PeerStatus {
     pub needs_snapshot: bool,
 }
 
-/// Why a server makes no progress.
+/// Why a server cannot serve. A server with a problem is neither healthy nor [ready](crate::Replica::ready).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Problem {
@@ -182,6 +186,7 @@ impl Status {
             config_mismatches: Vec::new(),
             diverged: Vec::new(),
             problem: None,
+            warnings: Vec::new(),
             faults: Vec::new(),
         }
     }
@@ -197,6 +202,9 @@ impl fmt::Display for Status {
         }
         if self.problem.is_none() {
             write!(f, ", {} entries committed, {} applied", self.committed, self.applied)?;
+        }
+        for warning in &self.warnings {
+            write!(f, "; warning: {warning}")?;
         }
         if let Some(waiting) = &self.waiting {
             write!(f, "; the membership change {waiting}")?;

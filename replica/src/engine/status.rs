@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use raft_cluster::Pid;
+
 use super::lifecycle::Lifecycle;
 use super::membership::dry_run;
 use super::packet::{Baseline, Content, Goal, PeerIdentity, StatusRequest, StatusResponse};
 use super::{Engine, Incident, Question};
 use crate::entry::Payload;
 use crate::membership::Servers;
-use crate::status::{ClusterStatus, Plan, ReconfigureError, ServerReport, Status};
+use crate::status::{ClusterStatus, Plan, ReconfigureError, ServerReport, Status, Warning};
 
 impl Engine {
     pub(crate) fn status(&self) -> Status {
@@ -23,9 +25,20 @@ impl Engine {
             config_mismatches: members.addresses().mismatches(),
             diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
             problem: problem.or_else(|| health.cluster_problem(cx, &faults)),
+            warnings: self.warnings(),
             faults,
             ..cx.status()
         }
+    }
+
+    fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        let committed = self.raft().committed_membership();
+        let missing: Vec<Pid> = committed.missing_voters().collect();
+        if !missing.is_empty() && !committed.awaits_voters {
+            warnings.push(Warning::FewerVoters(missing));
+        }
+        warnings
     }
 
     /// Begins an inquiry. Returns its id in the answers of the output.
@@ -63,7 +76,7 @@ impl Engine {
     }
 
     fn status_response(&mut self, request: StatusRequest) -> StatusResponse {
-        let Status { role, term, problem, waiting, faults, .. } = self.status();
+        let Status { role, term, problem, warnings, waiting, faults, .. } = self.status();
         let has_session = self.cx.applying.sessions().get(self.session()).is_some();
         StatusResponse {
             request,
@@ -78,8 +91,9 @@ impl Engine {
                 durable: self.raft().durable(),
                 applied: self.cx.applying.applied(),
                 problem: problem.map(|problem| problem.to_string()),
+                warnings: warnings.iter().map(ToString::to_string).collect(),
                 waiting: waiting.map(|waiting| waiting.to_string()),
-                faults,
+                faults: faults.iter().map(ToString::to_string).collect(),
             },
         }
     }

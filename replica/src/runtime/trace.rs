@@ -4,7 +4,7 @@ use tracing::{error, info, warn};
 
 use super::shared::Failure;
 use crate::event::Event;
-use crate::status::{Problem, Role, Status};
+use crate::status::{Problem, Role, Status, Warning};
 
 pub(super) const TARGET: &str = "raft_replica";
 
@@ -43,10 +43,25 @@ impl StatusLog {
             Some(problem) => warn!(target: TARGET, "{problem}"),
             None => info!(target: TARGET, "the server makes progress"),
         }
+        // The text of a warning may change while its cause lasts.
+        for warning in &now.warnings {
+            if !has_kind(&before.warnings, warning.kind()) {
+                warn!(target: TARGET, kind = warning.kind(), "{warning}");
+            }
+        }
+        for warning in &before.warnings {
+            if !has_kind(&now.warnings, warning.kind()) {
+                info!(target: TARGET, kind = warning.kind(), "a warning has ended");
+            }
+        }
         for fault in now.faults.iter().filter(|fault| !before.faults.contains(fault)) {
             warn!(target: TARGET, "{fault}");
         }
     }
+}
+
+fn has_kind(warnings: &[Warning], kind: &str) -> bool {
+    warnings.iter().any(|warning| warning.kind() == kind)
 }
 
 pub(super) fn event(event: &Event) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::{Fault, Problem, Role, Status, list};
+use super::{Problem, Role, Status, list};
 
 /// The state of all servers. [`Replica::cluster_status`](crate::Replica::cluster_status) returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,8 @@ pub struct ServerStatus {
 }
 
 /// A server's own description of its state.
+///
+/// Diagnostics travel as text, so a later release can add new ones without a new version of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerReport {
@@ -59,12 +61,14 @@ pub struct ServerReport {
     pub durable: u64,
     /// The index of its last applied entry.
     pub applied: u64,
-    /// Why it makes no progress, in words.
+    /// Its [`Problem`], in words.
     pub problem: Option<String>,
+    /// Its [`Warning`](crate::Warning)s, in words.
+    pub warnings: Vec<String>,
     /// What a membership change waits for, in words. The leader knows that best.
     pub waiting: Option<String>,
-    /// Why it cannot talk to other servers.
-    pub faults: Vec<Fault>,
+    /// Its [`Fault`](crate::Fault)s, in words.
+    pub faults: Vec<String>,
 }
 
 /// Why a server is not [ready](crate::Replica::ready), or [cannot stop](crate::Replica::can_stop).

@@ -10,7 +10,7 @@ use crate::engine::packet::*;
 use crate::entry::Timestamp;
 use crate::id::{LogId, SnapshotId};
 use crate::machine::{Checksum, Deadline};
-use crate::status::{Fault, PeerFault, Role, ServerReport};
+use crate::status::{Role, ServerReport};
 
 const ID: LogId = LogId { term: 7, index: 300 };
 
@@ -109,23 +109,13 @@ fn inquiries() -> impl Iterator<Item = Content> {
             durable: 11,
             applied: 12,
             problem: Some("problem".into()),
+            warnings: vec!["warning".into()],
             waiting: Some("waiting".into()),
-            faults: faults(),
+            faults: vec!["fault".into()],
         },
     };
     let goals = all_variants([Goal::Committed, Goal::Probe]).into_iter();
     let roles = all_variants([Joining, Learner, Follower, Candidate, Leader, Stopped]).into_iter();
     let responses = roles.map(response).map(Box::new).map(Content::StatusResponse);
     goals.map(request).map(Content::StatusRequest).chain(responses)
-}
-
-fn faults() -> Vec<Fault> {
-    use Fault::*;
-    use PeerFault::*;
-    let version = ProtocolVersion { own: 2, peer: 4, own_oldest: 1, peer_oldest: 3 };
-    let of_links = [Left, UnknownHost, Refused, Unreachable, OneWay, Handshake];
-    let of_processes = [version, Cloned, ForeignCluster, LostData, NotListed];
-    let of_peers = all_variants(of_links.into_iter().chain(of_processes));
-    let others = [UnlistedKey, OwnKeyRejected, MissingKey, ClusterName, TransportVersion(9)];
-    all_variants(of_peers.into_iter().map(|fault| Peer(PID, fault)).chain(others))
 }
