@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, never};
 use fastrand::Rng;
 
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{
     Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Position, Sequence, Stamp, StreamId,
 };
@@ -39,8 +39,8 @@ pub(crate) const fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub(crate) fn process(number: u64) -> Incarnation {
-    Incarnation::from_wire(number).unwrap()
+pub(crate) fn process(number: u64) -> IncarnationNumber {
+    IncarnationNumber::from_wire(number).unwrap()
 }
 
 pub(crate) fn ends() -> Ends {

@@ -68,49 +68,49 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 }
 
 /// Identifies one process of a server. After a restart, the server has the same [`Pid`] and another
-/// session.
+/// incarnation.
 ///
-/// [`Server::session`](crate::Server::session) returns the session of this process.
-/// [`Envelope::session`](crate::Envelope::session) is the session of the sender. Sessions have no
-/// order, and the number that `Display` shows has no meaning.
+/// [`Server::incarnation`](crate::Server::incarnation) returns the incarnation of this process.
+/// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations have
+/// no order, and the number that `Display` shows has no meaning.
 ///
 /// ```
 /// use std::collections::HashMap;
-/// use raft_cluster::{Envelope, Pid, Session};
+/// use raft_cluster::{Envelope, Incarnation, Pid};
 ///
-/// /// Notes the session of each sender. Returns whether the sender has restarted.
-/// fn has_restarted(sessions: &mut HashMap<Pid, Session>, envelope: &Envelope) -> bool {
-///     let before = sessions.insert(envelope.from, envelope.session);
-///     before.is_some_and(|before| before != envelope.session)
+/// /// Notes the incarnation of each sender. Returns whether the sender has restarted.
+/// fn has_restarted(known: &mut HashMap<Pid, Incarnation>, envelope: &Envelope) -> bool {
+///     let before = known.insert(envelope.from, envelope.incarnation);
+///     before.is_some_and(|before| before != envelope.incarnation)
 /// }
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Session(u64);
+pub struct Incarnation(u64);
 
-impl Session {
-    pub(crate) const fn of(process: Incarnation) -> Self {
-        Self(process.to_wire())
+impl Incarnation {
+    pub(crate) const fn of(number: IncarnationNumber) -> Self {
+        Self(number.to_wire())
     }
 
-    /// Returns the process, or `None` in an envelope that was not sent yet.
-    pub(crate) fn process(self) -> Option<Incarnation> {
-        Incarnation::from_wire(self.0)
+    /// Returns the number, or `None` in an envelope that was not sent yet.
+    pub(crate) fn number(self) -> Option<IncarnationNumber> {
+        IncarnationNumber::from_wire(self.0)
     }
 }
 
-impl fmt::Display for Session {
+impl fmt::Display for Incarnation {
     /// Writes 16 hexadecimal digits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-/// The internal number of a [`Session`]. A later process of the same server has a greater number,
-/// unless the clock of its machine was set back.
+/// The number of an [`Incarnation`], as frames carry it. It is never 0, and it has an order: a later
+/// process of the same server has a greater number, unless the clock of its machine was set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Incarnation(NonZeroU64);
+pub(crate) struct IncarnationNumber(NonZeroU64);
 
-impl Incarnation {
+impl IncarnationNumber {
     /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this
     /// process has drawn before.
     #[expect(

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::event::Rejection;
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 
 /// What a server has counted since its start. [`Server::stats`](crate::Server::stats) returns a
 /// snapshot.
@@ -67,7 +67,7 @@ pub struct PeerStats {
     /// Whether the peer is up.
     pub state: PeerState,
     /// The peer's current or last process, or `None` if it was never heard.
-    pub session: Option<Session>,
+    pub incarnation: Option<Incarnation>,
     /// The time since the peer was last heard, or `None` if it was never heard. A living peer is
     /// heard at least about once per [heartbeat](crate::Builder::heartbeat) interval.
     pub last_heard: Option<Duration>,
@@ -175,8 +175,8 @@ pub struct Rejections {
     pub too_large: u64,
     /// Acknowledgements of messages that were never sent.
     pub false_acknowledgement: u64,
-    /// Connections with a key that is not listed for any peer, and frames from such connections.
-    pub stranger: u64,
+    /// Unauthenticated connections, whose key is not listed for any peer, and their frames.
+    pub unlisted_key: u64,
     /// Frames that a peer sent in the name of another server.
     pub impostor: u64,
     /// Connections on which only one of the two servers uses keys.
@@ -194,7 +194,7 @@ impl Rejections {
         let senders = self.unknown_sender + self.conflict + self.too_large;
         let forged = self.false_acknowledgement + self.impostor;
         let connections =
-            self.stranger + self.other_security + self.wrong_server_key + self.handshake;
+            self.unlisted_key + self.other_security + self.wrong_server_key + self.handshake;
         frames + senders + forged + connections
     }
 
@@ -208,7 +208,7 @@ impl Rejections {
             Rejection::Conflict(_) => &mut self.conflict,
             Rejection::TooLarge(_) => &mut self.too_large,
             Rejection::FalseAcknowledgement(_) => &mut self.false_acknowledgement,
-            Rejection::Stranger => &mut self.stranger,
+            Rejection::UnlistedKey => &mut self.unlisted_key,
             Rejection::Impostor { .. } => &mut self.impostor,
             Rejection::OtherSecurity => &mut self.other_security,
             Rejection::WrongServerKey => &mut self.wrong_server_key,

@@ -9,7 +9,7 @@
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |
 
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 
 /// Logs an event: its level, the last part of its target, its message, and its fields as
 /// `name = value`.
@@ -53,9 +53,9 @@ pub(crate) struct Scope {
 #[cfg(feature = "tracing")]
 impl Scope {
     /// Creates the span of a server. Its level is `error`, so it is enabled whenever any event is.
-    pub(crate) fn of_server(pid: Pid, session: Session) -> Self {
+    pub(crate) fn of_server(pid: Pid, incarnation: Incarnation) -> Self {
         let span = tracing::error_span!(
-            target: "raft_cluster::server", "server", pid = pid.as_u32(), session = %session);
+            target: "raft_cluster::server", "server", pid = pid.as_u32(), incarnation = %incarnation);
         Self { span, ..Self::current() }
     }
 
@@ -83,7 +83,7 @@ impl Scope {
 
 #[cfg(not(feature = "tracing"))]
 impl Scope {
-    pub(crate) fn of_server(_: Pid, _: Session) -> Self {
+    pub(crate) fn of_server(_: Pid, _: Incarnation) -> Self {
         Self {}
     }
 

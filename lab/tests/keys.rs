@@ -52,7 +52,7 @@ fn gnutls_connects_only_with_a_listed_key() {
     let url = servers.url(ONE);
     assert!(is_confirmed(url, &secret_key(TWO)));
     assert!(!is_confirmed(url, &SecretKey::generate().unwrap()));
-    poll("the rejection", || server.stats().rejections.stranger, |count| *count == 1);
+    poll("the rejection", || server.stats().rejections.unlisted_key, |count| *count == 1);
     server.abort();
 }
 

@@ -62,7 +62,7 @@ impl Role {
 pub(crate) struct Delivery(u8);
 
 impl Delivery {
-    /// [`Envelope::for_session`](crate::Envelope::for_session)
+    /// [`Envelope::for_incarnation`](crate::Envelope::for_incarnation)
     pub(crate) const BOUND: Self = Self(1 << 3);
     /// [`Envelope::or_return`](crate::Envelope::or_return)
     pub(crate) const OR_RETURN: Self = Self(1 << 4);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::event::Event;
-use crate::id::Incarnation;
+use crate::id::IncarnationNumber;
 use crate::model::audit::Audit;
 use crate::model::server::Server;
 use crate::model::state::State;
@@ -43,7 +43,7 @@ pub(super) fn recovers(state: &State, scope: &Scope) -> bool {
 struct Recovery {
     now: Duration,
     servers: [Threads; 2],
-    incarnations: [Incarnation; 2],
+    incarnations: [IncarnationNumber; 2],
     audit: Audit,
     /// Whether each application knows that its peer has left.
     saw_goodbye: [bool; 2],

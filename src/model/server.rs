@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::id::Incarnation;
+use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
 use crate::link::frame::{Acknowledgement, Frame, Silence, Stamp};
 use crate::message::Envelope;
@@ -18,7 +18,7 @@ use crate::threads::output;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     side: Side,
-    pub(super) incarnation: Incarnation,
+    pub(super) incarnation: IncarnationNumber,
     /// `None` once the thread has ended. The same applies to `input`.
     pub(super) output: Option<output::Snapshot>,
     pub(super) input: Option<input::Snapshot>,
@@ -34,7 +34,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(side: Side, incarnation: Incarnation, scope: &Scope) -> Self {
+    pub(super) fn start(side: Side, incarnation: IncarnationNumber, scope: &Scope) -> Self {
         let threads = Threads::new(side, incarnation, &[], scope, NOW);
         Self {
             side,
@@ -56,7 +56,7 @@ impl Server {
     }
 
     /// The process of the peer that payloads are sent to, if there is one.
-    pub(super) fn listener(&self) -> Option<Incarnation> {
+    pub(super) fn listener(&self) -> Option<IncarnationNumber> {
         self.output.as_ref()?.link.listener()
     }
 

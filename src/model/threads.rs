@@ -6,7 +6,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::event::Event;
 use crate::fixtures;
-use crate::id::Incarnation;
+use crate::id::IncarnationNumber;
 use crate::link::frame::Frame;
 use crate::link::{FrameSizes, Limits, PeerStatus};
 use crate::message::Envelope;
@@ -46,7 +46,7 @@ pub(super) struct Effects {
     /// How many envelopes are unacknowledged after a turn of the output thread.
     pub(super) unacknowledged: Option<u64>,
     /// The process of the peer that the output thread sends payloads to after its turn.
-    pub(super) listener: Option<Incarnation>,
+    pub(super) listener: Option<IncarnationNumber>,
     /// How many envelopes the server reported as undelivered, if it has ended.
     pub(super) undelivered: Option<u64>,
 }
@@ -55,7 +55,7 @@ impl Threads {
     /// Builds threads that are both due at `now`. The `statuses` wait for the output thread.
     pub(super) fn new(
         side: Side,
-        incarnation: Incarnation,
+        incarnation: IncarnationNumber,
         statuses: &[PeerStatus],
         scope: &Scope,
         now: Duration,
@@ -93,7 +93,7 @@ impl Threads {
     }
 
     /// The process of the peer that payloads are sent to, if there is one.
-    pub(super) fn listener(&self) -> Option<Incarnation> {
+    pub(super) fn listener(&self) -> Option<IncarnationNumber> {
         self.output.as_ref()?.link().listener()
     }
 

@@ -170,7 +170,7 @@ fn rejected(stats: &Stats) -> Vec<Sample> {
         ("conflict", rejections.conflict),
         ("too_large", rejections.too_large),
         ("false_acknowledgement", rejections.false_acknowledgement),
-        ("stranger", rejections.stranger),
+        ("unlisted_key", rejections.unlisted_key),
         ("impostor", rejections.impostor),
         ("other_security", rejections.other_security),
         ("wrong_server_key", rejections.wrong_server_key),

@@ -54,7 +54,7 @@ fn stats_of_different_numbers() -> Stats {
         peers: vec![PeerStats {
             pid: Pid::new(2),
             state: PeerState::OneWay,
-            session: None,
+            incarnation: None,
             last_heard: Some(seconds(41)),
             rtt: Some(seconds(42)),
             oldest_unacknowledged: Some(seconds(43)),
@@ -117,7 +117,7 @@ fn rejections_from(first: u64) -> Rejections {
         conflict: first + 5,
         too_large: first + 6,
         false_acknowledgement: first + 7,
-        stranger: first + 8,
+        unlisted_key: first + 8,
         impostor: first + 9,
         other_security: first + 10,
         wrong_server_key: first + 11,

@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use super::assembly::{Parts, Transport};
 use super::membership::{Current, Membership};
 use super::{Mailbox, Monitor, Server};
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 use crate::key::Keyring;
 use crate::report::{Ending, PeerReport};
 use crate::threads::clock::Clock;
@@ -29,8 +29,8 @@ pub(super) fn spawn(
     current: Current,
     idle: Idle,
 ) -> io::Result<(Mailbox, Server)> {
-    let (pid, session) = (plan.own, Session::of(plan.incarnation));
-    let (clock, scope) = (Clock::start(), Scope::of_server(pid, session));
+    let (pid, incarnation) = (plan.own, Incarnation::of(plan.incarnation));
+    let (clock, scope) = (Clock::start(), Scope::of_server(pid, incarnation));
     let url = current.endpoint.clone();
     scope.within(|| {
         log!(
@@ -52,7 +52,7 @@ pub(super) fn spawn(
 
     let threads = Threads::start(pid, &scope, parts.input, parts.output, clock, idle)?;
     let server = Server {
-        monitor: Monitor::new(pid, session, Arc::clone(&parts.shared.counters), clock),
+        monitor: Monitor::new(pid, incarnation, Arc::clone(&parts.shared.counters), clock),
         url,
         outboxes: Arc::new(parts.outboxes),
         questions: Arc::clone(&parts.shared.questions),

@@ -5,7 +5,7 @@ mod questions;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::Reason;
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 use crate::sim::audit::questions::QuestionAudit;
 use crate::sim::message::{Mode, Record};
 use crate::stats::{Dropped, PeerStats};
@@ -13,8 +13,8 @@ use crate::stats::{Dropped, PeerStats};
 /// Identifies a process by its incarnation.
 pub(super) type ProcessId = u64;
 
-pub(super) fn process_id(session: Session) -> ProcessId {
-    session.process().expect("the session has a process").to_wire()
+pub(super) fn process_id(incarnation: Incarnation) -> ProcessId {
+    incarnation.number().expect("the incarnation has a process").to_wire()
 }
 
 /// Checks every step of every server. A violated guarantee fails the test.
@@ -198,7 +198,7 @@ impl Link {
         let is_allowed = match mode {
             Mode::Plain => true,
             Mode::OrReturn => delivered_to.is_empty(),
-            Mode::ForSession(session) => process_id(session) == at,
+            Mode::ForIncarnation(incarnation) => process_id(incarnation) == at,
         };
         assert!(is_allowed && forbidden != Some(at), "{at} got {record:?}, which was not for it");
         delivered_to.push(at);

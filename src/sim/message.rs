@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use fastrand::Rng;
 
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Recipient, Role};
 use crate::sim::plan::Plan;
 
@@ -94,14 +94,14 @@ pub(super) enum Mode {
     /// It returns instead of waiting.
     OrReturn,
     /// Only this process may receive it.
-    ForSession(Session),
+    ForIncarnation(Incarnation),
 }
 
 impl Mode {
     pub(super) fn of(envelope: &Envelope) -> Self {
         match envelope.delivery {
             delivery if delivery.never_waits() => Self::OrReturn,
-            delivery if delivery.is_bound() => Self::ForSession(envelope.session),
+            delivery if delivery.is_bound() => Self::ForIncarnation(envelope.incarnation),
             _ => Self::Plain,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::event::Event;
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::{Incoming, Presence};
 use crate::sim::audit::ProcessId;
 use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
@@ -83,7 +83,7 @@ impl PeerStates {
     /// Records which process of a peer the link accepts.
     pub(super) fn note_process(&mut self, link: &Incoming) {
         let peer = self.peer(link.ends().peer);
-        peer.process = link.peer_process().map(Incarnation::to_wire);
+        peer.process = link.peer_process().map(IncarnationNumber::to_wire);
         peer.accepted.extend(peer.process);
         peer.up = link.presence() == Presence::Up;
     }

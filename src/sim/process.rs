@@ -16,7 +16,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, never};
 
 use crate::event::Event;
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::Limits;
 use crate::link::frame::{ClusterId, Header};
 use crate::server::assembly::{Parts, Transport};
@@ -153,7 +153,7 @@ impl Process {
             own: pid,
             peers: peers.clone(),
             cluster: ClusterId::new(None),
-            incarnation: Incarnation::from_wire(id).unwrap(),
+            incarnation: IncarnationNumber::from_wire(id).unwrap(),
             limits,
             outbox_capacity: plan.outbox,
             inbox_capacity: plan.inbox,

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
 use crate::link::{Ends, Limits};
 use crate::threads::counters::{Counters, PeerCounters};
@@ -17,7 +17,7 @@ pub(crate) struct Plan {
     pub(crate) own: Pid,
     pub(crate) peers: Vec<Pid>,
     pub(crate) cluster: ClusterId,
-    pub(crate) incarnation: Incarnation,
+    pub(crate) incarnation: IncarnationNumber,
     pub(crate) limits: Limits,
     pub(crate) outbox_capacity: usize,
     pub(crate) inbox_capacity: usize,

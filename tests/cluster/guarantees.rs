@@ -119,7 +119,7 @@ fn a_restarted_peer_receives_unacknowledged_messages() {
     // A reply is only for the process that sent the question.
     one.outbox.send(question.reply("I do").with_id(77)).unwrap();
     assert_eq!(await_returned(&server_one), (TWO, 77, Reason::Restarted));
-    let to_successor = Envelope::to(TWO, "for you alone").for_session(server_two.session());
+    let to_successor = Envelope::to(TWO, "for you alone").for_incarnation(server_two.incarnation());
     one.outbox.send(to_successor).unwrap();
     assert_eq!(receive(&two).msg, "for you alone");
 }

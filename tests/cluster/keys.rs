@@ -101,7 +101,7 @@ fn a_server_with_wrong_keys_is_rejected_until_they_are_corrected() {
         server.abort();
     };
     assert_rejected(cluster.start(TWO), Rejection::OtherSecurity);
-    assert_rejected(start(&listing(a, other), TWO, other), Rejection::Stranger);
+    assert_rejected(start(&listing(a, other), TWO, other), Rejection::UnlistedKey);
     assert_rejected(start(&listing(other, b), TWO, b), Rejection::WrongServerKey);
     let (two, _server_two) = start(&listing(a, b), TWO, b);
     assert_delivers(&two, &one);
@@ -155,7 +155,7 @@ fn a_revoked_key_neither_sends_nor_receives_on_open_connections() {
     for mailbox in [&one, &two] {
         mailbox.outbox.send(Envelope::broadcast(CONFIDENTIAL)).unwrap();
     }
-    await_rejection(&server_one, Rejection::Stranger);
+    await_rejection(&server_one, Rejection::UnlistedKey);
     await_rejection(&server_two, Rejection::WrongServerKey);
     assert!(one.inbox.is_empty() && two.inbox.is_empty());
 

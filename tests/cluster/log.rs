@@ -54,12 +54,12 @@ fn a_server_logs_state_changes() {
     let (one, server_one) = start(ONE);
     let line = await_line(&lines, ONE, "the server starts");
     assert_eq!((&line["target"], &line["level"]), (&"raft_cluster::server".into(), &"INFO".into()));
-    assert_eq!(line["span"]["session"], server_one.session().to_string());
+    assert_eq!(line["span"]["incarnation"], server_one.incarnation().to_string());
 
     let (_two, server_two) = start(TWO);
     let line = await_line(&lines, ONE, "the peer is up");
     assert_eq!((&line["target"], &line["peer"]), (&"raft_cluster::peer".into(), &2.into()));
-    assert_eq!(line["session"], server_two.session().to_string());
+    assert_eq!(line["incarnation"], server_two.incarnation().to_string());
     server_two.abort();
     let line = await_line(&lines, ONE, "the peer is down");
     assert_eq!(line["level"], "WARN");

@@ -100,7 +100,7 @@ fn an_aborted_server_is_down_and_its_successor_is_a_new_process() {
     let cluster = Cluster::simulated(2);
     let [(one, server_one), (two, server_two)] = cluster.start_all();
     await_connection(&server_one, (&one, &two));
-    let aborted = server_two.session();
+    let aborted = server_two.incarnation();
     server_two.abort();
     assert!(two.outbox.send(Envelope::to(ONE, "too late")).is_err());
     assert_eq!(until_end(&two.inbox).count(), 0);
@@ -108,8 +108,8 @@ fn an_aborted_server_is_down_and_its_successor_is_a_new_process() {
     assert_eq!(event, Event::Down(TWO));
 
     let (two, server_two) = cluster.start(TWO);
-    assert_ne!(server_two.session(), aborted);
+    assert_ne!(server_two.incarnation(), aborted);
     await_event(&server_one, |event| *event == Event::Restarted(TWO));
     send(&two, ONE, "here again");
-    assert_eq!(receive(&one).session, server_two.session());
+    assert_eq!(receive(&one).incarnation, server_two.incarnation());
 }

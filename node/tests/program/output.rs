@@ -58,7 +58,10 @@ fn the_variable_switches_the_log_on_and_filters_it() {
     };
     let Finished { code, stderr, .. } = run("raft_cluster=info");
     assert_eq!(code, Some(0), "{stderr:#?}");
-    assert!(stderr.iter().all(|line| line.contains("INFO server{pid=1 session=")), "{stderr:#?}");
+    assert!(
+        stderr.iter().all(|line| line.contains("INFO server{pid=1 incarnation=")),
+        "{stderr:#?}"
+    );
     assert!(stderr.iter().all(|line| !line.contains('\x1b')), "{stderr:#?}");
     for silent in ["", "off", "raft_cluster=error", "another=trace"] {
         assert_eq!(run(silent).stderr, [""; 0], "{silent}");

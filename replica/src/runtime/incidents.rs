@@ -44,7 +44,7 @@ impl Incidents {
 /// Returns the fault and its counter. Other rejections are no sign of a peer: any port scanner causes them.
 fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(Fault, u64)> {
     Some(match rejection {
-        Rejection::Stranger => (Fault::UnlistedKey, counts.stranger),
+        Rejection::UnlistedKey => (Fault::UnlistedKey, counts.unlisted_key),
         Rejection::WrongServerKey => (Fault::OwnKeyRejected, counts.wrong_server_key),
         Rejection::OtherSecurity => (Fault::MissingKey, counts.other_security),
         Rejection::OtherCluster => (Fault::ClusterName, counts.other_cluster),

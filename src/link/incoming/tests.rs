@@ -235,7 +235,7 @@ fn replaced_process_continues_where_it_was() {
 fn with_silence(silence: Option<u64>, sequence: u64) -> Frame {
     let mut frame = heartbeat(sequence);
     let ack = &mut frame.header.acknowledgement;
-    ack.of = silence.and_then(|_| Incarnation::from_wire(7));
+    ack.of = silence.and_then(|_| IncarnationNumber::from_wire(7));
     ack.silence = silence.map_or(Silence::NEVER_HEARD, |millis| Silence::new(at(millis)));
     frame
 }
@@ -270,7 +270,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     assert_eq!(events(&mut incoming), [PeerEvent::OneWay]);
     // Frames that another process heard do not count.
     let mut other = with_silence(Some(0), 1);
-    other.header.acknowledgement.of = Incarnation::from_wire(6);
+    other.header.acknowledgement.of = IncarnationNumber::from_wire(6);
     incoming.receive(other, 7_100);
     // Nor does a frame that the peer heard a whole peer timeout ago.
     incoming.receive(with_silence(Some(5_000), 1), 7_150);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{CongestionWindow, Outgoing, SendQueue};
-use crate::id::Incarnation;
+use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
 use crate::link::frame::{Acknowledgement, Payload, StreamId};
 
@@ -48,7 +48,7 @@ impl Outgoing {
     }
 
     /// The current process of the peer, if it is heard.
-    pub(crate) fn listener(&self) -> Option<Incarnation> {
+    pub(crate) fn listener(&self) -> Option<IncarnationNumber> {
         self.peer.incarnation.filter(|_| self.peer.presence.listens())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::stats::Counts;
 use super::{Outgoing, SendQueue};
 use crate::event::Reason;
-use crate::id::Incarnation;
+use crate::id::IncarnationNumber;
 use crate::link::frame::{Frame, Intake, Payload};
 
 impl Outgoing {
@@ -88,7 +88,9 @@ impl Outgoing {
 
     /// Returns the payloads that were accepted and never acknowledged, in order. Each comes with
     /// the process that it is bound to, if any.
-    pub(crate) fn into_undelivered(self) -> impl Iterator<Item = (Payload, Option<Incarnation>)> {
+    pub(crate) fn into_undelivered(
+        self,
+    ) -> impl Iterator<Item = (Payload, Option<IncarnationNumber>)> {
         self.streams.into_iter().flat_map(SendQueue::into_payloads)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Outgoing, SendQueue};
-use crate::id::Session;
+use crate::id::Incarnation;
 use crate::link::Presence;
 use crate::link::frame::Payload;
 use crate::stats::{Dropped, PeerState, PeerStats};
@@ -55,7 +55,7 @@ impl Outgoing {
         let mut stats = PeerStats {
             pid: self.ends.peer,
             state: self.state(now),
-            session: self.peer_process().map(Session::of),
+            incarnation: self.peer_process().map(Incarnation::of),
             rtt: self.congestion.rtt(),
             oldest_unacknowledged: self.oldest(),
             window_limit: self.window_limit(now) as u64,

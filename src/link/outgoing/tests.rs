@@ -7,7 +7,7 @@ mod streams;
 
 use super::*;
 use crate::fixtures::{self, at, ends, pair};
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::FrameSizes;
 use crate::link::frame::{Frame, Position, Sequence, Silence};
 
@@ -44,13 +44,13 @@ fn acked(next: Position) -> [Progress; STREAMS] {
 /// A status of a peer that is up and has everything before `next`.
 fn ack(millis: u64, next: u64) -> PeerStatus {
     let received_ack = Acknowledgement {
-        of: Incarnation::from_wire(OWN),
+        of: IncarnationNumber::from_wire(OWN),
         streams: acked(Position::start_of(Sequence::from_wire(next).unwrap())),
         silence: Silence::new(at(0)),
         ..Acknowledgement::NONE
     };
     PeerStatus {
-        incarnation: Incarnation::from_wire(PEER),
+        incarnation: IncarnationNumber::from_wire(PEER),
         presence: Presence::Up,
         received_ack,
         ack_timing: AckTiming::Delayed,
@@ -60,7 +60,7 @@ fn ack(millis: u64, next: u64) -> PeerStatus {
 }
 
 fn restarted(status: PeerStatus) -> PeerStatus {
-    PeerStatus { incarnation: Incarnation::from_wire(PEER + 1), ..status }
+    PeerStatus { incarnation: IncarnationNumber::from_wire(PEER + 1), ..status }
 }
 
 /// Sends every frame that is due, and skips the heartbeats.
@@ -229,11 +229,11 @@ fn last_frame_for_the_previous_process_is_ignored() {
     let mut outgoing = outgoing();
     let mut final_frame = ack(1, 1);
     final_frame.received_ack.intake = Intake::Ended;
-    final_frame.received_ack.of = Incarnation::from_wire(OWN - 1);
+    final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
     assert_eq!(outgoing.room(100, MAILBOX, at(2)), Room::Yes);
     assert!(outgoing.poll_transmit(at(2)).is_some());
-    final_frame.received_ack.of = Incarnation::from_wire(OWN);
+    final_frame.received_ack.of = IncarnationNumber::from_wire(OWN);
     outgoing.handle_status(&final_frame).unwrap();
     assert_eq!(outgoing.room(100, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(3)), None);

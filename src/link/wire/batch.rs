@@ -2,7 +2,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 4 | bit 0: broadcast; bits 1 and 2: encoding of the `msg_id`; bit 3: bound to a session; bit 4: return instead of blocking; bit 5: receipt requested; bit 6: question; bit 7: answer; bits 8 to 31: length of the message in bytes |
+//! | 4 | bit 0: broadcast; bits 1 and 2: encoding of the `msg_id`; bit 3: bound to an incarnation; bit 4: return instead of blocking; bit 5: receipt requested; bit 6: question; bit 7: answer; bits 8 to 31: length of the message in bytes |
 //! | 8 or 0 | `msg_id` |
 //! | length | the message |
 //!
@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 
-use crate::id::{Incarnation, Pid, Session};
+use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::link;
 use crate::link::frame::{Kind, Payload};
 use crate::message::{Delivery, Envelope, Recipient, Role};
@@ -203,13 +203,13 @@ pub(crate) struct Envelopes {
 #[derive(Clone, Copy, Debug)]
 struct Ends {
     from: Pid,
-    session: Session,
+    incarnation: Incarnation,
     to: Pid,
     /// Whether the envelopes return undelivered to the process that sent them. Such envelopes keep
     /// the delivery options that they were sent with.
     returned: bool,
     /// The receiving process of envelopes that are for one process only.
-    bound_to: Session,
+    bound_to: Incarnation,
 }
 
 /// The envelopes of a batch that are not read yet.
@@ -223,9 +223,14 @@ struct Reader {
 
 impl Envelopes {
     /// Iterates over a payload that `process` of the server `from` sent to this server, `to`.
-    pub(crate) fn received(payload: Payload, from: Pid, process: Incarnation, to: Pid) -> Self {
-        let session = Session::of(process);
-        let ends = Ends { from, session, to, returned: false, bound_to: session };
+    pub(crate) fn received(
+        payload: Payload,
+        from: Pid,
+        process: IncarnationNumber,
+        to: Pid,
+    ) -> Self {
+        let incarnation = Incarnation::of(process);
+        let ends = Ends { from, incarnation, to, returned: false, bound_to: incarnation };
         Self::new(payload, ends)
     }
 
@@ -234,13 +239,13 @@ impl Envelopes {
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,
-        bound_to: Option<Incarnation>,
+        bound_to: Option<IncarnationNumber>,
     ) -> Self {
-        let session = Session::of(link.incarnation);
-        let bound_to = bound_to.map_or(session, Session::of);
+        let incarnation = Incarnation::of(link.incarnation);
+        let bound_to = bound_to.map_or(incarnation, Incarnation::of);
         Self::new(
             payload,
-            Ends { from: link.own, session, to: link.peer, returned: true, bound_to },
+            Ends { from: link.own, incarnation, to: link.peer, returned: true, bound_to },
         )
     }
 
@@ -278,7 +283,7 @@ impl Iterator for Envelopes {
     // Without inlining, each envelope costs a call and two more copies: a fifth of the throughput.
     #[inline(always)]
     fn next(&mut self) -> Option<Envelope> {
-        let Ends { from, session, to: peer, returned, bound_to } = self.ends;
+        let Ends { from, incarnation, to: peer, returned, bound_to } = self.ends;
         let (head, msg) = match self.single.take() {
             Some(single) => single,
             None => self.batch.next()?,
@@ -286,8 +291,8 @@ impl Iterator for Envelopes {
         let Head { broadcast, msg_id, delivery, role, .. } = head;
         let to = if broadcast { Recipient::Broadcast } else { Recipient::Peer(peer) };
         let delivery = if returned { delivery } else { Delivery::default() };
-        let session = if delivery.is_bound() { bound_to } else { session };
+        let incarnation = if delivery.is_bound() { bound_to } else { incarnation };
         let role = if returned { role } else { role.received() };
-        Some(Envelope { to, from, session, msg_id, msg, delivery, role })
+        Some(Envelope { to, from, incarnation, msg_id, msg, delivery, role })
     }
 }

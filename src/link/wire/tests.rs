@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::*;
 use crate::fixtures::{OWN, PEER, ends, for_each_seed, header, pack, process};
-use crate::id::Session;
+use crate::id::Incarnation;
 use crate::message::Envelope;
 
 fn any_envelope(rng: &mut Rng) -> Envelope {
@@ -17,7 +17,7 @@ fn any_envelope(rng: &mut Rng) -> Envelope {
     Envelope {
         to: if rng.bool() { Recipient::Broadcast } else { PEER.into() },
         from: OWN,
-        session: Session::of(process(if delivery.is_bound() { 2 } else { 7 })),
+        incarnation: Incarnation::of(process(if delivery.is_bound() { 2 } else { 7 })),
         msg_id: rng.choice(ids).unwrap(),
         msg: (0..rng.usize(..40)).map(|_| rng.u8(..)).collect(),
         delivery,
@@ -74,7 +74,7 @@ fn returned_envelopes_equal_the_sent_ones() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
         let returned = Envelopes::returned(pack(&sent), ends(), Some(process(2)));
-        let all_fields = |it: Envelope| (it.session, it.delivery, it.role, it);
+        let all_fields = |it: Envelope| (it.incarnation, it.delivery, it.role, it);
         assert!(returned.map(all_fields).eq(sent.into_iter().map(all_fields)));
     });
 }
@@ -86,7 +86,7 @@ fn received_envelopes_have_no_delivery_options() {
         let received: Vec<_> = Envelopes::received(pack(&sent), OWN, process(3), PEER).collect();
         assert_eq!(received, sent);
         for (received, sent) in received.iter().zip(&sent) {
-            assert_eq!(received.session, Session::of(process(3)));
+            assert_eq!(received.incarnation, Incarnation::of(process(3)));
             assert_eq!(received.delivery, Delivery::NONE);
             assert_eq!(received.is_question(), sent.is_question());
             assert_eq!(received.role.answers(), sent.role == Role::ANSWER);

@@ -59,7 +59,7 @@ impl QuestionAudit {
         let Ok(answer) = result else { return };
         assert_eq!(QuestionId::of(answer), id, "the answer belongs to another question");
         assert!(question.reached && question.answered, "{id:?} was not answered: {answer:?}");
-        let from = (answer.from, process_id(answer.session));
+        let from = (answer.from, process_id(answer.incarnation));
         assert_eq!(from, (question.peer, question.receiver), "another process answered {id:?}");
     }
 

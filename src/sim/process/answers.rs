@@ -66,7 +66,7 @@ impl Process {
         };
         if sent.is_ok() {
             world.audit.questions.answer(id);
-            self.note_sent(to.into(), outbox_id, Mode::ForSession(question.session), world);
+            self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
         }
         // After a disconnection, the asker no longer waits, or this server has ended.
         !sent.is_err_and(|error| error.is_full())

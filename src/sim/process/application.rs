@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender, TrySendError};
 use super::asking::Asking;
 use super::{END_SLACK, NEVER, Process};
 use crate::event::{Event, Reason, Rejection};
-use crate::id::{Pid, Session};
+use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Recipient};
 use crate::server::Mailbox;
 use crate::sim::audit::{Audit, process_id};
@@ -27,7 +27,7 @@ pub(crate) struct Application {
     opened: u32,
     pub(crate) asking: Asking,
     /// The last process of each peer that an envelope came from.
-    sessions: BTreeMap<Pid, Session>,
+    incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
     pub(super) stop: Option<Sender<Command>>,
     /// An envelope that found the outbox full.
@@ -147,8 +147,8 @@ impl Process {
             assert!(message::includes(envelope.to, self.pid), "{} got {envelope:?}", self.id);
             assert!(message::is_intact(&envelope), "{} got a mixed message: {envelope:?}", self.id);
             self.peer_states.check_writer(envelope.from, record.writer);
-            assert_eq!(process_id(envelope.session), record.writer);
-            self.app.sessions.insert(envelope.from, envelope.session);
+            assert_eq!(process_id(envelope.incarnation), record.writer);
+            self.app.incarnations.insert(envelope.from, envelope.incarnation);
             audit.link(record.writer, self.pid).deliver(record, self.id);
             assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
             if envelope.is_question() {
@@ -242,13 +242,15 @@ impl Process {
     fn draw(&self, world: &mut Context<'_>) -> Envelope {
         let largest = self.limits.max_message;
         let envelope = message::draw(world.rng, self.next_record(), self.pid, world.plan, largest);
-        let session = match envelope.to {
-            Recipient::Peer(peer) => self.app.sessions.get(&peer),
-            Recipient::Broadcast => self.app.sessions.values().next(),
+        let incarnation = match envelope.to {
+            Recipient::Peer(peer) => self.app.incarnations.get(&peer),
+            Recipient::Broadcast => self.app.incarnations.values().next(),
         };
-        match (world.rng.u32(..4), session) {
+        match (world.rng.u32(..4), incarnation) {
             (0, _) if world.plan.delivery_options => envelope.or_return(),
-            (1, Some(session)) if world.plan.delivery_options => envelope.for_session(*session),
+            (1, Some(incarnation)) if world.plan.delivery_options => {
+                envelope.for_incarnation(*incarnation)
+            }
             _ => envelope,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 
-use crate::id::{Incarnation, Pid};
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::Intake;
 use crate::sim::audit::ProcessId;
 use crate::sim::world::Context;
@@ -59,7 +59,7 @@ impl FeedbackTap {
         for count in 0.. {
             let Some(feedback) = self.next() else { return };
             let Feedback { peer, status } = feedback;
-            let peer_process = status.incarnation.map(Incarnation::to_wire);
+            let peer_process = status.incarnation.map(IncarnationNumber::to_wire);
             let known = self.peer_processes.get(&peer) == Some(&peer_process);
             if count > 0 && (!known || world.rng.bool()) {
                 return self.held = Some(feedback);

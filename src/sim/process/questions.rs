@@ -80,7 +80,7 @@ impl Process {
         let opened = opened.inspect_err(|no_answer| self.check_refusal(peer, *no_answer));
         let Ok((question, outbox, asked)) = opened else { return false };
         assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
-        let receiver = process_id(question.session);
+        let receiver = process_id(question.incarnation);
         self.peer_states.check_writer(peer, receiver);
         let bytes = if until == NEVER { QuestionId::LEN } else { self.draw_length(world) };
         let asking = &mut self.app.asking;
@@ -129,7 +129,7 @@ impl Process {
     fn send_questions(&mut self, world: &mut Context<'_>) {
         for mut question in std::mem::take(&mut self.app.asking.open) {
             if let Some((mut envelope, outbox)) = question.unsent.take() {
-                let mode = Mode::ForSession(envelope.session);
+                let mode = Mode::ForIncarnation(envelope.incarnation);
                 question.record = self.next_record();
                 envelope.msg = question.id.write(question.record, question.bytes);
                 match outbox.try_send(envelope) {

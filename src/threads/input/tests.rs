@@ -132,7 +132,7 @@ fn rejected_connections_are_reported_before_the_thread_waits() {
     assert_eq!(bench.calls.try_iter().collect::<Vec<_>>(), [Call::Rearm]);
     bench.waits(1);
     let counts = |event| match event {
-        Event::Rejected { reason: Rejection::Stranger, count, .. } => count,
+        Event::Rejected { reason: Rejection::UnlistedKey, count, .. } => count,
         other => panic!("{other:?}"),
     };
     assert_eq!(bench.events.try_iter().map(counts).sum::<u64>(), REJECTIONS_AT_ONCE as u64);

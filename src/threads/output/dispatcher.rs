@@ -290,7 +290,7 @@ impl Dispatcher {
     ) -> bool {
         let Addressee::One(peer) = addressee else { return false };
         let link = &self.peers[peer].link;
-        link.peer_process() == envelope.session.process() && link.can_receive(now)
+        link.peer_process() == envelope.incarnation.number() && link.can_receive(now)
     }
 
     fn dispatch_single(
@@ -322,13 +322,13 @@ impl Dispatcher {
         now: Duration,
     ) {
         let (limit, bytes) = (self.max_message, envelope.msg.len());
-        let Envelope { to, session, msg_id, ref msg, delivery, role, .. } = *envelope;
+        let Envelope { to, incarnation, msg_id, ref msg, delivery, role, .. } = *envelope;
         for position in addressee.indices(self.peers.len()) {
             let peer = &mut self.peers[position];
             let kind = Kind::Single { to, msg_id, role: role.sent() };
             let payload = Payload::single(kind, delivery, msg.clone());
             let bound_to =
-                if delivery.is_bound() { session.process() } else { peer.link.peer_process() };
+                if delivery.is_bound() { incarnation.number() } else { peer.link.peer_process() };
             if bytes > limit as usize {
                 let reason = Reason::TooLarge { limit };
                 peer.link.refuse(Returned { payload, reason, bound_to }, stream);

@@ -118,7 +118,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let revoked = self.established.iter().filter(|(_, it)| !it.peer.is_listed(&keys));
         let revoked: Vec<_> = revoked.map(|(id, it)| (*id, it.address)).collect();
         for (id, address) in revoked {
-            self.reject(id, Rejection::Stranger, address);
+            self.reject(id, Rejection::UnlistedKey, address);
         }
         self.keys = keys;
     }

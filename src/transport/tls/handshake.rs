@@ -90,7 +90,9 @@ impl Handshake {
 
 fn rejection(error: &io::Error) -> Rejection {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
-        Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => Rejection::Stranger,
+        Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => {
+            Rejection::UnlistedKey
+        }
         Some(Error::AlertReceived(AlertDescription::AccessDenied)) => Rejection::WrongServerKey,
         _ => Rejection::Handshake,
     }

@@ -142,7 +142,7 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
         assert_eq!(client.handle_bytes(&reply).is_ok(), is_listed);
         assert_eq!(client.is_confirmed(), is_listed);
     }
-    assert_eq!((bench.closed, bench.reasons), (vec![1], vec![Rejection::Stranger]));
+    assert_eq!((bench.closed, bench.reasons), (vec![1], vec![Rejection::UnlistedKey]));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_client_needs_the_secret_of_the_key_that_it_presents() {
         Arc::new(AlwaysResolvesClientRawPublicKeys::new(forged(&bench.client_key)));
     let mut client = bench.begin(0, config);
     bench.send(0, &frame(&mut client, 1));
-    assert_eq!((bench.frames(), bench.reasons), (0, vec![Rejection::Stranger]));
+    assert_eq!((bench.frames(), bench.reasons), (0, vec![Rejection::UnlistedKey]));
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn revoking_a_key_ends_its_connections_handshakes_and_unread_frames() {
     bench.send(0, &frame(&mut established, 1));
     bench.send(1, &frame(&mut pending, 1));
     assert_eq!((bench.frames(), bench.closed), (0, vec![0, 1]));
-    assert_eq!(bench.reasons, [Rejection::Stranger; 2]);
+    assert_eq!(bench.reasons, [Rejection::UnlistedKey; 2]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::fragments::single;
 use super::*;
-use crate::id::Session;
+use crate::id::Incarnation;
 use crate::stats::PeerState;
 
 fn ack_requests(outgoing: &mut Outgoing, millis: u64) -> Vec<bool> {
@@ -112,14 +112,14 @@ fn window_limit_depends_on_the_link_while_the_peer_is_up() {
 }
 
 #[test]
-fn session_is_that_of_the_process_that_was_heard_last() {
+fn incarnation_is_that_of_the_process_that_was_heard_last() {
     let mut outgoing = outgoing();
-    let session = |outgoing: &Outgoing| outgoing.stats(at(9)).session;
-    assert_eq!(session(&outgoing), None);
+    let incarnation = |outgoing: &Outgoing| outgoing.stats(at(9)).incarnation;
+    assert_eq!(incarnation(&outgoing), None);
     outgoing.handle_status(&ack(1, 1)).unwrap();
-    assert_eq!(session(&outgoing), Incarnation::from_wire(PEER).map(Session::of));
+    assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
     outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..ack(2, 1) }).unwrap();
-    assert_eq!(session(&outgoing), Incarnation::from_wire(PEER).map(Session::of));
+    assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
 }
 
 #[test]

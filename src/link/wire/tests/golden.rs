@@ -9,7 +9,7 @@ pub(super) fn header_of_all_fields() -> Header {
         cluster: ClusterId::new(Some("orders")),
         from: Pid::new(0x0102_0304),
         to: Pid::new(0x0506_0708),
-        incarnation: Incarnation::from_wire(0x1112_1314_1516_1718).unwrap(),
+        incarnation: IncarnationNumber::from_wire(0x1112_1314_1516_1718).unwrap(),
         stream: StreamId::from_wire(5).unwrap(),
         position: Position { sequence: Sequence::from_wire(0x2122_2324_2526).unwrap(), offset: 0 },
         base: Sequence::from_wire(0x0122_2324_2526).unwrap(),
@@ -21,7 +21,7 @@ pub(super) fn header_of_all_fields() -> Header {
         settled: true,
         resumed: true,
         acknowledgement: Acknowledgement {
-            of: Incarnation::from_wire(0x7172_7374_7576_7778),
+            of: IncarnationNumber::from_wire(0x7172_7374_7576_7778),
             streams: std::array::from_fn(|stream| {
                 let sequence = Sequence::from_wire(0x0807_0605 + stream as u64).unwrap();
                 let next = Position { sequence, offset: 0x81 + stream as u32 };

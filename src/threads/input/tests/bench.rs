@@ -90,7 +90,7 @@ impl Bench {
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();
         let (control, control_end) = bounded(4);
-        let refused = Rejected { reason: Rejection::Stranger, address: None };
+        let refused = Rejected { reason: Rejection::UnlistedKey, address: None };
         let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
         input.inlet = Box::new(Script { frames: arrivals, rejections, calls: calls_end });
         input.channels.control = control_end;
