@@ -48,7 +48,7 @@ pub(crate) use self::lifecycle::Stop;
 pub(crate) use self::membership::Link;
 use self::membership::Members;
 use self::output::{ApplyJob, LogJob, Output, Report};
-use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit};
+use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit, Versions};
 use self::proposals::{Admission, Proposer};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
@@ -107,8 +107,13 @@ impl Engine {
         cx.output.apply.extend(snapshot.map(|snapshot| cx.applying.restore(snapshot)));
         cx.output.events.extend(damage.map(|damage| Event::Damaged(damage.to_string())));
         let session = SessionId { member, nonce: random.u64(..) };
-        let open =
-            OpenSession { session, replaces: None, key: setup.key.clone(), version: setup.version };
+        let open = OpenSession {
+            session,
+            replaces: None,
+            key: setup.key.clone(),
+            version: setup.version,
+            protocol: Versions::OWN.newest,
+        };
         Self {
             lifecycle: Lifecycle::start(&setup, cx.raft.log(), cx.applying.sessions().clone()),
             members: Members::new(&setup, &cx.raft, random),
@@ -221,10 +226,11 @@ impl Engine {
         }
     }
 
-    fn dispatch(&mut self, Packet { cluster, from, clock, content, .. }: Packet) {
+    fn dispatch(&mut self, Packet { cluster, from, clock, applied, content, .. }: Packet) {
         let cx = &mut self.cx;
         if cluster == cx.router.cluster() {
             cx.clock.observe(from.member, clock);
+            self.members.handle_applied(from.member, applied, &cx.raft);
         }
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
@@ -286,6 +292,8 @@ impl Engine {
             Report::Retired => self.lifecycle.end_waiting(),
             Report::Applied(applied) => {
                 self.cx.applying.handle_applied(applied.index);
+                self.cx.router.handle_applied(applied.index);
+                self.members.handle_applied(self.cx.raft.id(), applied.index, &self.cx.raft);
                 self.proposer.handle_answered(applied.answered);
                 self.deadlines.handle_applied(applied.deadline);
                 self.divergence.handle_applied(applied.checksums);

@@ -80,6 +80,9 @@ pub(crate) struct OpenSession {
     pub key: Option<Key>,
     /// The `VERSION` of its program.
     pub version: u32,
+    /// The newest version of the protocol that it speaks. A later release can tell from this when all members
+    /// understand a new kind of entry.
+    pub protocol: u8,
 }
 
 /// A batch of commands, with the numbers that ensure that it is applied exactly once.
@@ -125,7 +128,7 @@ impl LogEntry {
 impl OpenSession {
     /// Returns the opening of a process without a key, and with version 0.
     pub(crate) fn of(session: SessionId, replaces: Option<SessionId>) -> Self {
-        Self { session, replaces, key: None, version: 0 }
+        Self { session, replaces, key: None, version: 0, protocol: 1 }
     }
 }
 

@@ -383,8 +383,8 @@ pub use replica::{
 };
 pub use runtime::SnapshotError;
 pub use status::{
-    CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan, Problem,
-    ReconfigureError, Role, ServerReport, ServerStatus, Status, Step, Waiting, Warning,
+    Capability, CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan,
+    Problem, ReconfigureError, Role, ServerReport, ServerStatus, Status, Step, Waiting, Warning,
 };
 
 /// Tests the example in the README.

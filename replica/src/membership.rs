@@ -23,7 +23,10 @@ pub(crate) struct Membership {
     pub leaving: Servers,
     /// Former members. They are never added again.
     pub removed: BTreeSet<MemberId>,
-    /// Former keys. They are never accepted again.
+    /// The keys that servers had before this change has dropped some of them. They stay valid until the next change,
+    /// which revokes the dropped ones. A later leader may replace this change, and may then use any of these keys.
+    pub former_keys: BTreeMap<Pid, BTreeSet<Key>>,
+    /// Keys that a committed change has dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
     /// The cluster was restored, and a majority of the listed voters have not been voters yet. Commands and deadlines
@@ -147,6 +150,11 @@ impl Membership {
     /// Returns the server that may use a key.
     pub(crate) fn owner(&self, key: &Key) -> Option<Pid> {
         self.addresses().find(|(_, address)| address.keys.contains(key)).map(|(pid, _)| pid)
+    }
+
+    /// Returns the servers of the target that are no members.
+    pub(crate) fn joining(&self) -> impl Iterator<Item = Pid> {
+        self.target.keys().copied().filter(|pid| self.member_at(*pid).is_none())
     }
 
     /// Returns the listed voters that are no voters yet.

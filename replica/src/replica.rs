@@ -31,6 +31,9 @@ use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 /// The largest command in bytes.
 pub(crate) const MAX_COMMAND: usize = 8 << 20;
 
+/// For how many election timeouts [`Replica::wait_for`] waits for its last read.
+const LAST_READ: u32 = 2;
+
 /// A server with a copy of the state machine.
 ///
 /// All methods take `&self`, so threads can share a replica in an [`Arc`]. The server runs until
@@ -149,9 +152,17 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
+        self.read_within(self.timeout, read)
+    }
+
+    fn read_within<R>(
+        &self,
+        timeout: Duration,
+        read: impl FnOnce(&M) -> R,
+    ) -> Result<R, ReadError> {
         let begun = Instant::now();
-        self.catch_up(self.timeout)?;
-        Ok(self.machine.read(self.timeout.saturating_sub(begun.elapsed()), read)?)
+        self.catch_up(timeout)?;
+        Ok(self.machine.read(timeout.saturating_sub(begun.elapsed()), read)?)
     }
 
     /// Blocks until a closure finds something in the state, and returns that.
@@ -172,12 +183,32 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the timeout passes, or if the server stops. `Duration::MAX` waits without a limit.
+    /// When the timeout has passed, this makes one more linearizable read, for at most two
+    /// [election timeouts](Builder::election_timeout). If that finds nothing, the error is
+    /// [`NotFound`](ReadError::NotFound). If the read is not confirmed, it is [`TimedOut`](ReadError::TimedOut). So a
+    /// server that is cut off never reports that nothing has changed. `Duration::MAX` waits without a limit.
+    ///
+    /// The call also fails if the server stops.
     ///
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn wait_for<R>(
+        &self,
+        timeout: Duration,
+        mut find: impl FnMut(&M) -> Option<R>,
+    ) -> Result<R, ReadError> {
+        match self.watch(timeout, &mut find) {
+            Err(ReadError::TimedOut) => {}
+            result => return result,
+        }
+        // The copy may have fallen behind while this server has watched it.
+        let last_read = self.shared.settings().election_timeouts(LAST_READ);
+        self.read_within(last_read, find)?.ok_or(ReadError::NotFound)
+    }
+
+    /// Runs a closure after a linearizable read, and then after each change of this server's copy.
+    fn watch<R>(
         &self,
         timeout: Duration,
         mut find: impl FnMut(&M) -> Option<R>,

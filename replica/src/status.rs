@@ -1,5 +1,6 @@
 //! The state of a replica, for people.
 
+mod capability;
 mod cluster;
 mod fault;
 mod plan;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
+pub use self::capability::Capability;
 pub use self::cluster::{CheckError, ClusterStatus, ServerReport, ServerStatus};
 pub use self::fault::{Fault, PeerFault};
 pub use self::plan::{Plan, ReconfigureError, Step};
@@ -95,7 +97,7 @@ pub struct MemberStatus {
 pub enum Waiting {
     /// These servers must start, and ask to join.
     ToJoin(Vec<Pid>),
-    /// These learners must catch up with the leader.
+    /// These learners must write and apply a recent entry of the leader.
     ToCatchUp(Vec<Pid>),
     /// The leader must make these voters permanent learners. If this lasts, its own status says why.
     ForDemotion(Vec<Pid>),
@@ -103,6 +105,9 @@ pub enum Waiting {
     ToLeave(Vec<Pid>),
     /// The step would leave no working majority, since these servers do not write the leader's entries.
     ForQuorum(Vec<Pid>),
+    /// The step would replace a working voter, but these servers have not applied a recent entry of the leader.
+    /// Without them, the next voters would be no working majority.
+    ToApply(Vec<Pid>),
 }
 
 /// What a leader knows of another server.
@@ -132,6 +137,13 @@ pub enum Problem {
     Joining,
     /// The cluster does not list this server. Add it with [`reconfigure`](crate::Replica::reconfigure).
     NotListed,
+    /// The cluster refuses this server, since its program is too old.
+    TooOld {
+        /// The version of the cluster.
+        cluster: u32,
+        /// The [`VERSION`](crate::StateMachine::VERSION) of this program.
+        program: u32,
+    },
     /// This server cannot join, since the cluster has no leader. The other voters must be a majority without it.
     NoLeaderToJoin,
     /// No listed server has a cluster, and some must not bootstrap one. They are
@@ -142,6 +154,9 @@ pub enum Problem {
     /// There is no leader, and this server does not reach these servers, not even through others. Without
     /// them there is no majority.
     Unreachable(Vec<Pid>),
+    /// There is no leader, and this server does not know the keys of these voters. They may have rotated their keys
+    /// while this server was away. Restart it with the current configuration.
+    UnknownKeys(Vec<Pid>),
     /// There is no leader although a majority is connected. An election is under way, or other servers have a
     /// problem.
     NoLeader,
@@ -249,6 +264,13 @@ impl fmt::Display for Waiting {
             Self::ForDemotion(pids) => write!(f, "waits for the demotion of {}", list(pids)),
             Self::ToLeave(pids) => write!(f, "waits for the removal of {}", list(pids)),
             Self::ForQuorum(pids) => write!(f, "needs {} to keep a majority", list(pids)),
+            Self::ToApply(pids) => {
+                write!(
+                    f,
+                    "keeps the working voters until the state machine has caught up on {}",
+                    list(pids)
+                )
+            }
         }
     }
 }
@@ -257,14 +279,19 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing(pids) => {
-                write!(f, "no answer from {}; a new cluster needs all listed servers, and a running one must add this \
-                     server with `reconfigure`", list(pids))
+                write!(f, "no answer from {}; a new cluster needs all listed servers, and a running one answers only \
+                     after it has added this server", list(pids))
             }
             Self::OtherConfiguration(pids) => {
                 write!(f, "the configuration lists other servers than that of {}", list(pids))
             }
             Self::Joining => f.write_str("waits until the leader adds this server to the cluster"),
             Self::NotListed => f.write_str("the cluster does not list this server; add it with `reconfigure`"),
+            Self::TooOld { cluster, program } => write!(
+                f,
+                "cannot join: the cluster has reached version {cluster}, but this program has version {program}; \
+                 start a program of version {cluster} or later"
+            ),
             Self::NoLeaderToJoin => f.write_str(
                 "cannot join: the cluster has no leader; a majority of its voters must run with their data",
             ),
@@ -276,6 +303,10 @@ impl fmt::Display for Problem {
             }
             Self::Unreachable(pids) => {
                 write!(f, "no leader: this server has no connection with {}; check them, the network, and that the configuration lists all members", list(pids))
+            }
+            Self::UnknownKeys(pids) => {
+                write!(f, "no leader: this server does not know the keys of {}; if they have rotated their keys, \
+                     restart this server with the current configuration", list(pids))
             }
             Self::NoLeader => f.write_str(
                 "no leader, although a majority is connected; if this lasts, see the status of the others",

@@ -110,8 +110,8 @@ impl OpenCall {
             Stage::Requested(_) | Stage::Accepted if current.target == servers => {
                 self.stage = Stage::Accepted;
                 // A leader that has removed itself does not see the last step.
-                let has_ended =
-                    current.leaving.is_empty() || current.removed.contains(&cx.raft.id());
+                let has_ended = current.leaving.is_empty() && current.former_keys.is_empty()
+                    || current.removed.contains(&cx.raft.id());
                 return (current.has_reached_target() && has_ended).then_some(Ok(()));
             }
             Stage::Requested(base) if base.target != current.target => {

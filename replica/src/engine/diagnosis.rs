@@ -8,9 +8,10 @@ use raft_cluster::Pid;
 
 use super::context::Context;
 use super::membership::Link;
-use super::packet::{Packet, Versions};
+use super::packet::{Content, Packet, Versions};
 use super::settings::Settings;
 use crate::id::MemberId;
+use crate::machine::TooOld;
 use crate::status::{Fault, PeerFault};
 
 /// A rejected peer connects again after about a second, whatever the election timeout is.
@@ -91,17 +92,11 @@ impl Diagnosis {
         Packet::decode(bytes).ok().inspect(|packet| self.handle_packet(packet, cx))
     }
 
-    fn handle_packet(&mut self, Packet { cluster, from, .. }: &Packet, cx: &Context) {
-        let Some(peer) = self.peers.get_mut(&from.pid) else { return };
+    fn handle_packet(&mut self, packet: &Packet, cx: &Context) {
+        let Some(peer) = self.peers.get_mut(&packet.from.pid) else { return };
         peer.last_contact = Some(self.now);
-        peer.member = Some(from.member);
-        peer.packet = match (cx.router.cluster(), *cluster) {
-            (Some(own), Some(other)) => (own != other).then_some(PeerFault::ForeignCluster),
-            _ => {
-                let member = cx.raft.log().membership().member_at(from.pid);
-                member.is_some_and(|id| id != from.member).then_some(PeerFault::LostData)
-            }
-        };
+        peer.member = Some(packet.from.member);
+        peer.packet = fault_of_sender(packet, cx);
     }
 
     /// Returns the time since the last packet of each peer.
@@ -129,4 +124,20 @@ impl Diagnosis {
         };
         self.rejections.keys().copied().filter(|fault| !is_settled(fault)).chain(of_peers).collect()
     }
+}
+
+/// Returns why the sender of a packet cannot take part in this cluster.
+fn fault_of_sender(packet: &Packet, cx: &Context) -> Option<PeerFault> {
+    if let (Some(own), Some(other)) = (cx.router.cluster(), packet.cluster) {
+        return (own != other).then_some(PeerFault::ForeignCluster);
+    }
+    if let Content::JoinRequest(request) = &packet.content {
+        if let Err(TooOld { cluster, program }) =
+            cx.applying.sessions().check_version(request.version)
+        {
+            return Some(PeerFault::TooOld { cluster, program });
+        }
+    }
+    let member = cx.raft.log().membership().member_at(packet.from.pid)?;
+    (member != packet.from.member).then_some(PeerFault::LostData)
 }

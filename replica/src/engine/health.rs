@@ -3,6 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use raft_cluster::Pid;
+
 use super::context::Context;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
@@ -134,9 +136,9 @@ impl Health {
             None if membership.members.is_empty() || membership.has_quorum(reaches) => {
                 Problem::NoLeader
             }
-            None => Problem::Unreachable(
-                membership.pids(membership.voters().filter(|id| !reaches(*id))),
-            ),
+            None => {
+                unreachable(membership.pids(membership.voters().filter(|id| !reaches(*id))), faults)
+            }
             Some(_) if membership.awaits_voters => {
                 Problem::AwaitingVoters(membership.missing_voters().collect())
             }
@@ -156,5 +158,17 @@ impl Health {
 
     fn is_stalled(&self, time: Duration) -> bool {
         time >= self.settings.peer_timeout()
+    }
+}
+
+/// Names the cause why these voters cannot be reached.
+fn unreachable(voters: Vec<Pid>, faults: &[Fault]) -> Problem {
+    let fails_handshake = |pid: &Pid| faults.contains(&Fault::Peer(*pid, PeerFault::Handshake));
+    let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
+    // A handshake also fails if the peer rejects the key of this server.
+    if !rejected.is_empty() && faults.contains(&Fault::UnlistedKey) {
+        Problem::UnknownKeys(rejected)
+    } else {
+        Problem::Unreachable(voters)
     }
 }

@@ -6,6 +6,7 @@ use super::packet::Eviction;
 use super::settings::Setup;
 use super::timer::Timer;
 use crate::consensus::Log;
+use crate::entry::{Command, Payload};
 use crate::machine::{Sessions, TooOld};
 
 /// Why the engine has stopped.
@@ -39,16 +40,15 @@ pub(super) enum Lifecycle {
 
 impl Lifecycle {
     /// Refuses a process that does not fit its log. `sessions` are those before the first entry.
-    pub(super) fn start(setup: &Setup, log: &Log, mut sessions: Sessions) -> Self {
-        // Each of these entries may be committed.
-        for entry in log.entries_from(log.start().index + 1) {
-            sessions.apply(&entry.payload);
-        }
+    pub(super) fn start(setup: &Setup, log: &Log, sessions: Sessions) -> Self {
+        let cluster = committed_version(log, sessions);
         let has_keys = log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
-        match sessions.check_version(setup.version) {
-            Err(too_old) => Self::Stopped(Stop::TooOld(too_old)),
-            Ok(()) if has_keys && setup.key.is_none() => Self::Stopped(Stop::KeysRequired),
-            Ok(()) => Self::Running,
+        if setup.version < cluster {
+            Self::Stopped(Stop::TooOld(TooOld { cluster, program: setup.version }))
+        } else if has_keys && setup.key.is_none() {
+            Self::Stopped(Stop::KeysRequired)
+        } else {
+            Self::Running
         }
     }
 
@@ -72,4 +72,27 @@ impl Lifecycle {
             Self::Running | Self::Stopped(_) => {}
         }
     }
+}
+
+/// Returns the version that the log itself shows to be committed.
+///
+/// A later leader may replace an uncommitted rise, so that must not lock an old program out. A rise is committed if
+/// its proposer has acknowledged the response. After any other rise, the program stops before it applies that entry.
+fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
+    let mut committed = sessions.version().max(log.membership().first_program_version);
+    let mut last_rise: Option<&Command> = None;
+    for entry in log.entries_from(log.start().index + 1) {
+        let before = sessions.version();
+        sessions.apply(&entry.payload);
+        if let Payload::Command(command) = &entry.payload {
+            if sessions.version() > before {
+                last_rise = Some(command);
+            }
+        }
+        let Some(rise) = last_rise else { continue };
+        if sessions.get(rise.session).is_some_and(|session| session.acknowledged >= rise.sequence) {
+            committed = rise.body.version;
+        }
+    }
+    committed
 }

@@ -28,7 +28,7 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::Payload;
 use crate::event::Event;
-use crate::id::ClusterId;
+use crate::id::{ClusterId, MemberId};
 use crate::membership::{Membership, listed_voters};
 use crate::status::{Problem, Waiting};
 
@@ -99,6 +99,11 @@ impl Members {
         self.eviction.tick(elapsed);
     }
 
+    /// Notes how far a member has applied the log.
+    pub(super) fn handle_applied(&mut self, member: MemberId, index: u64, raft: &Raft) {
+        self.reconfigurer.handle_applied(member, index, raft);
+    }
+
     pub(super) fn handle_link(&mut self, pid: Pid, link: Link, cx: &mut Context) {
         // The report may be older than the removal of the peer.
         if self.addresses.keys(pid).is_none() {
@@ -127,7 +132,9 @@ impl Members {
         } else if membership.members.contains_key(&from.member) {
             false
         } else {
+            let version = cx.applying.sessions().version();
             let response = match cx.raft.leader() {
+                _ if request.version < version => JoinResponse::TooOld(version),
                 None => JoinResponse::NoLeader,
                 Some(_) if membership.target.contains_key(&from.pid) => JoinResponse::Pending,
                 Some(_) => JoinResponse::NotListed,
@@ -226,8 +233,9 @@ impl Members {
     fn reconfigure(&mut self, cx: &mut Context) {
         let current = cx.raft.log().membership();
         let has_left = |pid: &Pid| self.departure.has_expired() || !cx.router.reaches(*pid);
-        let addresses = target::without_departed(current)
-            .filter(|_| current.leaving.keys().all(has_left))
+        let have_left = current.leaving.keys().all(has_left);
+        let addresses = target::with_revocations(current)
+            .or_else(|| target::without_departed(current).filter(|_| have_left))
             .or_else(|| target::with_first_keys(current, self.addresses.file()));
         if let Some(next) = addresses {
             return append(next, cx);

@@ -59,6 +59,8 @@ pub(crate) struct Packet {
     pub to_member: Option<MemberId>,
     /// The wall clock of the sender.
     pub clock: Timestamp,
+    /// The last entry that the sender has applied.
+    pub applied: u64,
     /// The servers that have got the packet to forward it.
     pub relays: Vec<Pid>,
     /// The keys that the relays accept from the servers that gave them the packet.
@@ -165,6 +167,8 @@ pub(crate) enum JoinResponse {
     Pending,
     /// The target does not have the pid.
     NotListed,
+    /// The cluster has reached this version, and the program is older.
+    TooOld(u32),
     NoLeader,
     ForeignCluster,
 }

@@ -25,6 +25,7 @@ pub(super) struct Router {
     /// This member has entries of the cluster, or may be receiving its snapshot.
     has_data: bool,
     wall_clock: Timestamp,
+    applied: u64,
     /// The pid of each member that the log names, or that has sent a packet.
     pids: BTreeMap<MemberId, Pid>,
     routes: Routes,
@@ -46,6 +47,7 @@ impl Router {
             cluster: None,
             has_data: false,
             wall_clock: Timestamp::default(),
+            applied: 0,
             pids,
             routes,
             outgoing: Vec::new(),
@@ -82,6 +84,10 @@ impl Router {
     pub(super) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
         self.wall_clock = wall_clock;
         self.routes.tick(elapsed);
+    }
+
+    pub(super) fn handle_applied(&mut self, index: u64) {
+        self.applied = index;
     }
 
     pub(super) fn handle_connected(&mut self, pid: Pid) {
@@ -186,9 +192,17 @@ impl Router {
     }
 
     fn packet(&self, to: Pid, to_member: Option<MemberId>, content: Content) -> Packet {
-        let Self { cluster, me: from, wall_clock: clock, .. } = *self;
-        let (relays, relayed_keys) = (Vec::new(), Vec::new());
-        Packet { cluster, from, to, to_member, clock, relays, relayed_keys, content }
+        Packet {
+            cluster: self.cluster,
+            from: self.me,
+            to,
+            to_member,
+            clock: self.wall_clock,
+            applied: self.applied,
+            relays: Vec::new(),
+            relayed_keys: Vec::new(),
+            content,
+        }
     }
 
     /// Returns a copy of the packet for each next hop.

@@ -142,9 +142,8 @@ impl<M: StateMachine> Applier<M> {
         Command { session, body, .. }: &Command,
         previous: u64,
     ) -> Result<Outcomes, MachineError> {
-        let Header { sessions, membership, .. } = &self.header;
-        let older = (body.version > sessions.version())
-            .then(|| membership.pids(sessions.older_than(body.version)));
+        let sessions = &self.header.sessions;
+        let older = (body.version > sessions.version()).then(|| sessions.older_than(body.version));
         let (mut outcomes, mut buffer) = (Outcomes::with_capacity(body.count()), Vec::new());
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
         for (index, command) in (previous + 1..).zip(body.commands()) {

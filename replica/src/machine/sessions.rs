@@ -2,23 +2,33 @@
 
 use std::collections::BTreeMap;
 
+use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
-use crate::membership::Key;
+use crate::membership::{Key, Member, Membership};
 
 /// The latest session of each member, and the version of the cluster. They follow from the log alone, so all servers
 /// decide alike.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions {
-    by_member: BTreeMap<MemberId, Option<Session>>,
+    by_member: BTreeMap<MemberId, Seat>,
+    /// The listed servers that are no members, since they join or rejoin. Their programs are unknown.
+    joining: Vec<Pid>,
     version: u32,
+}
+
+/// A member, and the session of its latest process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Seat {
+    member: Member,
+    session: Option<Session>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster has reached version {cluster}, but this program has version {program}; the data is unchanged, so start \
+    "the cluster has reached version {cluster}, but this program has version {program}; no data is lost, so start \
      a program of version {cluster} or later"
 )]
 pub(crate) struct TooOld {
@@ -33,6 +43,8 @@ pub(crate) struct Session {
     pub key: Option<Key>,
     /// The `VERSION` of its program.
     pub version: u32,
+    /// The newest version of the protocol that it speaks.
+    pub protocol: u8,
     /// The sequence number of the last batch.
     pub last: u64,
     /// The process has the responses up to this sequence number.
@@ -46,10 +58,7 @@ impl Sessions {
         match payload {
             Payload::Noop => true,
             Payload::Membership(membership) => {
-                self.version = self.version.max(membership.first_program_version);
-                let members = membership.members.keys();
-                self.by_member =
-                    members.map(|id| (*id, self.by_member.remove(id).flatten())).collect();
+                self.change_members(membership);
                 true
             }
             Payload::OpenSession(open) => self.open(open),
@@ -70,15 +79,21 @@ impl Sessions {
         if program < self.version { Err(TooOld { cluster: self.version, program }) } else { Ok(()) }
     }
 
-    /// Returns the members that are not known to run this version.
-    pub(super) fn older_than(&self, version: u32) -> impl Iterator<Item = MemberId> {
-        let members = self.by_member.keys().copied();
-        members.filter(move |id| self.of(*id).is_none_or(|session| session.version < version))
+    /// Returns the members and the listed servers that are not known to run this version, in order.
+    pub(super) fn older_than(&self, version: u32) -> Vec<Pid> {
+        let mut older = self.joining.clone();
+        for Seat { member, session } in self.by_member.values() {
+            if session.as_ref().is_none_or(|session| session.version < version) {
+                older.push(member.pid);
+            }
+        }
+        older.sort_unstable();
+        older
     }
 
     /// Returns the current session of a member.
     pub(crate) fn of(&self, member: MemberId) -> Option<&Session> {
-        self.by_member.get(&member)?.as_ref()
+        self.by_member.get(&member)?.session.as_ref()
     }
 
     /// Returns a session, if it is open.
@@ -87,26 +102,42 @@ impl Sessions {
     }
 
     fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
-        self.by_member.get_mut(&id.member)?.as_mut().filter(|session| session.id == id)
+        self.by_member.get_mut(&id.member)?.session.as_mut().filter(|session| session.id == id)
+    }
+
+    fn change_members(&mut self, membership: &Membership) {
+        let mut before = std::mem::take(&mut self.by_member);
+        for (&id, &member) in &membership.members {
+            let session = before.remove(&id).and_then(|seat| seat.session);
+            self.by_member.insert(id, Seat { member, session });
+        }
+        self.joining = membership.joining().collect();
+        self.version = self.version.max(membership.first_program_version);
     }
 
     fn advance(&mut self, command: &Command) -> bool {
         let is_next = self.get_mut(command.session).is_some_and(|session| session.advance(command));
         let required = command.body.version;
-        if is_next && required > self.version && self.older_than(required).next().is_none() {
+        if is_next && required > self.version && self.older_than(required).is_empty() {
             self.version = required;
         }
         is_next
     }
 
     fn open(&mut self, open: &OpenSession) -> bool {
-        let Some(current) = self.by_member.get_mut(&open.session.member) else { return false };
-        let is_next = current.as_ref().map(|session| session.id) == open.replaces;
-        if is_next {
-            let (key, version) = (open.key.clone(), open.version);
-            *current = Some(Session { id: open.session, key, version, last: 0, acknowledged: 0 });
+        let Some(seat) = self.by_member.get_mut(&open.session.member) else { return false };
+        if seat.session.as_ref().map(|session| session.id) != open.replaces {
+            return false;
         }
-        is_next
+        seat.session = Some(Session {
+            id: open.session,
+            key: open.key.clone(),
+            version: open.version,
+            protocol: open.protocol,
+            last: 0,
+            acknowledged: 0,
+        });
+        true
     }
 }
 

@@ -95,10 +95,12 @@ pub enum ProposeError<R> {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader has answered in time, the state machine is blocked, or the condition of
-    /// [`wait_for`](crate::Replica::wait_for) has not become true.
-    #[error("the read has timed out")]
+    /// No leader has confirmed the read in time, or the state machine is blocked. The state is unknown.
+    #[error("the read has timed out; check that enough servers run, or see `Replica::status`")]
     TimedOut,
+    /// The time of [`wait_for`](crate::Replica::wait_for) has ended, and a linearizable read has then found nothing.
+    #[error("the awaited state has not appeared in time")]
+    NotFound,
     /// The server has stopped. [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped")]
     Stopped,

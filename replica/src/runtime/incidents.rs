@@ -58,12 +58,13 @@ fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(Fault, u64)> {
 }
 
 /// Returns the faults and their counters. A process that ends may break a handshake, so refusals come first.
-fn failed(counts: ConnectionFailures) -> [(PeerFault, u64); 4] {
+fn failed(counts: ConnectionFailures) -> [(PeerFault, u64); 5] {
     [
         (PeerFault::UnknownHost, counts.name),
         (PeerFault::Refused, counts.refused),
         (PeerFault::Handshake, counts.handshake),
-        (PeerFault::Unreachable, counts.unanswered + counts.unreachable + counts.silent),
+        (PeerFault::Silent, counts.silent),
+        (PeerFault::Unreachable, counts.unanswered + counts.unreachable),
     ]
 }
 

@@ -116,6 +116,10 @@ impl Shared {
         (shared, Inputs { signal, requests: requests.1, reports: reports.1 })
     }
 
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     pub(crate) fn status(&self) -> Status {
         self.request(Request::Status).filter(|_| !self.has_stopped()).unwrap_or_else(|| Status {
             problem: Some(self.why_stopped()),

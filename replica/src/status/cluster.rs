@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::{Problem, Role, Status, list};
+use super::{Capability, Problem, Role, Status, list};
 
 /// The state of all servers. [`Replica::cluster_status`](crate::Replica::cluster_status) returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,10 @@ pub struct ServerStatus {
     pub member: bool,
     /// Whether it counts for a majority.
     pub voter: bool,
-    /// It has answered, has no problem, and has written and applied all that was committed before the call.
+    /// What it has shown with the last entry that was committed before the call. `None` means that it has not
+    /// answered or not written that entry, or that no leader with a majority has answered.
+    pub capability: Option<Capability>,
+    /// Whether it can [serve](Capability::Serve).
     pub healthy: bool,
     /// The [`VERSION`](crate::StateMachine::VERSION) of its program. Without a report, it is the last one in the log.
     pub version: Option<u32>,

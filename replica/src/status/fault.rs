@@ -35,6 +35,8 @@ pub enum PeerFault {
     Refused,
     /// The peer's url cannot be reached, or does not answer.
     Unreachable,
+    /// The peer accepts connections, but answers nothing. A server treats unlisted servers like that.
+    Silent,
     /// The peer is heard, but does not hear the server.
     OneWay,
     /// The handshake fails, mostly because one side rejects the key of the other.
@@ -58,6 +60,13 @@ pub enum PeerFault {
     LostData,
     /// The peer connects, but the server does not list it.
     NotListed,
+    /// The peer asks to join, but its program is too old.
+    TooOld {
+        /// The version of the cluster.
+        cluster: u32,
+        /// The [`VERSION`](crate::StateMachine::VERSION) of the peer's program.
+        program: u32,
+    },
 }
 
 impl fmt::Display for Fault {
@@ -93,12 +102,19 @@ impl fmt::Display for PeerFault {
                     "speaks protocol versions {peer_oldest} to {peer} instead of {own_oldest} to {own}: run compatible releases"
                 );
             }
+            Self::TooOld { cluster, program } => {
+                return write!(
+                    f,
+                    "cannot join, since its program has version {program}: start version {cluster} or later there"
+                );
+            }
+            Self::Silent => "accepts connections, but does not answer: it does not list this server yet, it hangs, or packets are lost",
             Self::Left => "has shut down or removed this server, and has not connected since",
             Self::UnknownHost => "has a host name without an address: check its url and the DNS",
             Self::Refused => "refuses connections: it does not run, or listens at another url",
             Self::Unreachable => "cannot be reached: check its machine and the network",
             Self::OneWay => "is heard, but hears nothing: check its url, the firewall, and that no pid runs twice",
-            Self::Handshake => "fails the handshake: a key is rejected, or another program listens at its url",
+            Self::Handshake => "fails the handshake: one side does not list the key of the other, or another program listens at its url",
             Self::Cloned => "is cloned: two processes run with its pid, so stop one of them",
             Self::ForeignCluster => "runs with the data directory of another cluster",
             Self::LostData => "has lost its data, and rejoins once the other voters have a leader",

@@ -1,7 +1,7 @@
 //! The keys in the log reach the transport.
 
 use raft_cluster::ServerEntry;
-use raft_replica::{Config, Fault, PeerFault, Pid, ReconfigureError, Replica, SecretKey};
+use raft_replica::{Config, Fault, PeerFault, Pid, Problem, ReconfigureError, Replica, SecretKey};
 
 use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status};
 
@@ -51,4 +51,26 @@ fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
     });
 
     assert_eq!(thief.status().leader, None);
+}
+
+/// A process that was frozen knows as little as this one, which starts with its old file.
+#[test]
+fn a_server_that_has_missed_the_rotation_of_all_other_keys_asks_for_a_restart() {
+    let cluster = Cluster::new(3);
+    let [a, b, c, new_a, new_b] = &[(); 5].map(|()| SecretKey::generate().unwrap());
+    let before = with_keys(&cluster, [&[a], &[b], &[c]]);
+    let during = with_keys(&cluster, [&[a, new_a], &[b, new_b], &[c]]);
+    let one = start(&cluster, &before, 1, a);
+    let two = start(&cluster, &before, 2, b);
+    start(&cluster, &before, 3, c).propose(vec![1]).unwrap();
+    one.reconfigure(&during).unwrap();
+    drop((one, two));
+    let _one = start(&cluster, &during, 1, new_a);
+    let _two = start(&cluster, &during, 2, new_b);
+
+    let three = start(&cluster, &before, 3, c);
+    let others = vec![Pid::new(1), Pid::new(2)];
+    wait_for_status(&three, |status| status.problem == Some(Problem::UnknownKeys(others.clone())));
+    drop(three);
+    assert_eq!(start(&cluster, &during, 3, c).propose(vec![1]).unwrap(), 2);
 }

@@ -1,9 +1,9 @@
 //! Servers join, leave and move.
 
 use raft_cluster::ServerEntry;
-use raft_replica::{Config, Pid, ProposeError, StartError};
+use raft_replica::{Config, Fault, PeerFault, Pid, ProposeError, StartError};
 
-use crate::harness::{Cluster, config, wait_for_stop};
+use crate::harness::{Cluster, Sum, config, wait_for_status, wait_for_stop};
 
 #[test]
 fn servers_find_each_other_after_all_have_moved() {
@@ -59,4 +59,14 @@ fn the_configuration_demotes_and_promotes() {
         servers[0].propose(vec![1]).unwrap();
         assert_eq!(servers[0].status().members[0].voter, is_voter);
     }
+}
+
+#[test]
+fn a_server_that_is_not_added_yet_does_not_blame_the_network() {
+    let cluster = Cluster::new(2);
+    let _one = cluster.start_with(&config(cluster.directory.path(), 1..=1), 1).unwrap();
+    let two = cluster.builder(2).join_only().start(Sum::default()).unwrap();
+    wait_for_status(&two, |status| !status.faults.is_empty());
+    let status = two.status();
+    assert_eq!(status.faults, [Fault::Peer(Pid::new(1), PeerFault::Silent)], "{status}");
 }

@@ -74,7 +74,11 @@ fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
     let refused = one.propose(Command::Cancel);
     assert!(matches!(refused, Err(ProposeError::NotUpgraded(pids)) if pids == [Pid::new(2)]));
     drop(two);
-    start_new(2).propose(Command::Cancel).unwrap();
+    let two = start_new(2);
+    // The second command shows in the log that the first one is committed.
+    two.propose(Command::Cancel).unwrap();
+    two.propose(Command::Cancel).unwrap();
+    drop(two);
     let before = data(&cluster.data(2));
     let Err(StartError::Incompatible { reason }) = start_old() else { panic!("it has started") };
     assert!(reason.contains("start a program of version 1 or later"), "{reason}");

@@ -43,12 +43,25 @@ fn waiters_on_all_servers_see_a_change() {
 #[test]
 fn a_wait_ends_at_its_timeout_or_when_the_server_stops() {
     let cluster = Cluster::new(1);
-    let server = Arc::new(cluster.start(1).unwrap());
+    // The last read gets two election timeouts.
+    let server =
+        Arc::new(cluster.builder(1).election_timeout(TIMEOUT).start(Sum::default()).unwrap());
     let waiter = wait_for_sum(&server, 1);
     let result = server.wait_for(Duration::from_millis(50), |_| None::<()>);
-    assert_eq!(result, Err(ReadError::TimedOut));
+    assert_eq!(result, Err(ReadError::NotFound));
+    assert_eq!(server.wait_for(Duration::ZERO, |sum| Some(sum.0)), Ok(0));
     server.shutdown();
     assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Err(ReadError::Stopped)));
+}
+
+#[test]
+fn a_server_that_is_cut_off_does_not_report_that_nothing_has_changed() {
+    let cluster = Cluster::new(2);
+    let mut servers = cluster.start_all();
+    servers[0].propose(vec![1]).unwrap();
+    servers.truncate(1);
+    let result = servers[0].wait_for(Duration::from_millis(50), |_| None::<()>);
+    assert_eq!(result, Err(ReadError::TimedOut));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::engine::context::Context;
 use crate::engine::packet::{Baseline, StatusResponse};
 use crate::id::MemberId;
 use crate::membership::{Address, Servers};
-use crate::status::{CheckError, ClusterStatus, ServerStatus, Status};
+use crate::status::{Capability, CheckError, ClusterStatus, ServerStatus, Status};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
@@ -104,6 +104,7 @@ impl Evidence {
             url: address.url.clone(),
             member: id.is_some_and(|id| membership.members.contains_key(&id)),
             voter: id.is_some_and(|id| membership.is_voter(id)),
+            capability: id.and_then(|id| self.capability(id)),
             healthy: id.is_some_and(|id| self.is_healthy(id)),
             version: response.map(|response| response.version).or_else(logged_version),
             lag: response.map(|response| committed.saturating_sub(response.report.applied)),
@@ -123,14 +124,22 @@ impl Evidence {
     }
 
     fn is_healthy(&self, id: MemberId) -> bool {
-        let (Some(baseline), Some(response)) = (self.confirmed(), self.responses.get(&id)) else {
-            return false;
-        };
+        self.capability(id) == Some(Capability::Serve)
+    }
+
+    fn capability(&self, id: MemberId) -> Option<Capability> {
+        let baseline = self.confirmed()?;
+        let response = self.responses.get(&id)?;
         let report = &response.report;
-        response.is_serving
-            && report.problem.is_none()
-            && report.term == baseline.term
-            && report.durable.min(report.applied) >= baseline.index
+        // In another term, the same index may be another entry.
+        if report.term != baseline.term {
+            return None;
+        }
+        let shown = Capability::shown(baseline.index, report.durable, report.applied)?;
+        if shown == Capability::Apply && response.is_serving && report.problem.is_none() {
+            return Some(Capability::Serve);
+        }
+        Some(shown)
     }
 }
 

@@ -192,8 +192,9 @@ impl AddressBook {
             let is_taken = self.log.owner(key).is_some_and(|owner| owner != pid);
             !is_taken && !self.log.revoked.contains(key) && !own.keys.contains(key)
         };
+        let former = self.log.former_keys.get(&pid);
         let mut keys = BTreeSet::new();
-        for key in in_file.into_iter().chain(in_log).flatten().filter(is_valid) {
+        for key in [in_file, former, in_log].into_iter().flatten().flatten().filter(is_valid) {
             if keys.len() < MAX_KEYS {
                 keys.insert(key.clone());
             }

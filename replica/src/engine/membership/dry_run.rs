@@ -1,13 +1,13 @@
 //! Runs the planner on a copy of the membership.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Survey, next_step};
 use super::target;
 use crate::engine::context::Context;
 use crate::id::MemberId;
 use crate::membership::{Membership, Servers};
-use crate::status::{ClusterStatus, Plan, ReconfigureError, ServerStatus, Step};
+use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 
 /// Returns the steps towards a target, if all new servers start and the members stay as healthy as they are.
 pub(in crate::engine) fn dry_run(
@@ -32,15 +32,26 @@ pub(in crate::engine) fn dry_run(
 }
 
 fn survey(current: &Membership, status: &ClusterStatus, leader: MemberId) -> Survey {
-    // No server is healthy while a restored cluster waits for its voters, but the members can change.
-    let works =
-        |server: &ServerStatus| server.healthy || current.awaits_voters && server.report.is_some();
-    let is_fit = |pid| status.servers.iter().any(|server| server.pid == pid && works(server));
-    let (fit, unfit) = current.members.keys().partition(|id| is_fit(current.members[id].pid));
+    let mut survey = Survey {
+        leader,
+        capabilities: BTreeMap::new(),
+        unfit: BTreeSet::new(),
+        lost: BTreeSet::new(),
+        applicants: BTreeMap::new(),
+    };
+    for (&id, member) in &current.members {
+        let server = status.servers.iter().find(|server| server.pid == member.pid);
+        if let Some(capability) = server.and_then(|server| server.capability) {
+            survey.capabilities.insert(id, capability);
+        } else {
+            survey.unfit.insert(id);
+        }
+    }
     let unused_ids = (0..).map(MemberId).filter(|id| !current.members.contains_key(id));
-    let applicants = current.target.keys().copied().zip(unused_ids).collect();
-    let mut survey = Survey { leader, fit, unfit, lost: BTreeSet::new(), applicants };
-    survey.fit.extend(survey.applicants.values());
+    for (&pid, id) in current.target.keys().zip(unused_ids) {
+        survey.applicants.insert(pid, id);
+        survey.capabilities.insert(id, Capability::Serve);
+    }
     survey
 }
 

@@ -154,6 +154,11 @@ impl Joining {
         if self.state == State::Joined {
             return member_said(JoinResponse::ForeignCluster).map(Problem::ForeignCluster);
         }
+        for heard in self.heard.values() {
+            if let Heard::Member(JoinResponse::TooOld(cluster)) = *heard {
+                return Some(Problem::TooOld { cluster, program: self.version });
+            }
+        }
         let waits_for_cluster =
             self.state == State::JoinOnly || said(Some(Heard::JoinOnly)).is_some();
         (member_said(JoinResponse::Pending).map(|_| Problem::Joining))

@@ -6,15 +6,16 @@ use raft_cluster::Pid;
 
 use crate::id::MemberId;
 use crate::membership::{Member, Membership, Suffrage};
-use crate::status::Waiting;
+use crate::status::{Capability, Waiting};
 
 /// The leader's view of the servers.
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// The members that have written the leader's probe, and still answer.
-    pub fit: BTreeSet<MemberId>,
-    /// The members that are silent, or have not written the probe in time. The others may still become fit.
+    /// What each member has shown with the leader's probe. Members that have not written it, or that have fallen
+    /// silent since, are missing.
+    pub capabilities: BTreeMap<MemberId, Capability>,
+    /// The members that are silent, or have not written the probe in time. The others may still write it.
     pub unfit: BTreeSet<MemberId>,
     /// The members that have lost entries, or whose pid a new server has taken.
     pub lost: BTreeSet<MemberId>,
@@ -22,57 +23,86 @@ pub(super) struct Survey {
     pub applicants: BTreeMap<Pid, MemberId>,
 }
 
+impl Survey {
+    fn can(&self, id: MemberId, capability: Capability) -> bool {
+        self.capabilities.get(&id).is_some_and(|shown| *shown >= capability)
+    }
+}
+
 /// Returns the membership after the next step, or `None` if the target is reached.
-///
-/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted. Then the
-/// other unlisted servers are removed, the leader last. Each step leaves a quorum of fit voters.
-/// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
 pub(super) fn next_step(
     current: &Membership,
     survey: &Survey,
 ) -> Result<Option<Membership>, Waiting> {
-    let mut surplus: Vec<MemberId> = unlisted(current).chain(to_demote(current)).collect();
-    surplus.sort_by_key(|id| (*id == survey.leader, survey.fit.contains(id)));
-    let is_useless = |id: &&MemberId| survey.unfit.contains(id) || !current.is_voter(**id);
-    let next = if let Some(id) = survey.lost.first() {
-        without(current, *id)
-    } else if let Some(id) = surplus.iter().find(is_useless) {
-        demote_or_remove(current, *id)
-    } else if let Some((pid, id)) =
-        missing(current).find_map(|pid| survey.applicants.get_key_value(&pid))
-    {
-        with(current, *id, Member { pid: *pid, suffrage: Suffrage::Learner })
-    } else if let Some(id) = to_promote(current).find(|id| survey.fit.contains(id)) {
-        with(current, id, Member { suffrage: Suffrage::Voter, ..current.members[&id] })
-    } else {
-        match (waiting(current), surplus.first()) {
-            (Some(Waiting::ForDemotion(_) | Waiting::ToLeave(_)), Some(id)) => {
-                demote_or_remove(current, *id)
-            }
-            (Some(Waiting::ToLeave(_)) | None, _) => return Ok(None),
-            (Some(waiting), _) => return Err(waiting),
-        }
-    };
-    let is_fit = |id| survey.fit.contains(&id);
-    if current.has_quorum(is_fit) && next.has_quorum(is_fit) {
-        Ok(Some(next))
-    } else {
-        Err(Waiting::ForQuorum(current.pids(current.voters().filter(|id| !is_fit(*id)))))
+    let Some(next) = choose_step(current, survey)? else { return Ok(None) };
+    check_quorums(current, &next, survey)?;
+    Ok(Some(next))
+}
+
+/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once they have
+/// the state. Then the other unlisted servers are removed, the leader last.
+///
+/// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
+fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {
+    if let Some(&id) = survey.lost.first() {
+        return Ok(Some(without(current, id)));
     }
+
+    let mut surplus: Vec<MemberId> = unlisted(current).chain(to_demote(current)).collect();
+    surplus.sort_by_key(|id| (*id == survey.leader, survey.capabilities.get(id)));
+    if let Some(&id) =
+        surplus.iter().find(|id| survey.unfit.contains(id) || !current.is_voter(**id))
+    {
+        return Ok(Some(demote_or_remove(current, id)));
+    }
+
+    if let Some((&pid, &id)) =
+        current.joining().find_map(|pid| survey.applicants.get_key_value(&pid))
+    {
+        let learner = Member { pid, suffrage: Suffrage::Learner };
+        return Ok(Some(with(current, id, learner)));
+    }
+
+    // A learner needs no session for this, and may have problems. All servers of a restored cluster have one.
+    if let Some(id) = to_promote(current).find(|id| survey.can(*id, Capability::Apply)) {
+        let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
+        return Ok(Some(with(current, id, voter)));
+    }
+
+    match waiting(current) {
+        Some(Waiting::ForDemotion(_) | Waiting::ToLeave(_)) | None => {
+            Ok(surplus.first().map(|id| demote_or_remove(current, *id)))
+        }
+        Some(waiting) => Err(waiting),
+    }
+}
+
+/// Checks that the cluster can commit a step, and works after it.
+fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Result<(), Waiting> {
+    let writes = |id| survey.can(id, Capability::Write);
+    if !current.has_quorum(writes) || !next.has_quorum(writes) {
+        let behind = current.voters().filter(|id| !writes(*id));
+        return Err(Waiting::ForQuorum(current.pids(behind)));
+    }
+
+    // The removal of a broken voter loses nothing. A slow state machine must not block that repair.
+    let works = |id| !survey.unfit.contains(&id) && !survey.lost.contains(&id);
+    let loses_working_voter = current.voters().any(|id| works(id) && !next.is_voter(id));
+    let applies = |id| survey.can(id, Capability::Apply);
+    if loses_working_voter && !next.has_quorum(applies) {
+        let behind = next.voters().filter(|id| !applies(*id));
+        return Err(Waiting::ToApply(next.pids(behind)));
+    }
+    Ok(())
 }
 
 /// Returns what a change waits for, as far as the membership itself shows that.
 pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
     let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
-    (any(missing(current).collect()).map(Waiting::ToJoin))
+    (any(current.joining().collect()).map(Waiting::ToJoin))
         .or_else(|| any(current.pids(to_promote(current))).map(Waiting::ToCatchUp))
         .or_else(|| any(current.pids(to_demote(current))).map(Waiting::ForDemotion))
         .or_else(|| any(current.leaving.keys().copied().collect()).map(Waiting::ToLeave))
-}
-
-/// Returns the servers of the target that are no members.
-fn missing(current: &Membership) -> impl Iterator<Item = Pid> {
-    current.target.keys().copied().filter(|pid| current.member_at(*pid).is_none())
 }
 
 /// Returns the servers of the target that need a promotion.
@@ -128,10 +158,24 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    /// Returns the view of leader 1, while server 4 asks to join.
+    /// Returns the view of leader 1, while server 4 asks to join. The fit members have applied the probe.
     fn survey(fit: &[u64], unfit: &[u64]) -> Survey {
-        let applicants = [(Pid::new(4), MemberId(4))].into();
-        Survey { leader: MemberId(1), fit: ids(fit), unfit: ids(unfit), lost: ids(&[]), applicants }
+        Survey {
+            leader: MemberId(1),
+            capabilities: fit.iter().map(|id| (MemberId(*id), Capability::Apply)).collect(),
+            unfit: ids(unfit),
+            lost: ids(&[]),
+            applicants: [(Pid::new(4), MemberId(4))].into(),
+        }
+    }
+
+    /// Returns a view in which some of the fit members have only written the probe.
+    fn survey_with_writers(fit: &[u64], writers: &[u64], unfit: &[u64]) -> Survey {
+        let mut survey = survey(fit, unfit);
+        for id in ids(writers) {
+            survey.capabilities.insert(id, Capability::Write);
+        }
+        survey
     }
 
     fn three_towards(target: &[u32]) -> Membership {
@@ -171,6 +215,26 @@ mod tests {
         let steps = |target| plan(three_towards(target), survey(&[1, 2, 3], &[]));
         assert_eq!(steps(&[1, 2, 5]), (String::new(), Some(Waiting::ToJoin(pids(&[5])))));
         assert_eq!(steps(&[1, 2, 4]), ("123(4)".into(), Some(Waiting::ToCatchUp(pids(&[4])))));
+    }
+
+    #[test]
+    fn a_learner_that_only_writes_is_not_promoted() {
+        let steps = plan(three_towards(&[1, 2, 4]), survey_with_writers(&[1, 2, 3], &[4], &[]));
+        assert_eq!(steps, ("123(4)".into(), Some(Waiting::ToCatchUp(pids(&[4])))));
+    }
+
+    #[test]
+    fn a_slow_state_machine_blocks_only_the_removal_of_a_working_voter() {
+        let working = plan(three_towards(&[1, 2]), survey_with_writers(&[1, 3], &[2], &[]));
+        assert_eq!(working, (String::new(), Some(Waiting::ToApply(pids(&[2])))));
+        let silent = plan(three_towards(&[1, 2]), survey_with_writers(&[], &[1, 2], &[3]));
+        assert_eq!(silent, ("12".into(), None));
+    }
+
+    #[test]
+    fn a_voter_that_only_writes_is_removed_before_one_that_applies() {
+        let steps = plan(three_towards(&[1]), survey_with_writers(&[1, 2], &[3], &[]));
+        assert_eq!(steps, ("12 1".into(), None));
     }
 
     #[test]

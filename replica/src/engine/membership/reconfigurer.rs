@@ -7,20 +7,22 @@ use super::applicants::Applicants;
 use super::plan::{Survey, next_step};
 use crate::consensus::Raft;
 use crate::engine::settings::Settings;
-use crate::id::LogId;
+use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
-use crate::status::Waiting;
+use crate::status::{Capability, Waiting};
 
 /// For how many election timeouts a probe counts as recent: at first, and at most.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
-/// Allows a step only if a quorum of the next voters has written a *probe*: a recent entry of this leader.
-/// Heartbeats are no evidence, since a server whose disk hangs answers them too.
+/// Finds the [`Capability`] of each member with a *probe*: a recent entry of this leader. Heartbeats are no evidence,
+/// since a server whose disk or state machine hangs answers them too.
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
     probe: Option<Probe>,
+    /// The applied index that each member has last reported since the probe. It falls if the member restarts.
+    applied: BTreeMap<MemberId, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,12 +44,19 @@ pub(super) enum Decision {
 
 impl Reconfigurer {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, probe: None }
+        Self { settings, probe: None, applied: BTreeMap::new() }
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         if let Some(probe) = &mut self.probe {
             probe.age += elapsed;
+        }
+    }
+
+    /// Notes how far a member has applied the log.
+    pub(super) fn handle_applied(&mut self, member: MemberId, index: u64, raft: &Raft) {
+        if self.probe.is_some() && raft.log().membership().members.contains_key(&member) {
+            self.applied.insert(member, index);
         }
     }
 
@@ -58,6 +67,7 @@ impl Reconfigurer {
         let expired = self.probe.filter(|probe| probe.age >= probe.lifetime && probe.age < max);
         let lifetime = expired.map_or(min, |probe| max.min(2 * probe.lifetime));
         self.probe = Some(Probe { entry, age: Duration::ZERO, lifetime });
+        self.applied.clear();
     }
 
     /// Notes a step. Its entry is the probe for the next step.
@@ -68,6 +78,7 @@ impl Reconfigurer {
     /// Forgets the probe, since there is nothing to do.
     pub(super) fn handle_done(&mut self) {
         self.probe = None;
+        self.applied.clear();
     }
 
     /// Returns what a leader does next.
@@ -89,15 +100,25 @@ impl Reconfigurer {
     }
 
     fn survey(&self, raft: &Raft, applicants: &Applicants, probe: Option<Probe>) -> Survey {
-        let (current, leader) = (raft.log().membership(), raft.id());
-        let applicant = |pid| {
-            let is_new = |id| !current.members.contains_key(&id) && !current.removed.contains(&id);
-            applicants.verified(pid).filter(|applicant| is_new(applicant.member))
+        let current = raft.log().membership();
+        let is_new = |id| !current.members.contains_key(&id) && !current.removed.contains(&id);
+        let applicant = |pid| applicants.verified(pid).filter(|applicant| is_new(applicant.member));
+        let shown = |id, durable| {
+            let applied = self.applied.get(&id).copied().unwrap_or(0);
+            Capability::shown(probe?.entry.index, durable, applied)
         };
-        let [mut fit, mut unfit, mut lost] = [const { BTreeSet::new() }; 3];
-        let has_probe = |durable| probe.is_some_and(|probe| durable >= probe.entry.index);
         let is_late = probe.is_some_and(|probe| probe.age >= probe.lifetime / 2);
-        fit.extend(has_probe(raft.durable()).then_some(leader));
+
+        let mut survey = Survey {
+            leader: raft.id(),
+            capabilities: BTreeMap::new(),
+            unfit: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            applicants: BTreeMap::new(),
+        };
+        if let Some(capability) = shown(raft.id(), raft.durable()) {
+            survey.capabilities.insert(raft.id(), capability);
+        }
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
@@ -105,16 +126,21 @@ impl Reconfigurer {
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {
-                lost.insert(id);
-            } else if !is_silent && has_probe(progress.matched()) {
-                fit.insert(id);
-            } else if is_silent || is_late {
-                unfit.insert(id);
+                survey.lost.insert(id);
+            } else if is_silent {
+                survey.unfit.insert(id);
+            } else if let Some(capability) = shown(id, progress.matched()) {
+                survey.capabilities.insert(id, capability);
+            } else if is_late {
+                survey.unfit.insert(id);
             }
         }
-        let applicants: BTreeMap<_, _> =
-            current.target.keys().filter_map(|&pid| Some((pid, applicant(pid)?.member))).collect();
-        Survey { leader, fit, unfit, lost, applicants }
+        for &pid in current.target.keys() {
+            if let Some(applicant) = applicant(pid) {
+                survey.applicants.insert(pid, applicant.member);
+            }
+        }
+        survey
     }
 }
 
@@ -125,7 +151,6 @@ mod tests {
     use crate::engine::membership::target::with_target;
     use crate::engine::tests::{election_timeouts, flush, leader, peer, pids};
     use crate::entry::{Payload, Timestamp};
-    use crate::id::MemberId;
     use crate::membership::tests::{servers, voters};
 
     /// The leader of the voters 1, 2 and 3.
@@ -167,6 +192,9 @@ mod tests {
         fn replicate_to(&mut self, member: u64) {
             self.acknowledge(member, LogId::default());
             self.acknowledge(member, self.raft.log().last());
+            for id in [1, member] {
+                self.reconfigurer.handle_applied(MemberId(id), self.raft.commit(), &self.raft);
+            }
         }
 
         /// Lets election timeouts pass, in which some members answer without writing anything.
@@ -200,6 +228,16 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_restarts_has_to_apply_the_probe_again() {
+        let mut leader = Leader::towards(&[1, 2]);
+        leader.probe();
+        leader.replicate_to(2);
+        assert!(leader.removes(3));
+        leader.reconfigurer.handle_applied(MemberId(2), 0, &leader.raft);
+        assert_eq!(leader.decide(), Decision::Wait(Waiting::ToApply(pids(&[2]))));
+    }
+
+    #[test]
     fn each_probe_lives_twice_as_long_as_the_expired_one_up_to_a_limit() {
         let mut leader = Leader::towards(&[1, 2]);
         for lifetime in [4, 8, 16, 32, 64, 128, 4] {
@@ -221,6 +259,7 @@ mod tests {
         }
         leader.wait(MIN_LIFETIME, &[2]);
         leader.reconfigurer.handle_step(leader.raft.log().last());
+        leader.replicate_to(2);
         assert!(leader.removes(3));
         leader.reconfigurer.handle_done();
         assert_eq!(leader.decide(), Decision::Probe);

@@ -1,4 +1,7 @@
 //! Checks and sets the target, and revokes the keys that it drops.
+//!
+//! A revocation takes effect as soon as it is in a log. So an entry revokes only keys that an earlier, committed
+//! membership has given up for good. Otherwise an entry that is never committed could lock a server out.
 
 use raft_cluster::Pid;
 
@@ -34,18 +37,39 @@ pub(in crate::engine) fn check(
 
 /// Returns the membership with a new target.
 pub(in crate::engine) fn with_target(current: &Membership, target: Servers) -> Membership {
-    let leaving = current.addresses().filter(|(pid, _)| !target.contains_key(pid));
-    let leaving = leaving.map(|(pid, address)| (pid, address.clone())).collect();
-    with_addresses(current, target, leaving)
+    let mut next = successor(current);
+    next.leaving.clear();
+    for (pid, before) in current.addresses() {
+        match target.get(&pid) {
+            Some(after) if after.keys.is_superset(&before.keys) => {}
+            Some(_) => {
+                next.former_keys.insert(pid, before.keys.clone());
+            }
+            None => {
+                next.leaving.insert(pid, before.clone());
+            }
+        }
+    }
+    next.target = target;
+    next
+}
+
+/// Returns the membership that revokes the keys that the last change has dropped, if there are any.
+pub(super) fn with_revocations(current: &Membership) -> Option<Membership> {
+    (!current.former_keys.is_empty()).then(|| successor(current))
 }
 
 /// Returns the membership without the leaving servers that are no members, if there are any.
 ///
 /// This is a step of its own. The others must hear a member until its removal is committed, since it may lead.
 pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
-    let mut leaving = current.leaving.clone();
-    leaving.retain(|pid, _| current.member_at(*pid).is_some());
-    (leaving != current.leaving).then(|| with_addresses(current, current.target.clone(), leaving))
+    departed(current).next()?;
+    let mut next = successor(current);
+    for (pid, address) in departed(current) {
+        next.leaving.remove(pid);
+        next.revoked.extend(address.keys.iter().cloned());
+    }
+    Some(next)
 }
 
 /// Returns the membership with keys from a file for the servers that have none, if there are any.
@@ -60,19 +84,30 @@ pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Me
         .then(|| with_target(current, current.target.clone().into_iter().chain(changed).collect()))
 }
 
-fn with_addresses(current: &Membership, target: Servers, leaving: Servers) -> Membership {
-    let version = current.version.wrapping_add(1);
-    let mut next = Membership { target, leaving, version, ..current.clone() };
-    for key in current.addresses().flat_map(|(_, address)| &address.keys) {
-        if next.owner(key).is_none() {
-            next.revoked.insert(key.clone());
-        }
-    }
+/// Returns the next version of a committed membership. It revokes the keys that this one has dropped.
+fn successor(current: &Membership) -> Membership {
+    let mut next = current.clone();
+    next.version = current.version.wrapping_add(1);
+    next.former_keys.clear();
+    next.revoked.extend(dropped_keys(current).cloned());
     next
 }
 
+fn dropped_keys(current: &Membership) -> impl Iterator<Item = &Key> {
+    current.former_keys.values().flatten().filter(|key| current.owner(key).is_none())
+}
+
+/// Returns the leaving servers that are no members.
+fn departed(current: &Membership) -> impl Iterator<Item = (&Pid, &Address)> {
+    current.leaving.iter().filter(|(pid, _)| current.member_at(**pid).is_none())
+}
+
+/// Returns whether a target may list a key for a server. Some log may already revoke a dropped or departed key.
 fn is_usable(current: &Membership, pid: Pid, key: &Key) -> bool {
-    !current.revoked.contains(key) && current.owner(key).is_none_or(|owner| owner == pid)
+    let is_dropped = dropped_keys(current).any(|dropped| dropped == key);
+    let is_departed = departed(current).any(|(_, address)| address.keys.contains(key));
+    let is_taken = current.owner(key).is_some_and(|owner| owner != pid);
+    !current.revoked.contains(key) && !is_dropped && !is_departed && !is_taken
 }
 
 #[cfg(test)]
@@ -119,13 +154,26 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_key_is_revoked_at_once_and_that_of_a_leaving_member_after_its_removal() {
-        let mut next = with_target(&reached(keyed(&["ab", "c"])), keyed(&["b"]));
-        assert_eq!((next.version, &next.revoked), (1, &keys("a")));
-        assert_eq!(without_departed(&next), None);
-        next.members.remove(&MemberId(2));
-        let last = without_departed(&next).unwrap();
-        assert_eq!((last.version, last.revoked, last.leaving), (2, keys("ac"), Servers::new()));
+    fn a_key_is_revoked_one_step_after_its_drop_or_after_the_removal_of_its_server() {
+        let dropping = with_target(&reached(keyed(&["ab", "c"])), keyed(&["b"]));
+        assert_eq!((dropping.version, &dropping.revoked), (1, &keys("")));
+        let mut revoking = with_revocations(&dropping).unwrap();
+        assert_eq!((revoking.version, &revoking.revoked), (2, &keys("a")));
+        assert_eq!(with_revocations(&revoking), None);
+        assert_eq!(without_departed(&revoking), None);
+        revoking.members.remove(&MemberId(2));
+        let last = without_departed(&revoking).unwrap();
+        assert_eq!((last.version, last.revoked, last.leaving), (3, keys("ac"), Servers::new()));
+    }
+
+    #[test]
+    fn a_key_that_the_next_step_revokes_is_refused_already() {
+        let mut current = with_target(&reached(keyed(&["ab", "c"])), keyed(&["b"]));
+        current.members.remove(&MemberId(2));
+        let check = |keys| check(&current, &Sessions::default(), &keyed(keys));
+        assert_eq!(check(&["ab"]), Err(ReconfigureError::KeyReused(Pid::new(1))));
+        assert_eq!(check(&["b", "c"]), Err(ReconfigureError::KeyReused(TWO)));
+        assert_eq!(check(&["b", "d"]), Ok(()));
     }
 
     #[test]

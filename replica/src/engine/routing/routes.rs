@@ -136,6 +136,7 @@ mod tests {
             to: Pid::new(to),
             to_member: None,
             clock: Timestamp(0),
+            applied: 0,
             relays: pids(relays),
             relayed_keys: Vec::new(),
             content: Content::Checksums(Vec::new()),

@@ -64,6 +64,7 @@ fn membership() -> Membership {
         target: roles().map(server).collect(),
         leaving: [server((3, Suffrage::Voter))].into(),
         removed: [MemberId(0xa3)].into(),
+        former_keys: [(PID, [Key("former".into())].into())].into(),
         revoked: [Key("revoked".into())].into(),
         origin: Origin { index: 1, offset: 1_000 },
         awaits_voters: false,
@@ -71,5 +72,11 @@ fn membership() -> Membership {
 }
 
 fn open_session() -> OpenSession {
-    OpenSession { session: SESSION, replaces: None, key: Some(Key("key 1".into())), version: 3 }
+    OpenSession {
+        session: SESSION,
+        replaces: None,
+        key: Some(Key("key 1".into())),
+        version: 3,
+        protocol: 4,
+    }
 }

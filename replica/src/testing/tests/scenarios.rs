@@ -15,6 +15,7 @@ mod load;
 mod membership;
 mod packets;
 mod partitions;
+mod promotions;
 mod recorder;
 mod restores;
 mod sessions;

@@ -24,6 +24,7 @@ fn packets_keep_their_encoding() {
             to: Pid::new(2),
             to_member: Some(MemberId(0xa2)),
             clock: Timestamp(400),
+            applied: 500,
             relays: vec![Pid::new(3)],
             relayed_keys: vec![Key("k".into())],
             content,
@@ -53,7 +54,9 @@ fn contents() -> Vec<Content> {
     {
         all.push(Content::InstallSnapshotResponse(chunk, result));
     }
-    for response in all_variants([Challenge(1), Pending, NotListed, NoLeader, ForeignCluster]) {
+    for response in
+        all_variants([Challenge(1), Pending, NotListed, TooOld(2), NoLeader, ForeignCluster])
+    {
         all.push(Content::JoinResponse(response));
     }
     for eviction in all_variants([Eviction::Removed, Eviction::LostEntries]) {

@@ -98,21 +98,30 @@ fn a_cluster_takes_its_first_keys_from_the_files_and_then_requires_them() {
     cluster.until(|it| it.exit(THREE) == Some(&Exit::Stopped(Stop::KeysRequired)));
 }
 
-/// Server 1 cannot tell whether its change is committed, so it must take server 3 for a thief.
+/// Only server 1 has the change. It cannot tell whether that is committed.
 #[test]
-fn a_key_that_a_failed_change_drops_is_rejected_until_another_server_leads() {
-    let mut cluster = Scenario::with_file(&keyed(&["a", "b", "cx"]));
-    cluster.observer = Some(Box::new(|_, _, packets| packets.retain(|(_, it)| !it.is_bulk())));
-    cluster.call(ONE, Call::Reconfigure(keyed(&["a", "b", "c"])), seconds(1));
-    cluster.run(millis(10));
-    cluster.kill(ONE);
-    cluster.observer = None;
-    cluster.restart_with(&[THREE], &keyed(&["a", "b", "cx"]));
-    cluster.elect(THREE);
-    cluster.start(ONE);
-    cluster.assert_unavailable(ONE, 1);
-    cluster.elect(TWO);
-    cluster.write(ONE, [2]);
-    cluster.kill(TWO);
-    cluster.assert_reads(THREE, 1..3);
+fn a_key_that_a_failed_change_drops_stays_valid() {
+    for failed in ["c", "cy"] {
+        let mut cluster = Scenario::with_file(&keyed(&["a", "b", "cx"]));
+        cluster.observer = Some(Box::new(|_, _, packets| packets.retain(|(_, it)| !it.is_bulk())));
+        cluster.call(ONE, Call::Reconfigure(keyed(&["a", "b", failed])), seconds(1));
+        cluster.run(millis(10));
+        assert_eq!(cluster.raft(ONE).unwrap().log().membership().version, 1);
+        cluster.kill(ONE);
+        cluster.observer = None;
+        cluster.restart_with(&[THREE], &keyed(&["a", "b", "cx"]));
+        cluster.elect(THREE);
+        cluster.kill(TWO);
+        cluster.start(ONE);
+        cluster.write(ONE, [1]);
+    }
+}
+
+#[test]
+fn the_key_of_a_removed_server_cannot_return_before_its_revocation() {
+    let all = keyed(&["a", "b", "c"]);
+    let mut cluster = Scenario::with_file(&all);
+    cluster.call(ONE, Call::Reconfigure(keyed(&["a", "b"])), seconds(1));
+    cluster.until(|it| it.members() == [ONE, TWO]);
+    assert_eq!(cluster.try_change(ONE, &all), Err(CallError::KeyReused(THREE)));
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::machine::{Entry, StateMachine, TooOld};
 use crate::replica::ProposeError;
+use crate::status::{Fault, PeerFault};
 use crate::testing::Ticket;
 
 const TOO_OLD: Exit = Exit::Stopped(Stop::TooOld(TooOld { cluster: 2, program: 1 }));
@@ -176,7 +177,7 @@ fn a_rollback_blocks_the_rise_again() {
     assert_eq!(cluster.read_local_as(TWO, |old: &Old| old.jobs.clone()), Some(vec![0]));
 }
 
-/// Two servers have the rise on their disks. The third one gets it from the leader. It is in an entry or in a snapshot.
+/// Two servers have the acknowledged rise on their disks. The third one gets it from the leader. It is in an entry or in a snapshot.
 #[test]
 fn a_late_rollback_is_refused_and_undoes_nothing() {
     for is_compacted in [false, true] {
@@ -184,6 +185,7 @@ fn a_late_rollback_is_refused_and_undoes_nothing() {
         deploy::<New>(&mut cluster, THREE);
         cluster.kill(THREE);
         assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+        assert_eq!(run(&mut cluster, add(0)), Ok(2));
         if is_compacted {
             compact(&mut cluster);
         }
@@ -228,4 +230,71 @@ fn a_restored_cluster_has_the_version_of_its_backup() {
         cluster.run(seconds(1));
         assert_eq!(cluster.exit(ONE), exit);
     }
+}
+
+#[test]
+fn a_rise_that_is_never_committed_does_not_forbid_a_rollback() {
+    let mut cluster = cluster(&[THREE]);
+    deploy::<New>(&mut cluster, THREE);
+    cluster.kill(TWO);
+    cluster.kill(THREE);
+    cluster.propose(ONE, NewCommand::Cancel);
+    cluster.run(millis(100));
+    cluster.kill(ONE);
+    for pid in [TWO, THREE, ONE] {
+        deploy::<Old>(&mut cluster, pid);
+    }
+    assert_eq!(run(&mut cluster, add(1)), Ok(1));
+}
+
+/// No log shows that the rise is committed.
+#[test]
+fn a_rollback_right_after_the_rise_stops_all_servers_before_they_apply_it() {
+    let mut cluster = cluster(&[THREE]);
+    deploy::<New>(&mut cluster, THREE);
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+    for pid in ALL {
+        cluster.deploy(pid, Old::default);
+    }
+    cluster.run(seconds(3));
+    assert_eq!(ALL.map(|pid| cluster.exit(pid)), [Some(&TOO_OLD); 3]);
+    for pid in ALL {
+        cluster.deploy(pid, New::default);
+    }
+    assert_eq!(cluster.read(THREE, |new| new.cancelled), Some(1));
+}
+
+/// Server 3 has never run the new program. It loses its disk while a client keeps trying a new command.
+#[test]
+fn an_old_server_that_rejoins_still_blocks_the_rise() {
+    let mut cluster = cluster(&[THREE]);
+    cluster.wipe(THREE);
+    cluster.start(THREE);
+    let end = cluster.now() + seconds(8);
+    while cluster.now() < end {
+        assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![THREE]), "{cluster:#?}");
+    }
+}
+
+#[test]
+fn servers_whose_program_is_too_old_are_refused_and_both_sides_say_why() {
+    let mut cluster = cluster(&[]);
+    let next = [ONE, FOUR, FIVE];
+    for pid in [FOUR, FIVE] {
+        cluster.install(pid, file(next)).is_join_only = true;
+        cluster.deploy(pid, Old::default);
+    }
+    let call = cluster.reconfigure(ONE, next);
+    cluster.run(seconds(30));
+    assert_eq!(cluster.members(), ALL);
+    let problem = cluster.status(FOUR).unwrap().problem;
+    assert_eq!(problem, Some(Problem::TooOld { cluster: 2, program: 1 }));
+    let fault = Fault::Peer(FOUR, PeerFault::TooOld { cluster: 2, program: 1 });
+    assert!(cluster.status(ONE).unwrap().faults.contains(&fault), "{cluster:#?}");
+
+    for pid in [FOUR, FIVE] {
+        cluster.deploy(pid, New::default);
+    }
+    assert_eq!(cluster.wait_for_result(call), Some(Ok(())));
+    assert_eq!(cluster.status(ONE).unwrap().faults, []);
 }

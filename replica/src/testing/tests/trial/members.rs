@@ -106,6 +106,16 @@ impl Members {
             let is_accepted = process.peers.values().any(|peer| peer.keys.contains(key));
             assert!(!is_accepted, "server {pid} accepts the revoked {key:?}");
         }
+        // An entry that is never committed must lock no server out.
+        for key in &raft.log().membership().revoked {
+            let is_listed = |last: &Arc<Membership>| {
+                last.target.values().any(|address| address.keys.contains(key))
+            };
+            assert!(
+                !committed.last().is_some_and(is_listed),
+                "server {pid} revokes the listed {key:?}"
+            );
+        }
         for step in committed[self.checked.saturating_sub(1)..].windows(2) {
             self.check_step(&step[0], &step[1]);
         }
@@ -124,7 +134,13 @@ impl Members {
         let is_back = after.members.keys().any(|id| before.removed.contains(id));
         assert!(!is_back, "a removed member is back");
         let keys = before.addresses().flat_map(|(_, address)| &address.keys);
-        for key in keys.filter(|key| after.owner(key).is_none()).chain(&before.revoked) {
+        for key in keys.filter(|key| after.owner(key).is_none()) {
+            let is_former = after.former_keys.values().any(|keys| keys.contains(key));
+            assert!(is_former || after.revoked.contains(key), "{key:?} is forgotten");
+        }
+        let dropped =
+            before.former_keys.values().flatten().filter(|key| before.owner(key).is_none());
+        for key in dropped.chain(&before.revoked) {
             let is_revoked = after.revoked.contains(key) && after.owner(key).is_none();
             assert!(is_revoked, "{key:?} is not revoked");
         }

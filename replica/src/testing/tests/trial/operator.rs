@@ -317,6 +317,7 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             to,
             to_member,
             clock: Timestamp(0),
+            applied: 0,
             relays: Vec::new(),
             relayed_keys: Vec::new(),
             content: Content::Evict(Eviction::Removed),

@@ -1,10 +1,10 @@
 //! The end of a trial: after the last fault, the cluster must reach its target, and each member must answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::consensus::Log;
-use crate::membership::{Address, Key, Servers};
+use crate::membership::{Address, Servers};
 use crate::testing::cluster::{ReadTicket, Ticket};
 
 /// How many election timeouts the recovery may take. A hanging snapshot takes 120 of them to notice.
@@ -66,23 +66,13 @@ fn correct_files(site: &mut Site) {
         .with_real_urls(latest.addresses().map(|(pid, address)| (pid, address.clone())).collect());
     let file = site.with_first_keys(file);
     for (&pid, address) in &file {
-        let keys = usable_keys(site, address);
-        if !site.address(pid).keys.is_subset(&keys) {
-            site.set_address(pid, Address { keys, ..address.clone() });
+        if !site.address(pid).keys.is_subset(&address.keys) {
+            site.set_address(pid, address.clone());
         }
     }
     let outdated: Vec<Pid> =
         file.keys().copied().filter(|pid| !knows_all(site, *pid, &file)).collect();
     outdated.into_iter().for_each(|pid| site.restart_with(pid, &file));
-}
-
-/// Leaves out a key that a failed change has dropped in some log, if there is another one. The runbook says so.
-fn usable_keys(site: &Site, address: &Address) -> BTreeSet<Key> {
-    let mut keys = address.keys.clone();
-    for (_, raft) in site.cluster.rafts() {
-        keys = &keys - &raft.log().membership().revoked;
-    }
-    if keys.is_empty() { address.keys.clone() } else { keys }
 }
 
 fn knows_all(site: &Site, pid: Pid, file: &Servers) -> bool {

@@ -1,0 +1,33 @@
+//! What a server has shown that it can do.
+
+use serde::{Deserialize, Serialize};
+
+/// What a server has shown that it can do with a recent entry of the leader. Each capability includes the ones
+/// before it.
+///
+/// A server that has the entries is not necessarily useful. Its state machine may hang, or may fail to restore a
+/// snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Capability {
+    /// The server has written the entry to its disk. So it helps to commit commands.
+    Write,
+    /// The server has also applied the entry, so it has the whole state. A learner needs this for its promotion.
+    Apply,
+    /// The server also answers commands and reads: its session is open, and it has no [`Problem`](crate::Problem).
+    /// Such a server is *healthy*.
+    Serve,
+}
+
+impl Capability {
+    /// Returns what a server has shown with the entry at index `recent`. The indexes say nothing about serving.
+    pub(crate) fn shown(recent: u64, durable: u64, applied: u64) -> Option<Self> {
+        if durable < recent {
+            None
+        } else if applied < recent {
+            Some(Self::Write)
+        } else {
+            Some(Self::Apply)
+        }
+    }
+}
