@@ -7,6 +7,7 @@ mod elections;
 mod exploration;
 mod membership;
 mod model;
+mod probes;
 mod reads;
 mod replication;
 mod rollback;

@@ -58,6 +58,10 @@ impl Audit {
         let (me, commit, log) = (server.id(), server.commit(), server.log());
         assert!(commit >= before, "server {me} has committed {commit} entries after {before}");
         assert!(log.term(commit).is_some(), "server {me} has committed a part of an entry");
+        if commit > self.committed() {
+            let term = Some(server.term());
+            assert_eq!(log.term(commit), term, "server {me} commits an entry of an earlier term");
+        }
         for index in before + 1..=commit {
             let own = log.entries_from(index).next().filter(|entry| entry.previous_index() < index);
             match (own, self.committed.get(index as usize - 1)) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use super::cluster::{Cluster, id};
+use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::Raft;
 use crate::entry::Timestamp;
 use crate::id::MemberId;
@@ -18,6 +18,8 @@ enum Fault {
     /// One or two servers campaign, as if the leader had asked for it.
     Campaign,
     Repeat,
+    /// A server gets messages again that it got at any earlier time.
+    Replay,
     Lose,
     Crash,
     Start,
@@ -28,10 +30,11 @@ enum Fault {
     Disconnect,
 }
 
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 12] = [
     Fault::Timeout,
     Fault::Campaign,
     Fault::Repeat,
+    Fault::Replay,
     Fault::Lose,
     Fault::Crash,
     Fault::Start,
@@ -54,6 +57,7 @@ struct Exploration {
     disorder: u64,
     /// How often writes are slower than messages.
     slowness: u64,
+    delivered: Vec<Envelope>,
 }
 
 /// Runs one random schedule. Afterwards all faults end, and the cluster must work again.
@@ -71,6 +75,7 @@ fn explore(seed: u64) {
         calm: random.u64(5..=40),
         disorder: random.u64(0..=10),
         slowness: random.u64(0..=9),
+        delivered: Vec::new(),
         random,
     };
     exploration.choose_limits();
@@ -127,8 +132,9 @@ impl Exploration {
         if in_order { 0 } else { self.random.usize(..self.cluster.network.len()) }
     }
 
-    fn deliver(&mut self, envelope: super::cluster::Envelope) {
+    fn deliver(&mut self, envelope: Envelope) {
         let to = envelope.to.0;
+        self.delivered.push(envelope.clone());
         self.cluster.deliver(envelope);
         if self.random.u8(..4) > 0 {
             self.cluster.collect(to);
@@ -163,6 +169,7 @@ impl Exploration {
                 self.cluster.network.remove(position);
             }
             Fault::Repeat | Fault::Lose => {}
+            Fault::Replay => self.replay(number),
             Fault::Crash => self.crash(number),
             Fault::Start => self.cluster.start_all(),
             Fault::Snapshot => self.cluster.take_snapshot(number),
@@ -176,6 +183,13 @@ impl Exploration {
                 let other = self.id();
                 self.cluster.act_quietly(number, |server| server.handle_peer_down(other));
             }
+        }
+    }
+
+    fn replay(&mut self, number: u64) {
+        let earlier = self.delivered.iter().filter(|envelope| envelope.to == id(number));
+        for envelope in self.random.choose_multiple(earlier, 8) {
+            self.cluster.deliver(envelope.clone());
         }
     }
 

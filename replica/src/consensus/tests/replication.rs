@@ -5,6 +5,7 @@ use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::Config;
 use crate::consensus::message::Body;
 use crate::entry::{Payload, Timestamp};
+use crate::id::LogId;
 
 fn carries_entries(body: &Body) -> bool {
     matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty())
@@ -48,6 +49,24 @@ fn entries_of_earlier_terms_are_not_counted() {
     cluster.elect(5);
     cluster.elect(5);
     assert!(cluster.at(5).is_leader() && cluster.at(2).commit() > 2);
+}
+
+/// Between two terms of a leader, another leader may have replaced the entry on the follower.
+#[test]
+fn responses_of_an_earlier_term_do_not_count() {
+    let durable = LogId { term: 1, index: 1 };
+    let append_response = Body::AppendEntriesResponse { received: 1, durable };
+    let heartbeat_response = Body::HeartbeatResponse { round: 1, durable };
+    for response in [append_response, heartbeat_response] {
+        let mut cluster = Cluster::new(3);
+        cluster.loses = Body::is_from_leader;
+        cluster.elect(1);
+        cluster.inject(2, 1, 1, response.clone());
+        assert_eq!(cluster.progress(1, 2).matched(), 0, "{response:?}");
+        assert_eq!(cluster.progress(1, 2).round(), 0, "{response:?}");
+        cluster.inject(2, 1, 2, response.clone());
+        assert_eq!(cluster.progress(1, 2).matched(), 1, "{response:?}");
+    }
 }
 
 #[test]

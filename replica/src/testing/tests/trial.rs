@@ -14,10 +14,12 @@ mod faults;
 mod history;
 mod members;
 mod operator;
+mod protocol;
 mod recovery;
 mod releases;
 mod safety;
 mod site;
+mod storm;
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -31,6 +33,7 @@ use self::operator::Operator;
 use self::recovery::await_recovery;
 use self::releases::Releases;
 use self::site::Site;
+use self::storm::Storm;
 use super::journal::{Journal, Record};
 use super::{NameSeed, run_all, setting};
 use crate::consensus::{Config, Raft};
@@ -82,6 +85,7 @@ fn exercise(
 ) {
     let mut faults = Faults::new(seed);
     let mut releases = Releases::new(&mut site.cluster, record.clone(), random.fork());
+    let mut storm = Storm::new(site, random.fork());
     let has_alarms = random.u8(..3) == 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
@@ -96,13 +100,18 @@ fn exercise(
             alarms::set(&mut site.cluster, random);
         }
         begin_operations(site, max_padding, random);
-        faults.step(&mut site.cluster);
+        if storm.is_due() {
+            storm.step(site);
+        } else {
+            faults.step(&mut site.cluster);
+        }
         if random.u8(..4) == 0 {
             propose_at_isolated_leaders(site, random);
         }
     }
     trace(&site.cluster, format_args!("operator: ends {faults:?}"));
     releases.end(&mut site.cluster);
+    Storm::end(site);
     Faults::end(&mut site.cluster);
     let victim = operator.is_idle().then(|| disable_a_server(site, random)).flatten();
     await_recovery(site, victim);

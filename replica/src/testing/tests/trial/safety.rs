@@ -170,6 +170,6 @@ fn id_at(log: &Log, index: u64) -> LogId {
 }
 
 /// Returns whether a log has an entry, or has compacted its index.
-fn contains(log: &Log, id: LogId) -> bool {
+pub(super) fn contains(log: &Log, id: LogId) -> bool {
     id.index < log.start().index || log.term(id.index) == Some(id.term)
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use super::durability::Durability;
 use super::history::History;
 use super::members::Members;
+use super::protocol::Protocol;
 use super::safety::Safety;
+use super::storm::Interceptor;
 use super::*;
 use crate::engine::Call;
 use crate::engine::packet::{Packet, PeerIdentity};
@@ -19,6 +21,8 @@ use crate::testing::cluster::CallTicket;
 pub(super) struct Site {
     pub cluster: Journals,
     pub checks: Rc<RefCell<Checks>>,
+    /// Gets the packets after the checks, during a storm.
+    pub interceptor: Rc<RefCell<Option<Interceptor>>>,
     /// The operator forgets `join_only` for this server. If all servers of a file were empty and lacked that option,
     /// they would rightly bootstrap a cluster.
     careless: Pid,
@@ -31,6 +35,7 @@ pub(super) struct Checks {
     pub members: Members,
     pub history: History,
     durability: Durability,
+    protocol: Protocol,
 }
 
 impl Checks {
@@ -43,6 +48,7 @@ impl Checks {
         }
         self.safety.check(cluster, pid, raft);
         self.durability.check(cluster, pid, raft, packets);
+        self.protocol.check(cluster, raft, packets);
         self.members.check(cluster, pid, self.safety.memberships());
         self.history.check(cluster, pid);
     }
@@ -52,10 +58,15 @@ impl Site {
     pub(super) fn new(mut cluster: Journals, careless: Pid) -> Self {
         let checks = Rc::<RefCell<Checks>>::default();
         let shared = Rc::clone(&checks);
+        let interceptor = Rc::<RefCell<Option<Interceptor>>>::default();
+        let shared_interceptor = Rc::clone(&interceptor);
         cluster.observer = Some(Box::new(move |cluster, pid, packets| {
             shared.borrow_mut().run(cluster, pid, packets);
+            if let Some(interceptor) = &mut *shared_interceptor.borrow_mut() {
+                interceptor.intercept(cluster, pid, packets);
+            }
         }));
-        Self { cluster, checks, careless }
+        Self { cluster, checks, interceptor, careless }
     }
 
     /// Returns the last committed membership.

@@ -1,0 +1,132 @@
+//! Checks the invariants from which Raft's safety follows.
+//!
+//! A wrong decision rarely does visible harm, since that takes several more faults at the right moments. So these
+//! checks compare each decision of a member with the messages that the other members have really sent.
+//! [`Durability`](super::durability::Durability) in turn compares these messages with the disks.
+
+mod elections;
+mod memberships;
+mod reads;
+mod replication;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use self::elections::Elections;
+use self::memberships::Memberships;
+use self::reads::Reads;
+use self::replication::Replication;
+use super::Journals;
+use crate::consensus::{Message, Raft};
+use crate::engine::packet::{Content, Packet};
+use crate::id::{LogId, MemberId};
+use crate::membership::Membership;
+
+#[derive(Default)]
+pub(super) struct Protocol {
+    processes: BTreeMap<ProcessId, State>,
+    elections: Elections,
+    replication: Replication,
+    reads: Reads,
+    memberships: Memberships,
+}
+
+/// The nonce of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ProcessId(u64);
+
+/// A turn or a job of a process.
+struct Step<'a> {
+    process: ProcessId,
+    before: &'a State,
+    /// The state after the step.
+    raft: &'a Raft,
+    /// The member's own messages, with their receivers.
+    sent: Vec<(MemberId, &'a Message)>,
+    now: Duration,
+    election_timeout: Duration,
+}
+
+/// The state of a process between two steps.
+#[derive(Default)]
+struct State {
+    term: u64,
+    leader: Option<MemberId>,
+    start: LogId,
+    last: LogId,
+    commit: u64,
+    membership: Arc<Membership>,
+    begun_read: u64,
+    confirmed_read: u64,
+}
+
+impl Protocol {
+    pub(super) fn check(&mut self, cluster: &Journals, raft: &Raft, packets: &[(Pid, Packet)]) {
+        let process = ProcessId(raft.nonce().0);
+        let state = self.processes.entry(process).or_insert_with(|| State::at_start(raft));
+        let step = Step {
+            process,
+            before: state,
+            raft,
+            sent: packets.iter().filter_map(|(_, packet)| own_message(raft, packet)).collect(),
+            now: cluster.now(),
+            election_timeout: cluster.settings.raft.election_timeout,
+        };
+        self.elections.check(&step);
+        self.reads.check(&step, self.replication.committed());
+        self.replication.check(&step);
+        self.memberships.check(&step);
+        *state = State::of(raft);
+    }
+}
+
+impl Step<'_> {
+    /// Returns the term that the member led before the step.
+    fn led_term(&self) -> Option<u64> {
+        (self.before.leader == Some(self.raft.id())).then_some(self.before.term)
+    }
+
+    /// Returns whether the member has led the same term before and after the step.
+    fn keeps_leading(&self) -> bool {
+        self.raft.is_leader() && self.led_term() == Some(self.raft.term())
+    }
+
+    /// Returns whether a quorum satisfies a condition. A leader changes its membership at most once in a step.
+    fn has_quorum(&self, condition: impl Fn(MemberId) -> bool) -> bool {
+        self.before.membership.has_quorum(&condition)
+            || self.raft.log().membership().has_quorum(&condition)
+    }
+}
+
+impl State {
+    fn at_start(raft: &Raft) -> Self {
+        Self { commit: raft.log().start().index, ..Self::default() }
+    }
+
+    fn of(raft: &Raft) -> Self {
+        let (confirmed_read, _) = raft.confirmed_read();
+        Self {
+            term: raft.term(),
+            leader: raft.leader(),
+            start: raft.log().start(),
+            last: raft.log().last(),
+            commit: raft.commit(),
+            membership: Arc::clone(raft.log().membership()),
+            begun_read: raft.next_read() - 1,
+            confirmed_read,
+        }
+    }
+}
+
+/// Returns the receiver and the message of a packet, unless the member only forwards it.
+fn own_message<'a>(raft: &Raft, packet: &'a Packet) -> Option<(MemberId, &'a Message)> {
+    match &packet.content {
+        Content::Raft(message) if packet.from.member == raft.id() => {
+            Some((packet.to_member?, message))
+        }
+        _ => None,
+    }
+}
