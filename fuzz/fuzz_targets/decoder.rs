@@ -63,8 +63,9 @@ fn check(header: &[u8], body: &[u8]) {
     let decoded = Frame::decode(header, given);
     assert_eq!(ALLOCATIONS.load(Ordering::Relaxed), before, "decoding allocates");
     let Some(frame) = decoded else { return };
-    let encoded = frame.clone().encode();
-    assert_eq!((&encoded.0[..], &encoded.1), (header, &body), "the round trip differs");
+    let (encoded_header, encoded_body) = frame.clone().encode();
+    assert_eq!(&encoded_header[..], header, "the round trip differs");
+    assert_eq!(encoded_body, body, "the round trip differs");
 
     let announced = frame.promised() as usize;
     let lengths: Vec<_> = frame.envelopes().map(|envelope| envelope.msg.len()).collect();

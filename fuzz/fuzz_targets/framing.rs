@@ -14,7 +14,8 @@ fuzz_target!(|data: &[u8]| {
     let result = deframe(&pieces, MAX_BODY, |header, body| {
         let (len, expected, after) = split_head(rest).expect("the input has this frame");
         assert!(len <= MAX_BODY);
-        assert_eq!((header, &body[..]), (expected, &after[..len]));
+        assert_eq!(header, expected);
+        assert_eq!(&body[..], &after[..len]);
         rest = &after[len..];
     });
     match split_head(rest) {

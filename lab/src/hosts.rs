@@ -27,7 +27,8 @@ impl Hosts {
 
     /// Sets all addresses of a name.
     pub fn set(&self, name: &str, addresses: &[&str]) -> Result<()> {
-        let (path, suffix) = (self.0.path().join("hosts"), format!(" {name}\n"));
+        let path = self.0.path().join("hosts");
+        let suffix = format!(" {name}\n");
         let old = fs::read_to_string(&path)?;
         let mut new: String =
             old.split_inclusive('\n').filter(|it| !it.ends_with(&suffix)).collect();

@@ -70,7 +70,8 @@ pub struct Machine {
 impl Machine {
     fn new(switch: &Namespace, number: u8) -> Result<Self> {
         let namespace = Namespace::new()?;
-        let (address, port) = (Ipv4Addr::new(10, 0, 0, number), format!("port{number}"));
+        let address = Ipv4Addr::new(10, 0, 0, number);
+        let port = format!("port{number}");
         let path = format!("/proc/{}/fd/{}", process::id(), namespace.0.as_raw_fd());
         switch.run(&format!(
             "ip link add {port} up master switch type veth peer eth0 netns {path}"
@@ -86,7 +87,8 @@ impl Machine {
 
     /// Applies a rule of `iptables` to incoming packets.
     pub fn filter(&self, rule: &str) -> Result<Impairment> {
-        let [add, delete] = ["-A", "-D"].map(|action| format!("iptables -w {action} INPUT {rule}"));
+        let add = format!("iptables -w -A INPUT {rule}");
+        let delete = format!("iptables -w -D INPUT {rule}");
         self.namespace.impair(&add, delete)
     }
 
@@ -162,7 +164,10 @@ pub struct Impairment(Vec<(Namespace, String)>);
 
 impl Impairment {
     pub fn heal(self) -> Result<()> {
-        self.0.iter().try_for_each(|(namespace, undo)| namespace.run(undo).map(drop))
+        for (namespace, undo) in &self.0 {
+            namespace.run(undo)?;
+        }
+        Ok(())
     }
 }
 

@@ -46,9 +46,16 @@ impl fmt::Display for Sample {
 /// Samples by row and column, both in the order of their first use.
 #[derive(Default)]
 pub struct Table {
-    samples: Vec<(String, String, Sample)>,
+    samples: Vec<Recorded>,
     /// The column with which the first one is compared.
     baseline: Option<&'static str>,
+}
+
+/// A sample, and the cell that it belongs to.
+struct Recorded {
+    row: String,
+    column: String,
+    sample: Sample,
 }
 
 impl Table {
@@ -57,7 +64,7 @@ impl Table {
     }
 
     pub fn record(&mut self, row: &str, column: &str, sample: Sample) {
-        self.samples.push((row.to_owned(), column.to_owned(), sample));
+        self.samples.push(Recorded { row: row.to_owned(), column: column.to_owned(), sample });
     }
 
     /// Returns for each row how many times as fast as the baseline the first column is.
@@ -72,18 +79,18 @@ impl Table {
 
     /// Returns the lowest sample, the median and the highest one.
     fn cell(&self, row: &str, column: &str) -> Option<[Sample; 3]> {
-        let samples = self.samples.iter().filter(|it| it.0 == row && it.1 == column);
-        let mut samples: Vec<_> = samples.map(|it| it.2).collect();
+        let samples = self.samples.iter().filter(|cell| cell.row == row && cell.column == column);
+        let mut samples: Vec<_> = samples.map(|cell| cell.sample).collect();
         samples.sort_by(|a, b| a.value().total_cmp(&b.value()));
         Some([*samples.first()?, samples[samples.len() / 2], *samples.last()?])
     }
 
     fn rows(&self) -> Vec<&str> {
-        distinct(self.samples.iter().map(|(row, ..)| row.as_str()))
+        distinct(self.samples.iter().map(|cell| cell.row.as_str()))
     }
 
     fn columns(&self) -> Vec<&str> {
-        distinct(self.samples.iter().map(|(_, column, _)| column.as_str()))
+        distinct(self.samples.iter().map(|cell| cell.column.as_str()))
     }
 }
 
@@ -120,7 +127,8 @@ fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 
 /// Returns a percentile below 100, such as the median for 50. Panics if there are no times.
 pub fn percentile(times: &mut [Duration], percent: usize) -> Duration {
-    *times.select_nth_unstable(times.len() * percent / 100).1
+    let (_, time, _) = times.select_nth_unstable(times.len() * percent / 100);
+    *time
 }
 
 #[cfg(test)]

@@ -77,13 +77,20 @@ fn ended_servers_leave_no_threads_and_no_files() {
     let servers = Servers::at([free_address().to_string(), ipc, named]).with_keys();
     let start_and_end = || {
         let running = [ONE, TWO, THREE].map(|pid| servers.start(pid).unwrap());
-        running.iter().for_each(|(_, server)| await_all_up(server));
-        running.into_iter().for_each(|(_, server)| drop(server.shutdown()));
+        for (_, server) in &running {
+            await_all_up(server);
+        }
+        for (_, server) in running {
+            drop(server.shutdown());
+        }
     };
     let count = |kind| fs::read_dir(format!("/proc/self/{kind}")).unwrap().count();
     start_and_end();
-    let (threads, files) = (count("task"), count("fd"));
-    (0..3).for_each(|_| start_and_end());
+    let threads = count("task");
+    let files = count("fd");
+    for _ in 0..3 {
+        start_and_end();
+    }
     // The kernel lists a thread for a moment after it was joined.
     poll("threads to be gone", || count("task"), |left| *left <= threads);
     assert!(count("fd") <= files, "{files} files became {}", count("fd"));

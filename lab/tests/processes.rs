@@ -18,14 +18,17 @@ use serde::{Deserialize, Serialize};
 #[test]
 fn a_forked_child_does_not_keep_the_port_of_its_parent() -> Result<()> {
     let servers = Servers::on_loopback(2);
-    let one = servers.start(ONE)?;
+    let (_mailbox, one) = servers.start(ONE)?;
     let mut two = Worker::spawn(&(&servers, Scenario::Fork))?;
     two.receive::<()>()?;
-    await_all_up(&one.1);
+    await_all_up(&one);
     two.kill()?;
-    await_peers(&one.1, |peer| peer.state == PeerState::Down);
+    await_peers(&one, |peer| peer.state == PeerState::Down);
 
-    await_all_up(&servers.start(TWO)?.1);
+    let (mailbox, successor) = servers.start(TWO)?;
+    await_all_up(&successor);
+    drop(mailbox);
+    drop(successor);
     let failure_in_child: String = two.call(&())?;
     assert!(failure_in_child.contains("forked after the start"), "{failure_in_child}");
     Ok(())

@@ -91,12 +91,15 @@ fn replies_equal_those_of_redis() {
         client.send(&[expand("HELLO 3", random)]);
     }
 
-    let (mut in_transaction, mut outcomes) = ([false; 3], BTreeSet::new());
+    let mut in_transaction = [false; 3];
+    let mut outcomes = BTreeSet::new();
     for step in 0..STEPS {
         let at = random.usize(..clients.len());
         let pipeline: Vec<_> =
             (0..random.u8(1..4)).map(|_| request(&mut in_transaction[at], random)).collect();
-        let [ours, theirs] = clients[at].each_mut().map(|client| client.send(&pipeline));
+        let [our_client, their_client] = &mut clients[at];
+        let ours = our_client.send(&pipeline);
+        let theirs = their_client.send(&pipeline);
         for ((request, mut ours), mut theirs) in pipeline.iter().zip(ours).zip(theirs) {
             if ["KEYS", "SCAN"].contains(&&*request[0]) {
                 ours.sort();
@@ -107,7 +110,8 @@ fn replies_equal_those_of_redis() {
                 "step {step}, {request:?}: raft-kv replies {ours:?}, Redis {theirs:?}"
             );
             if request[0] == "EXEC" {
-                outcomes.extend(ours[0].split(' ').next().map(str::to_owned));
+                let first_word = ours[0].split(' ').next().unwrap();
+                outcomes.insert(first_word.to_owned());
             }
         }
     }
@@ -187,7 +191,11 @@ impl Client {
             text.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
         }
         self.0.get_mut().write_all(text.as_bytes()).unwrap();
-        pipeline.iter().map(|_| self.receive()).collect()
+        let mut replies = Vec::new();
+        for _ in pipeline {
+            replies.push(self.receive());
+        }
+        replies
     }
 
     fn receive(&mut self) -> Vec<String> {

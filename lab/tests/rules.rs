@@ -26,18 +26,23 @@ const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
 #[test]
 fn the_metrics_are_valid() -> Result<()> {
     let servers = Servers::on_loopback(2);
-    let (one, _two) = (servers.start(ONE)?, servers.start(TWO)?);
-    await_all_up(&one.1);
-    let endpoint = prometheus::serve("127.0.0.1:0", one.1.monitor())?;
+    let (_mailbox, one) = servers.start(ONE)?;
+    let _two = servers.start(TWO)?;
+    await_all_up(&one);
+    let endpoint = prometheus::serve("127.0.0.1:0", one.monitor())?;
     let mut connection = TcpStream::connect(endpoint.address())?;
     connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
     let response = io::read_to_string(connection)?;
-    promtool("check metrics <body", &[("body", response.split_once("\r\n\r\n").unwrap().1)])
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    promtool("check metrics <body", &[("body", body)])
 }
 
 #[test]
 fn the_rules_are_valid() -> Result<()> {
-    rules().try_for_each(|rules| promtool("check rules file", &[("file", rules)]))
+    for rules in rules() {
+        promtool("check rules file", &[("file", rules)])?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -122,12 +127,17 @@ fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
 
 fn rules() -> impl Iterator<Item = &'static str> {
     let blocks = include_str!("../../docs/operations.md").split("```yaml\n").skip(1);
-    blocks.map(|block| block.split_once("```").unwrap().0)
+    blocks.map(|block| {
+        let (rules, _) = block.split_once("```").unwrap();
+        rules
+    })
 }
 
 /// Runs `promtool` in a directory with these files.
 fn promtool(arguments: &str, files: &[(&str, &str)]) -> Result<()> {
     let directory = tempfile::tempdir()?;
-    files.iter().try_for_each(|(name, text)| fs::write(directory.path().join(name), text))?;
+    for (name, text) in files {
+        fs::write(directory.path().join(name), text)?;
+    }
     run(shell(&format!("promtool {arguments}")).current_dir(&directory)).map(drop)
 }

@@ -56,7 +56,9 @@ impl Child {
             }
         })?;
         thread::Builder::new().name(format!("stdout of {pid}")).spawn(move || {
-            lines(stdout).try_for_each(|line| output.send(Output::Line(pid, line)))?;
+            for line in lines(stdout) {
+                output.send(Output::Line(pid, line))?;
+            }
             // The panic hook has reported any panic.
             let _ = errors.join();
             output.send(Output::Closed(pid))

@@ -43,17 +43,22 @@ pub fn run() -> Result<Exit> {
 
 fn play(mut cluster: Cluster, screen: &mut Screen) -> Result<()> {
     screen.heading("1. Five servers start, each in its own process");
-    PIDS.into_iter().try_for_each(|pid| cluster.start(pid, "hello"))?;
+    for pid in PIDS {
+        cluster.start(pid, "hello")?;
+    }
     cluster.wait_for_delivery()?;
     screen.step("each server has received a greeting from the other four");
     cluster.run_for(PAUSE)?;
 
     screen.heading(format_args!("\n2. Server {VICTIM} is killed"));
-    screen.step(format_args!("kill -9 {}", cluster.kill(VICTIM)?));
+    let process_id = cluster.kill(VICTIM)?;
+    screen.step(format_args!("kill -9 {process_id}"));
     cluster.run_for(PAUSE)?;
 
     screen.heading(format_args!("\n3. Server {SENDER} broadcasts {BROADCASTS} messages"));
-    (1..=BROADCASTS).try_for_each(|number| cluster.broadcast(SENDER, &number.to_string()))?;
+    for number in 1..=BROADCASTS {
+        cluster.broadcast(SENDER, &number.to_string())?;
+    }
     cluster.wait_for_delivery()?;
     let others = list(PIDS.iter().filter(|pid| ![SENDER, VICTIM].contains(pid)));
     screen.step(format_args!("servers {others} have received all of them"));
@@ -82,9 +87,10 @@ struct Screen {
 
 impl Screen {
     fn heading(&mut self, text: impl Display) {
-        match has_colors(&io::stdout()) {
-            true => self.stdout.print(format_args!("\x1b[1m{text}\x1b[0m")),
-            false => self.stdout.print(text),
+        if has_colors(&io::stdout()) {
+            self.stdout.print(format_args!("\x1b[1m{text}\x1b[0m"));
+        } else {
+            self.stdout.print(text);
         }
         if self.stdout.has_failed() {
             self.interrupt.fire();

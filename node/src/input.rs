@@ -33,16 +33,21 @@ pub fn start(
         let stdin = io::stdin().lock();
         if supervised {
             let commands = serde_json::Deserializer::from_reader(stdin).into_iter();
-            commands.map_while(Result::ok).for_each(execute);
+            for command in commands.map_while(Result::ok) {
+                execute(command);
+            }
             // The pipe only ends or breaks with the parent. So even `kill -9` leaves no orphans.
             process::exit(Exit::Interrupted as i32);
         }
         if !is_interactive() {
-            return execute(Command::CloseOutbox);
+            execute(Command::CloseOutbox);
+            return;
         }
         warn(hint);
         // A read fails when the terminal is closed, which also ends the input.
-        stdin.split(b'\n').map_while(Result::ok).map(Command::Send).for_each(&mut execute);
+        for line in stdin.split(b'\n').map_while(Result::ok) {
+            execute(Command::Send(line));
+        }
         if !stay {
             execute(Command::CloseOutbox);
             // The peers get this time to leave too.

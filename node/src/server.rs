@@ -27,7 +27,8 @@ const HINT: &str = "a line typed goes to all, `@3 text` to server 3; Ctrl-D quit
 pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let files = Files::new(args, pid);
     let settings = files.load()?;
-    let (shutdown, reload) = (Trigger::new(), Trigger::new());
+    let shutdown = Trigger::new();
+    let reload = Trigger::new();
     signals::watch(shutdown.clone(), reload.clone())?;
 
     let mut printer = Printer::new(args, pid);
@@ -42,7 +43,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     printer.listening(server.url());
 
     // A server does not stop by itself while it has an outbox.
-    let _open_outbox = args.stay.then(|| outbox.clone());
+    let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
     read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
@@ -82,7 +83,9 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)> {
     // A supervisor has already printed the warnings.
     if !args.supervised {
-        settings.config.warnings().iter().for_each(warn);
+        for warning in settings.config.warnings() {
+            warn(warning);
+        }
     }
     let mut builder =
         Server::builder(&settings.config, pid).idle_timeout(args.idle_timeout).linger(args.linger);
@@ -109,7 +112,11 @@ fn read_input(
     input::start(args, HINT, move |command| match command {
         Command::Send(line) => match parse_line(line, &monitor.peers()) {
             Ok(envelope) => {
-                if outbox.as_ref().is_none_or(|outbox| outbox.send(envelope).is_err()) {
+                let is_sent = match &outbox {
+                    Some(outbox) => outbox.send(envelope).is_ok(),
+                    None => false,
+                };
+                if !is_sent {
                     warn("the line was not sent: the server is shutting down");
                 }
             }
@@ -149,9 +156,13 @@ fn control(
             recv(reloads) -> settings => settings,
         };
         let Ok(settings) = settings else { break };
-        let result = match settings.map(reconfigure) {
-            Ok(Err(ReconfigureError::Ended)) => break,
-            result => result.and_then(|changes| Ok(changes?)),
+        let result = match settings {
+            Ok(settings) => match reconfigure(settings) {
+                Ok(changes) => Ok(changes),
+                Err(ReconfigureError::Ended) => break,
+                Err(error) => Err(error.into()),
+            },
+            Err(error) => Err(error),
         };
         if results.send(result).is_err() {
             break;
@@ -162,7 +173,12 @@ fn control(
 
 /// Returns `first`, and the items that are in the channel now.
 fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
-    first.into_iter().chain(channel.try_iter().take(channel.len())).collect()
+    let mut items = Vec::new();
+    if let Some(first) = first {
+        items.push(first);
+    }
+    items.extend(channel.try_iter().take(channel.len()));
+    items
 }
 
 fn exit_status(pid: Pid, report: Report) -> Exit {

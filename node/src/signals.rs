@@ -13,21 +13,24 @@ const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request that any thread can make without blocking. One thread waits for it.
 #[derive(Clone)]
-pub struct Trigger(Sender<()>, Receiver<()>);
+pub struct Trigger {
+    sender: Sender<()>,
+    receiver: Receiver<()>,
+}
 
 impl Trigger {
     pub fn new() -> Self {
         let (sender, receiver) = bounded(1);
-        Self(sender, receiver)
+        Self { sender, receiver }
     }
 
     pub fn fire(&self) {
         // If the channel is full, the same request is already pending.
-        let _ = self.0.try_send(());
+        let _ = self.sender.try_send(());
     }
 
     pub fn fired(&self) -> &Receiver<()> {
-        &self.1
+        &self.receiver
     }
 }
 
@@ -37,10 +40,19 @@ impl Trigger {
 pub fn watch(shutdown: Trigger, reload: Trigger) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     thread::Builder::new().name("signals".into()).spawn(move || {
-        signals.forever().take_while(|&signal| signal == SIGHUP).for_each(|_| reload.fire());
+        for signal in signals.forever() {
+            if signal != SIGHUP {
+                break;
+            }
+            reload.fire();
+        }
         announce_shutdown();
         shutdown.fire();
-        signals.forever().find(|&signal| signal != SIGHUP);
+        for signal in signals.forever() {
+            if signal != SIGHUP {
+                break;
+            }
+        }
         process::exit(Exit::Interrupted as i32)
     })?;
     Ok(())

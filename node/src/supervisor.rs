@@ -19,12 +19,15 @@ const HINT: &str = "a line typed goes from the first server to all, `@3 text` to
 /// Starts all servers, and returns the worst of their exit statuses.
 pub fn run(args: &Args) -> Result<Exit> {
     let config = Config::load(&args.config)?;
-    config.warnings().iter().for_each(warn);
+    for warning in config.warnings() {
+        warn(warning);
+    }
     if let Some(path) = args.secret_key.as_ref().filter(|path| !path.is_dir()) {
         let path = path.display();
         bail!("{path} is not a directory: `--all` needs the keys that `node keygen --all` writes");
     }
-    let (shutdown, reload) = (Trigger::new(), Trigger::new());
+    let shutdown = Trigger::new();
+    let reload = Trigger::new();
     signals::watch(shutdown.clone(), reload.clone())?;
 
     let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
@@ -39,7 +42,8 @@ pub fn run(args: &Args) -> Result<Exit> {
     // Sending fails only when the program exits.
     input::start(args, HINT, move |command| drop(sender.send(command)))?;
 
-    let (mut stdout, mut worst) = (Stdout::default(), Exit::Success);
+    let mut stdout = Stdout::default();
+    let mut worst = Exit::Success;
     while !supervisor.children.is_empty() {
         select! {
             recv(output) -> output => match output? {
@@ -109,7 +113,9 @@ impl Supervisor<'_> {
     fn send_to_all(&mut self, command: &Command) {
         if !self.is_stopping {
             self.is_stopping = matches!(command, Command::Shutdown);
-            self.children.values_mut().for_each(|child| child.send(command));
+            for child in self.children.values_mut() {
+                child.send(command);
+            }
         }
     }
 }

@@ -45,10 +45,14 @@ fn check_config(config: &Config) {
     let urls: Vec<&str> =
         pids.iter().map(|pid| config.url(*pid).expect("each has a url")).collect();
     assert_eq!(urls.iter().collect::<BTreeSet<_>>().len(), urls.len(), "addresses are unique");
-    urls.iter().for_each(|url| check_url(url));
+    for url in &urls {
+        check_url(url);
+    }
     check_keys(config);
     assert!(config.cluster().is_none_or(|name| !name.trim().is_empty()), "the name is not blank");
-    config.warnings().iter().for_each(|warning| assert!(!warning.to_string().is_empty()));
+    for warning in config.warnings() {
+        assert!(!warning.to_string().is_empty());
+    }
 
     let again: Config = to_json(config).parse().expect("the round trip loads");
     assert_eq!(to_json(&again), to_json(config));

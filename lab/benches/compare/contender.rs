@@ -87,7 +87,11 @@ fn library(layout: Layout, servers: &Servers, idle: Idle) -> Result<Vec<Endpoint
         let endpoint = from_channels(layout, pid, mailbox.outbox, mailbox.inbox);
         endpoints.push(Endpoint { server: Some(server), ..endpoint });
     }
-    endpoints.iter().flat_map(|endpoint| &endpoint.server).for_each(await_all_up);
+    for endpoint in &endpoints {
+        if let Some(server) = &endpoint.server {
+            await_all_up(server);
+        }
+    }
     Ok(endpoints)
 }
 
@@ -101,7 +105,9 @@ fn channels(layout: Layout) -> Vec<Endpoint> {
         peers.swap_remove(at);
         thread::spawn(move || {
             for envelope in envelopes {
-                peers.iter().for_each(|peer| peer.send(envelope.clone()).unwrap());
+                for peer in &peers {
+                    peer.send(envelope.clone()).unwrap();
+                }
             }
         });
         from_channels(layout, Pid::new(at as u32 + 1), outbox, inbox)
@@ -122,7 +128,8 @@ fn from_channels(
     };
     let send = move |number| {
         let mut envelope = Envelope::broadcast(message.clone()).with_id(number as i64);
-        (envelope.from, envelope.to) = (pid, to);
+        envelope.from = pid;
+        envelope.to = to;
         Ok(outbox.send(envelope)?)
     };
     let receive = move || {
@@ -138,12 +145,19 @@ fn libzmq(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
     let listener = dealer(&context)?;
     listener.bind(&urls.remove(at))?;
     let mut peers = Vec::new();
-    for url in urls.iter().filter(|_| at < layout.senders) {
-        let socket = dealer(&context)?;
-        socket.connect(url)?;
-        peers.push(socket);
+    if at < layout.senders {
+        for url in &urls {
+            let socket = dealer(&context)?;
+            socket.connect(url)?;
+            peers.push(socket);
+        }
     }
-    let send = move |message: &[u8]| peers.iter().try_for_each(|peer| peer.send(message, 0));
+    let send = move |message: &[u8]| {
+        for peer in &peers {
+            peer.send(message, 0)?;
+        }
+        Ok(())
+    };
     Ok(from_sockets(layout, at, send, move |message| listener.recv(message, 0)))
 }
 
@@ -175,7 +189,8 @@ fn from_sockets(
     send: impl Fn(&[u8]) -> zmq::Result<()> + Send + 'static,
     receive: impl Fn(&mut zmq::Message) -> zmq::Result<()> + Send + 'static,
 ) -> Endpoint {
-    let (mut outgoing, mut incoming) = (vec![7; layout.message_bytes], zmq::Message::new());
+    let mut outgoing = vec![7; layout.message_bytes];
+    let mut incoming = zmq::Message::new();
     let send = move |number: u64| {
         outgoing[..8].copy_from_slice(&((at as u64) << NUMBER_BITS | number).to_le_bytes());
         Ok(send(&outgoing)?)
@@ -183,7 +198,8 @@ fn from_sockets(
     let receive = move || {
         receive(&mut incoming)?;
         let header = u64::from_le_bytes(*incoming.first_chunk().context("a message is too short")?);
-        let (sender, number) = ((header >> NUMBER_BITS) as usize, header % (1 << NUMBER_BITS));
+        let sender = (header >> NUMBER_BITS) as usize;
+        let number = header % (1 << NUMBER_BITS);
         Ok(Received { sender, number, bytes: incoming.len() })
     };
     Endpoint { send: Box::new(send), receive: Box::new(receive), server: None }

@@ -44,7 +44,9 @@ fn main() -> Result<()> {
     }
     let args = Args::parse();
     let mut tables = [throughput_rows(), latency_rows()];
-    tables.iter_mut().for_each(|rows| rows.retain(|row| row.name.contains(&args.rows)));
+    for rows in &mut tables {
+        rows.retain(|row| row.name.contains(&args.rows));
+    }
     ensure!(!tables.iter().all(Vec::is_empty), "no row contains {:?}", args.rows);
     for rows in tables.iter().filter(|rows| !rows.is_empty()) {
         println!("{}", measure(rows, &args)?);
@@ -94,5 +96,7 @@ fn latency_rows() -> Vec<Row> {
         contenders,
     });
     let name = "one round trip after the other".to_owned();
-    paced.into_iter().chain([Row { name, traffic: Traffic::PingPong, contenders }]).collect()
+    let mut rows = Vec::from(paced);
+    rows.push(Row { name, traffic: Traffic::PingPong, contenders });
+    rows
 }

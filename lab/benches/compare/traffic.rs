@@ -90,14 +90,17 @@ fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
                 start.wait();
                 for _ in 0..count * (layout.senders as u64 - u64::from(is_sender)) {
                     let Received { sender, number, bytes } = receive().unwrap();
-                    assert_eq!((number, bytes), (next[sender], layout.message_bytes));
+                    assert_eq!(number, next[sender]);
+                    assert_eq!(bytes, layout.message_bytes);
                     next[sender] += 1;
                 }
             });
             if is_sender {
                 scope.spawn(move || {
                     start.wait();
-                    (0..count).try_for_each(send).unwrap();
+                    for number in 0..count {
+                        send(number).unwrap();
+                    }
                 });
             }
         }
@@ -151,5 +154,6 @@ fn echo(Endpoint { send, receive, .. }: &mut Endpoint, count: u64) {
 
 fn check(received: Result<Received>, expected: u64) {
     let Received { number, bytes, .. } = received.unwrap();
-    assert_eq!((number, bytes), (expected, PAIR.message_bytes));
+    assert_eq!(number, expected);
+    assert_eq!(bytes, PAIR.message_bytes);
 }

@@ -38,7 +38,8 @@ impl Cluster {
         let mut workers = Vec::new();
         // Server 1 bootstraps openraft, so it starts when the others listen.
         for pid in [3, 2, 1] {
-            let (servers, directory) = (servers.clone(), root.path().join(pid.to_string()));
+            let servers = servers.clone();
+            let directory = root.path().join(pid.to_string());
             fs::create_dir(&directory)?;
             let mut worker =
                 spawn(&Setup { library, tuning, command_bytes, servers, pid, directory })?;
@@ -66,7 +67,8 @@ impl Cluster {
         // The signal arrives at a random phase of the servers' timers.
         thread::sleep(Duration::from_millis(fastrand::u64(500..1_500)));
         let leader = self.await_leader()?;
-        let (leader, started) = (self.workers.remove(leader), Instant::now());
+        let leader = self.workers.remove(leader);
+        let started = Instant::now();
         leader.signal(signal)?;
         self.await_leader()?;
         Ok(started.elapsed())

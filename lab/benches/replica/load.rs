@@ -1,7 +1,7 @@
 //! The clients. They run in the leader's process, and are the same for both libraries.
 
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{iter, thread};
 
 use anyhow::Result;
 use lab::table::percentile;
@@ -66,12 +66,25 @@ fn in_threads(
     operation: impl Fn() -> Result<()> + Sync,
 ) -> Result<Vec<Duration>> {
     let client = || -> Result<Vec<Duration>> {
-        let starts = iter::repeat_with(Instant::now).take_while(|now| *now < end);
-        starts.map(|started| operation().map(|()| started.elapsed())).collect()
+        let mut latencies = Vec::new();
+        loop {
+            let started = Instant::now();
+            if started >= end {
+                return Ok(latencies);
+            }
+            operation()?;
+            latencies.push(started.elapsed());
+        }
     };
     thread::scope(|scope| {
-        let clients: Vec<_> = (0..count).map(|_| scope.spawn(client)).collect();
-        let latencies = clients.into_iter().map(|client| client.join().expect("a panic exits"));
-        Ok(latencies.collect::<Result<Vec<_>>>()?.concat())
+        let mut clients = Vec::new();
+        for _ in 0..count {
+            clients.push(scope.spawn(client));
+        }
+        let mut latencies = Vec::new();
+        for client in clients {
+            latencies.extend(client.join().expect("a panic exits")?);
+        }
+        Ok(latencies)
     })
 }

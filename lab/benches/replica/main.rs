@@ -64,7 +64,8 @@ fn main() -> Result<()> {
     }
     let args = Args::parse();
     let duration = Duration::try_from_secs_f64(args.seconds)?;
-    let (mut table, mut libraries) = (Table::with_baseline("openraft"), Library::ALL.to_vec());
+    let mut table = Table::with_baseline("openraft");
+    let mut libraries = Library::ALL.to_vec();
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         for part in &args.parts {
@@ -75,7 +76,9 @@ fn main() -> Result<()> {
                     Part::Failover => failover(library)?,
                     Part::Wan => continue,
                 };
-                figures.iter().for_each(|(row, sample)| table.record(row, library.name(), *sample));
+                for (row, sample) in &figures {
+                    table.record(row, library.name(), *sample);
+                }
             }
         }
         libraries.rotate_left(1);

@@ -66,8 +66,10 @@ impl Server {
     pub fn start(config: Config, servers: &Servers, pid: u32, directory: &Path) -> Result<Self> {
         let runtime =
             runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let (log, counter) = (Log::create(directory)?, Counter::new(directory));
-        let (config, network) = (Arc::new(config.validate()?), Network(servers.clone()));
+        let log = Log::create(directory)?;
+        let counter = Counter::new(directory);
+        let config = Arc::new(config.validate()?);
+        let network = Network(servers.clone());
         let listener = runtime.block_on(TcpListener::bind(&servers.urls[&pid]))?;
         let raft =
             runtime.block_on(Raft::new(pid.into(), config, network, log, counter.clone()))?;

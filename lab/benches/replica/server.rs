@@ -65,7 +65,8 @@ pub fn run(setup: &Setup) -> Result<()> {
     let command: Vec<_> = (0..setup.command_bytes).map(|_| fastrand::u8(..)).collect();
     match setup.library {
         Library::RaftReplica => {
-            let (config, pid) = (setup.servers.config()?, Pid::new(setup.pid));
+            let config = setup.servers.config()?;
+            let pid = Pid::new(setup.pid);
             serve(&Replica::start(&config, pid, &setup.directory, Counter(0))?, &command)
         }
         #[cfg(feature = "openraft")]
@@ -122,7 +123,8 @@ impl Service for Replica<Counter> {
     }
 
     fn pipeline(&self, command: &[u8], outstanding: usize, end: Instant) -> Result<Vec<Duration>> {
-        let (mut latencies, mut window) = (Vec::new(), VecDeque::new());
+        let mut latencies = Vec::new();
+        let mut window = VecDeque::new();
         loop {
             while window.len() < outstanding && Instant::now() < end {
                 window.push_back((Instant::now(), self.submit(Bytes::copy_from_slice(command))?));

@@ -58,7 +58,8 @@ fn stream(from: &Machine, to: &Machine, duration: Duration) -> Result<f64> {
     let mut socket = from.namespace.enter(|| Ok(TcpStream::connect(listener.local_addr()?)?))?;
     let receiver = thread::spawn(move || io::copy(&mut listener.accept()?.0, &mut io::sink()));
     let mut send_for = |duration| -> Result<f64> {
-        let (started, mut bytes) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut bytes = 0;
         while started.elapsed() < duration {
             bytes += socket.write(&[7; LARGE_BYTES])?;
         }

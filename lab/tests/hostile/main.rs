@@ -79,7 +79,9 @@ fn thousands_of_incomplete_handshakes_keep_no_peer_out() -> Result<()> {
         let open: Vec<_> = prefixes.map(|bytes| send(connect(victim.address), bytes)).collect();
         victim.assert_unharmed(128)?;
         assert_echoes(&victim.start_late_peer()?.0, 0..100);
-        open.into_iter().for_each(await_close);
+        for stream in open {
+            await_close(stream);
+        }
         victim.assert_unharmed(128).map(drop)
     })
 }

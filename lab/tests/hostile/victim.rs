@@ -57,8 +57,10 @@ impl Victim {
         setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
         let mut worker = Worker::spawn(&servers)?;
         let peer = servers.start_with(TWO, options)?;
-        assert_echoes(&peer.0, 0..200);
-        let (address, initial) = (servers.url(ONE).parse()?, worker.call(&Request::Report)?);
+        let (mailbox, _) = &peer;
+        assert_echoes(mailbox, 0..200);
+        let address = servers.url(ONE).parse()?;
+        let initial = worker.call(&Request::Report)?;
         Ok(Self { address, initial, servers, peer, worker })
     }
 
@@ -77,7 +79,8 @@ impl Victim {
 
     /// Checks that the victim serves its peer, and that its peak memory has grown within this bound.
     pub fn assert_unharmed(&mut self, max_growth_mib: usize) -> Result<Report> {
-        assert_echoes(&self.peer.0, 0..200);
+        let (mailbox, _) = &self.peer;
+        assert_echoes(mailbox, 0..200);
         let report = self.call(Request::Report)?;
         let growth = report.memory_bytes.saturating_sub(self.initial.memory_bytes);
         assert!(growth <= max_growth_mib << 20, "the victim has grown by {growth} bytes");
@@ -96,7 +99,9 @@ pub fn assert_echoes(mailbox: &Mailbox, ids: Range<i64>) {
     for id in ids.clone() {
         mailbox.outbox.send_timeout(Envelope::to(ONE, "genuine").with_id(id), BOUND).unwrap();
     }
-    ids.for_each(|id| assert_eq!(receive(mailbox).msg, id.to_string()));
+    for id in ids {
+        assert_eq!(receive(mailbox).msg, id.to_string());
+    }
 }
 
 fn options(builder: Builder<'_>) -> Builder<'_> {

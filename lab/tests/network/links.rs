@@ -26,9 +26,10 @@ impl Pair {
     }
 
     fn start_at(servers: &Servers, machines: Vec<Machine>) -> Result<Self> {
-        let one = machines[0].namespace.enter(|| servers.start(ONE))?;
-        let two = machines[1].namespace.enter(|| servers.start(TWO))?;
-        [&one.1, &two.1].into_iter().for_each(await_all_up);
+        let one = Running::from(machines[0].namespace.enter(|| servers.start(ONE))?);
+        let two = Running::from(machines[1].namespace.enter(|| servers.start(TWO))?);
+        await_all_up(&one.server);
+        await_all_up(&two.server);
         Ok(Self { machines, one, two })
     }
 
@@ -38,11 +39,12 @@ impl Pair {
 
     /// Returns what server 1 knows about server 2.
     fn stats(&self) -> PeerStats {
-        self.one.1.stats().peers[0]
+        self.one.server.stats().peers[0]
     }
 
     fn assert_never_down(&self) {
-        for event in self.one.1.events().try_iter().chain(self.two.1.events().try_iter()) {
+        for event in self.one.server.events().try_iter().chain(self.two.server.events().try_iter())
+        {
             assert!(!matches!(event, Event::Down(_)), "{event:?}");
         }
     }
@@ -55,8 +57,12 @@ fn resets_and_lost_packets_take_no_peer_down() -> Result<()> {
         assert!(pair.machines[at].reset_connections(&pair.machines[1 - at])? > 0);
         pair.exchange()?;
     }
-    pair.machines.iter().try_for_each(|machine| machine.lose_packets(0.05).map(drop))?;
-    (0..3).try_for_each(|_| pair.exchange())?;
+    for machine in &pair.machines {
+        machine.lose_packets(0.05)?;
+    }
+    for _ in 0..3 {
+        pair.exchange()?;
+    }
     pair.assert_never_down();
     Ok(())
 }
@@ -66,7 +72,7 @@ fn connections_that_a_firewall_forgets_are_replaced_before_the_peer_timeout() ->
     let pair = Pair::start()?;
     pair.machines[0].forget_connections(&pair.machines[1])?;
     pair.exchange()?;
-    await_peers(&pair.one.1, |peer| peer.connection_failures.silent > 0);
+    await_peers(&pair.one.server, |peer| peer.connection_failures.silent > 0);
     pair.assert_never_down();
     Ok(())
 }
@@ -76,7 +82,7 @@ fn a_machine_is_found_when_it_returns_to_the_network() -> Result<()> {
     let pair = Pair::start()?;
     let Machine { namespace, address, .. } = &pair.machines[1];
     namespace.run("ip link set eth0 down; ip address flush dev eth0")?;
-    await_peers(&pair.one.1, |peer| peer.state == PeerState::Down);
+    await_peers(&pair.one.server, |peer| peer.state == PeerState::Down);
     namespace.run(&format!("ip address add {address}/24 dev eth0; ip link set eth0 up"))?;
     pair.exchange()
 }
@@ -93,7 +99,7 @@ fn no_icmp_error_ends_the_process() -> Result<()> {
         let rule = pair.machines[1].filter(&format!("-p tcp -j REJECT --reject-with {error}"))?;
         pair.machines[0].reset_connections(&pair.machines[1])?;
         let before = failures(&pair.stats());
-        await_peers(&pair.one.1, |peer| failures(peer) > before + 2);
+        await_peers(&pair.one.server, |peer| failures(peer) > before + 2);
         rule.heal()?;
     }
     pair.exchange()
@@ -107,23 +113,24 @@ fn start_with_mtu_black_hole(tcp_mtu_probing: u8) -> Result<Pair> {
     machines[0].namespace.run("ip link set eth0 gso_max_segs 1")?;
     machines[1].filter("-p tcp -m length --length 1401: -j DROP")?;
     let pair = Pair::start_on(machines)?;
-    pair.one.0.outbox.send(Envelope::to(TWO, vec![7; 20_000]))?;
+    pair.one.mailbox.outbox.send(Envelope::to(TWO, vec![7; 20_000]))?;
     Ok(pair)
 }
 
 #[test]
 fn a_connection_is_kept_while_the_kernel_probes_its_mtu() -> Result<()> {
     let pair = start_with_mtu_black_hole(1)?;
-    receive(&pair.two.0);
+    receive(&pair.two.mailbox);
     pair.exchange()?;
-    assert_eq!((pair.stats().connection_failures.silent, pair.stats().resent), (0, 0));
+    assert_eq!(pair.stats().connection_failures.silent, 0);
+    assert_eq!(pair.stats().resent, 0);
     Ok(())
 }
 
 #[test]
 fn a_connection_that_loses_large_packets_is_reported() -> Result<()> {
     let pair = start_with_mtu_black_hole(0)?;
-    await_peers(&pair.one.1, |peer| peer.connection_failures.silent > 1);
+    await_peers(&pair.one.server, |peer| peer.connection_failures.silent > 1);
     Ok(())
 }
 
@@ -146,12 +153,12 @@ fn a_large_message_resumes_after_a_reset() -> Result<()> {
     const BYTES: usize = 64 << 20;
     let pair = Pair::start()?;
     pair.machines[0].limit(100_000_000)?;
-    pair.one.0.outbox.send(Envelope::to(TWO, vec![7; BYTES]))?;
+    pair.one.mailbox.outbox.send(Envelope::to(TWO, vec![7; BYTES]))?;
     for sixths in 1..6 {
-        await_peers(&pair.two.1, |peer| peer.bytes_received > sixths * BYTES as u64 / 6);
+        await_peers(&pair.two.server, |peer| peer.bytes_received > sixths * BYTES as u64 / 6);
         pair.machines[1].reset_connections(&pair.machines[0])?;
     }
-    assert_eq!(receive(&pair.two.0).msg.len(), BYTES);
+    assert_eq!(receive(&pair.two.mailbox).msg.len(), BYTES);
     let sent = pair.machines[0].namespace.run("awk '/eth0/ { print $10 }' /proc/net/dev")?;
     let overhead = sent.trim().parse::<f64>()? / BYTES as f64 - 1.0;
     assert!(overhead < 0.15, "{overhead}");
@@ -163,19 +170,21 @@ fn a_large_message_resumes_after_a_reset() -> Result<()> {
 fn small_messages_overtake_a_stream_that_fills_the_link() -> Result<()> {
     let pair = Pair::start()?;
     pair.machines[0].limit(10_000_000)?;
-    let stream = pair.one.1.outbox_to(TWO).unwrap();
+    let stream = pair.one.server.outbox_to(TWO).unwrap();
     let bulk = Envelope::to(TWO, vec![7; 1 << 20]);
     thread::spawn(move || while stream.send(bulk.clone()).is_ok() {});
-    (0..3).for_each(|_| drop(receive(&pair.two.0)));
+    for _ in 0..3 {
+        receive(&pair.two.mailbox);
+    }
     let mut bulk_messages = 0;
     for _ in 0..100 {
-        pair.one.0.outbox.send(Envelope::to(TWO, "ping"))?;
-        while receive(&pair.two.0).msg != "ping" {
+        pair.one.mailbox.outbox.send(Envelope::to(TWO, "ping"))?;
+        while receive(&pair.two.mailbox).msg != "ping" {
             bulk_messages += 1;
         }
     }
     // The link carries 18 MiB in 100 times 150 ms.
     assert!(bulk_messages < 18, "{bulk_messages} MiB arrived with 100 pings");
-    pair.one.1.abort();
+    pair.one.server.abort();
     Ok(())
 }

@@ -14,7 +14,16 @@ use lab::servers::Servers;
 use lab::waits::receive;
 use raft_cluster::{Envelope, Mailbox, Server};
 
-type Running = (Mailbox, Server);
+struct Running {
+    mailbox: Mailbox,
+    server: Server,
+}
+
+impl From<(Mailbox, Server)> for Running {
+    fn from((mailbox, server): (Mailbox, Server)) -> Self {
+        Self { mailbox, server }
+    }
+}
 
 fn servers_at(urls: impl IntoIterator<Item: ToString>) -> Servers {
     let servers = Servers::at(urls);
@@ -22,15 +31,19 @@ fn servers_at(urls: impl IntoIterator<Item: ToString>) -> Servers {
 }
 
 /// Sends 100 messages of 10 kB and their replies, and checks their order.
-fn exchange((one, _): &Running, (two, server_two): &Running) -> Result<()> {
+fn exchange(client: &Running, responder: &Running) -> Result<()> {
+    let one = &client.mailbox;
+    let two = &responder.mailbox;
     for id in 0..100 {
-        let request = Envelope::to(server_two.pid(), vec![7; 10_000]).with_id(id);
+        let request = Envelope::to(responder.server.pid(), vec![7; 10_000]).with_id(id);
         one.outbox.send_timeout(request, BOUND)?;
     }
     for _ in 0..100 {
         let request = receive(two);
         two.outbox.send_timeout(request.reply(request.msg_id.to_string()), BOUND)?;
     }
-    (0..100).for_each(|id| assert_eq!(receive(one).msg, id.to_string()));
+    for id in 0..100 {
+        assert_eq!(receive(one).msg, id.to_string());
+    }
     Ok(())
 }

@@ -10,7 +10,7 @@ use lab::network::Namespace;
 use lab::servers::{ONE, TWO};
 use lab::waits::{await_all_up, await_peers};
 
-use crate::{exchange, servers_at};
+use crate::{Running, exchange, servers_at};
 
 fn with_hosts(test: impl FnOnce(Hosts) -> Result<()>) -> Result<()> {
     Namespace::new()?.enter(|| test(Hosts::new()?))
@@ -22,11 +22,11 @@ fn a_silent_dns_server_delays_neither_other_peers_nor_the_shutdown() -> Result<(
         let dns = UdpSocket::bind("127.0.0.1:53")?;
         dns.set_read_timeout(Some(BOUND))?;
         let servers = servers_at(["127.0.0.1:4001", "127.0.0.1:4002", "three.test:4003"]);
-        let one = servers.start_with(ONE, |builder| builder.linger(Duration::ZERO))?;
+        let one = Running::from(servers.start_with(ONE, |builder| builder.linger(Duration::ZERO))?);
         let (_, resolver) = dns.recv_from(&mut [0; 512])?;
-        let two = servers.start_with(TWO, |builder| builder.linger(Duration::ZERO))?;
+        let two = Running::from(servers.start_with(TWO, |builder| builder.linger(Duration::ZERO))?);
         exchange(&one, &two)?;
-        one.1.shutdown();
+        one.server.shutdown();
         assert!(UdpSocket::bind(resolver).is_err(), "the first lookup has already timed out");
         Ok(())
     })
@@ -36,8 +36,8 @@ fn a_silent_dns_server_delays_neither_other_peers_nor_the_shutdown() -> Result<(
 fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
     with_hosts(|hosts| {
         let servers = servers_at(["127.0.0.1:4001", "two.test:4002"]);
-        let one = servers.start(ONE)?;
-        await_peers(&one.1, |peer| peer.connection_failures.name > 0);
+        let one = Running::from(servers.start(ONE)?);
+        await_peers(&one.server, |peer| peer.connection_failures.name > 0);
         for (addresses, listen) in [
             (&["127.0.0.2"][..], "127.0.0.2:4002"),
             (&["127.0.0.3", "127.0.0.4"], "127.0.0.3:4002"),
@@ -45,10 +45,10 @@ fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
             (&["::1"], "[::1]:4002"),
         ] {
             hosts.set("two.test", addresses)?;
-            let two = servers.start_with(TWO, |builder| builder.listen(listen))?;
+            let two = Running::from(servers.start_with(TWO, |builder| builder.listen(listen))?);
             exchange(&one, &two)?;
-            await_peers(&one.1, |peer| peer.acknowledged == peer.accepted);
-            two.1.abort();
+            await_peers(&one.server, |peer| peer.acknowledged == peer.accepted);
+            two.server.abort();
         }
         Ok(())
     })
@@ -59,13 +59,13 @@ fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
 fn a_server_need_not_know_its_own_address() -> Result<()> {
     with_hosts(|hosts| {
         let servers = servers_at(["one.test:4001", "127.0.0.1:4002"]);
-        let one = servers.start(ONE)?;
+        let one = Running::from(servers.start(ONE)?);
         for address in ["127.0.1.1", "127.0.0.7"] {
             hosts.set("one.test", &[address])?;
-            let two = servers.start(TWO)?;
+            let two = Running::from(servers.start(TWO)?);
             exchange(&two, &one)?;
-            await_peers(&one.1, |peer| peer.acknowledged == peer.accepted);
-            two.1.abort();
+            await_peers(&one.server, |peer| peer.acknowledged == peer.accepted);
+            two.server.abort();
         }
         Ok(())
     })
@@ -78,7 +78,9 @@ fn connecting_to_a_name_does_not_wait_for_a_heartbeat() -> Result<()> {
         let servers = servers_at(["both.test:4001", "both.test:4002"]);
         let start =
             |pid| servers.start_with(pid, |it| it.heartbeat(2 * BOUND).peer_timeout(6 * BOUND));
-        [start(ONE)?, start(TWO)?].iter().for_each(|(_, server)| await_all_up(server));
+        for (_, server) in &[start(ONE)?, start(TWO)?] {
+            await_all_up(server);
+        }
         Ok(())
     })
 }

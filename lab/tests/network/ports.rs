@@ -12,19 +12,23 @@ use lab::waits::{poll, receive, try_poll};
 use raft_cluster::Envelope;
 use socket2::SockRef;
 
-use crate::{exchange, servers_at};
+use crate::{Running, exchange, servers_at};
 
 /// `occupy` holds the port of server 2 until server 1 has connected. Its result stays open.
 fn assert_delivered_after<T>(occupy: impl FnOnce(SocketAddr) -> Result<T>) -> Result<()> {
     let addresses = [free_address(), free_address()];
     let servers = servers_at(addresses);
     let start = |pid| servers.start_with(pid, |it| it.heartbeat(Duration::from_millis(50)));
-    let one = start(ONE)?;
-    (0..1_000).try_for_each(|id| one.0.outbox.send(Envelope::to(TWO, "early").with_id(id)))?;
+    let one = Running::from(start(ONE)?);
+    for id in 0..1_000 {
+        one.mailbox.outbox.send(Envelope::to(TWO, "early").with_id(id))?;
+    }
     let _open = occupy(addresses[1])?;
-    let two = start(TWO)?;
-    (0..1_000).for_each(|id| assert_eq!(receive(&two.0).msg_id, id));
-    assert!(one.1.shutdown().all_acknowledged());
+    let two = Running::from(start(TWO)?);
+    for id in 0..1_000 {
+        assert_eq!(receive(&two.mailbox).msg_id, id);
+    }
+    assert!(one.server.shutdown().all_acknowledged());
     Ok(())
 }
 
@@ -36,10 +40,11 @@ fn listen(address: SocketAddr) -> Result<TcpListener> {
 
 #[test]
 fn messages_wait_while_another_zmq_socket_holds_the_port() -> Result<()> {
-    [zmq::REP, zmq::ROUTER, zmq::DEALER, zmq::PUB, zmq::PULL].into_iter().try_for_each(|kind| {
+    for kind in [zmq::REP, zmq::ROUTER, zmq::DEALER, zmq::PUB, zmq::PULL] {
         assert_delivered_after(|address| {
             let context = zmq::Context::new();
-            let (socket, monitor) = (context.socket(kind)?, context.socket(zmq::PAIR)?);
+            let socket = context.socket(kind)?;
+            let monitor = context.socket(zmq::PAIR)?;
             socket.monitor("inproc://monitor", zmq::SocketEvent::ACCEPTED as i32)?;
             monitor.connect("inproc://monitor")?;
             socket.bind(&format!("tcp://{address}"))?;
@@ -47,8 +52,9 @@ fn messages_wait_while_another_zmq_socket_holds_the_port() -> Result<()> {
                 poll("a connection", || monitor.recv_multipart(zmq::DONTWAIT), Result::is_ok)?;
             }
             Ok(())
-        })
-    })
+        })?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -82,11 +88,12 @@ fn a_connection_to_itself_does_not_keep_the_port() -> Result<()> {
         namespace.run("sysctl net.ipv4.ip_local_port_range='45000 45009'")?;
         // The kernel prefers even ports for some sockets, and odd ones for others.
         let servers = servers_at([4_001, 45_002, 45_003].map(|port| format!("{host}:{port}")));
-        let one = namespace.enter(|| servers.start(ONE))?;
+        let one = Running::from(namespace.enter(|| servers.start(ONE))?);
         let loops = || namespace.run("ss -tnH state synchronized | awk '$4 == $5'");
         try_poll("a connection to itself", loops, |lines| !lines.is_empty())?;
         for pid in [TWO, THREE] {
-            exchange(&one, &namespace.enter(|| servers.start(pid))?)?;
+            let other = Running::from(namespace.enter(|| servers.start(pid))?);
+            exchange(&one, &other)?;
         }
     }
     Ok(())

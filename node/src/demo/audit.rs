@@ -1,7 +1,6 @@
 //! Checks that each message arrives once and in order.
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use anyhow::{Result, bail};
 use raft_cluster::Pid;
@@ -32,7 +31,8 @@ impl Audit {
 
     pub fn received(&mut self, from: Pid, to: Pid, text: &str) -> Result<()> {
         let link = self.links.entry(to).or_default().entry(from).or_default();
-        let earliest = if mem::take(&mut link.may_rewind) { 0 } else { link.received };
+        let earliest = if link.may_rewind { 0 } else { link.received };
+        link.may_rewind = false;
         let is_text = |&index: &usize| link.sent.get(index).is_some_and(|sent| sent == text);
         let Some(index) = (earliest..=link.received).find(is_text) else {
             bail!("server {to} has received {text:?} from server {from} twice or out of order");
@@ -43,7 +43,9 @@ impl Audit {
     }
 
     pub fn killed(&mut self, pid: Pid) {
-        self.links.entry(pid).or_default().values_mut().for_each(|link| link.may_rewind = true);
+        for link in self.links.entry(pid).or_default().values_mut() {
+            link.may_rewind = true;
+        }
     }
 
     /// Returns how many messages a server has not received yet.
@@ -69,8 +71,12 @@ impl Audit {
 fn messages_may_repeat_only_right_after_a_restart() {
     // Returns the pending and the redelivered messages. `!` kills the recipient.
     let check = |history: &str| {
-        let (mut audit, from, to) = (Audit::default(), Pid::new(1), Pid::new(2));
-        ["a", "b", "c"].iter().for_each(|text| audit.sent(from, &[to], text));
+        let mut audit = Audit::default();
+        let from = Pid::new(1);
+        let to = Pid::new(2);
+        for text in ["a", "b", "c"] {
+            audit.sent(from, &[to], text);
+        }
         for step in history.split(' ') {
             match step {
                 "!" => audit.killed(to),

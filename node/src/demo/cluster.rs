@@ -59,8 +59,14 @@ impl Cluster {
         config.parse::<Config>().with_context(|| format!("cannot use {path} for sockets"))?;
         fs::write(directory.path().join("config.json"), config)?;
         let (sender, output) = bounded(0);
-        let (running, audit) = Default::default();
-        Ok(Self { running, audit, sender, output, interrupt, directory })
+        Ok(Self {
+            running: BTreeMap::new(),
+            audit: Audit::default(),
+            sender,
+            output,
+            interrupt,
+            directory,
+        })
     }
 
     pub fn audit(&self) -> &Audit {
@@ -101,19 +107,24 @@ impl Cluster {
     pub fn wait_for_delivery(&mut self) -> Result<()> {
         let pids: Vec<Pid> = self.running.keys().copied().collect();
         let is_done = |cluster: &Self| pids.iter().all(|&pid| cluster.audit.pending(pid) == 0);
-        ensure!(self.run_until(TIMEOUT, is_done)?, "messages are missing after {TIMEOUT:?}");
+        let is_in_time = self.run_until(TIMEOUT, is_done)?;
+        ensure!(is_in_time, "messages are missing after {TIMEOUT:?}");
         Ok(())
     }
 
     pub fn run_for(&mut self, duration: Duration) -> Result<()> {
-        self.run_until(duration, |_| false).map(drop)
+        self.run_until(duration, |_| false)?;
+        Ok(())
     }
 
     pub fn shut_down(&mut self) -> Result<()> {
         ensure!(self.running.len() == PIDS.len(), "a server has exited too early");
-        self.running.values_mut().for_each(|child| child.send(&Command::CloseOutbox));
+        for child in self.running.values_mut() {
+            child.send(&Command::CloseOutbox);
+        }
         let is_done = |cluster: &Self| cluster.running.is_empty();
-        ensure!(self.run_until(TIMEOUT, is_done)?, "servers still run after {TIMEOUT:?}");
+        let is_in_time = self.run_until(TIMEOUT, is_done)?;
+        ensure!(is_in_time, "servers still run after {TIMEOUT:?}");
         Ok(())
     }
 

@@ -31,7 +31,8 @@ pub struct Files {
 
 impl Files {
     pub fn new(args: &Args, pid: Pid) -> Self {
-        let (config, secret_key) = (args.config.clone(), args.secret_key.clone());
+        let config = args.config.clone();
+        let secret_key = args.secret_key.clone();
         Self { pid, config, secret_key, poll_interval: args.watch_config.then_some(POLL_INTERVAL) }
     }
 
@@ -53,7 +54,11 @@ impl Files {
             loop {
                 let current = self.wait_for_change(applied, &reload);
                 applied = fingerprint(&current);
-                current.iter().flat_map(|settings| settings.config.warnings()).for_each(warn);
+                if let Ok(settings) = &current {
+                    for warning in settings.config.warnings() {
+                        warn(warning);
+                    }
+                }
                 if sender.send(current).is_err() {
                     return;
                 }

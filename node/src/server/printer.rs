@@ -49,8 +49,12 @@ impl Printer {
                 _ => self.event(event),
             }
         }
-        envelopes.iter().for_each(|envelope| self.message(envelope));
-        departures.into_iter().for_each(|event| self.event(event));
+        for envelope in envelopes {
+            self.message(envelope);
+        }
+        for event in departures {
+            self.event(event);
+        }
     }
 
     pub fn reconfigured(&mut self, result: &Result<Changes>) {
@@ -89,7 +93,8 @@ impl Printer {
         let from = envelope.from;
         if self.json {
             let [to, msg_id, msg] = envelope_fields(envelope);
-            return self.print_json("message", &[("from", json!(from)), to, msg_id, msg]);
+            self.print_json("message", &[("from", json!(from)), to, msg_id, msg]);
+            return;
         }
         let text = escape(&envelope.msg);
         match envelope.to {
@@ -110,7 +115,8 @@ impl Printer {
     fn print_json(&mut self, event: &str, fields: &[Field]) {
         let fields: String =
             fields.iter().map(|(name, value)| format!(r#""{name}":{value},"#)).collect();
-        let (pid, at) = (self.pid, self.started.elapsed().as_micros() as f64 / 1e6);
+        let pid = self.pid;
+        let at = self.started.elapsed().as_micros() as f64 / 1e6;
         self.stdout.print(format_args!(r#"{{"event":"{event}","pid":{pid},{fields}"at":{at:?}}}"#));
     }
 }
@@ -137,7 +143,9 @@ fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
         }
         Event::Rejected { reason, address, count, .. } => {
             let mut fields = vec![("reason", json!(reason.to_string()))];
-            fields.extend(address.map(|address| ("address", json!(address))));
+            if let Some(address) = address {
+                fields.push(("address", json!(address)));
+            }
             fields.push(("count", json!(count)));
             ("rejected", fields)
         }
@@ -158,9 +166,10 @@ fn envelope_fields(envelope: &Envelope) -> [Field; 3] {
 fn escape(message: &[u8]) -> String {
     let mut text = String::with_capacity(message.len());
     for character in String::from_utf8_lossy(message).chars() {
-        match character.is_control() {
-            true => text.extend(character.escape_default()),
-            false => text.push(character),
+        if character.is_control() {
+            text.extend(character.escape_default());
+        } else {
+            text.push(character);
         }
     }
     text
@@ -176,6 +185,9 @@ fn control_characters_and_invalid_utf8_are_replaced() {
 fn the_names_of_peer_events_are_stable() {
     use Event::*;
     let events = [Up, Down, Restarted, Left, Absent, OneWay, Stalled, Flowing];
-    let names = events.map(|event| event_fields(&event(Pid::new(1))).0);
+    let names = events.map(|event| {
+        let (name, _fields) = event_fields(&event(Pid::new(1)));
+        name
+    });
     assert_eq!(names.join(" "), "up down restarted left absent one_way stalled flowing");
 }

@@ -40,7 +40,8 @@ fn each_line_of_json_names_its_server() {
         lines_of.entry(object["pid"].as_u64().unwrap()).or_default().push(without_time(line));
     }
     for pid in FIVE {
-        let (lines, url) = (&lines_of[&pid.into()], cluster.ipc(pid));
+        let lines = &lines_of[&pid.into()];
+        let url = cluster.ipc(pid);
         let place = |line: &str| lines.iter().position(|other| other == line);
         for peer in FIVE.into_iter().filter(|&peer| peer != pid) {
             let up = place(&format!(r#"{{"event":"up","pid":{pid},"peer":{peer}}}"#));
@@ -76,7 +77,8 @@ fn the_others_leave_if_a_server_cannot_start() {
     let urls = [(1, cluster.ipc(1)), (2, url.clone()), (3, cluster.ipc(3))];
     cluster.configure(&configuration(&urls));
     let Finished { code, stdout, stderr } = cluster.node(&["--all", "--linger=0.2"]).finish();
-    assert_eq!((code, stderr.len()), (Some(2), 1), "{stdout:#?} {stderr:#?}");
+    assert_eq!(code, Some(2), "{stdout:#?} {stderr:#?}");
+    assert_eq!(stderr.len(), 1, "{stdout:#?} {stderr:#?}");
     assert!(stderr[0].starts_with("[2] node: ") && stderr[0].contains(&url), "{stderr:#?}");
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
 }
@@ -86,7 +88,8 @@ fn an_interrupt_makes_all_servers_leave() {
     let (_cluster, node) = Cluster::supervised();
     node.signal(Signal::SIGINT);
     let Finished { code, stdout, stderr } = node.finish();
-    assert_eq!((code, stopped(&stdout)), (Some(0), 3), "{stdout:#?}");
+    assert_eq!(code, Some(0), "{stdout:#?}");
+    assert_eq!(stopped(&stdout), 3, "{stdout:#?}");
     assert_eq!(stderr, ["node: leaving; interrupt again to end at once"]);
 }
 
@@ -95,7 +98,9 @@ fn no_server_outlives_its_parent() {
     let (cluster, node) = Cluster::supervised();
     let connections = [1, 2, 3].map(|pid| UnixStream::connect(cluster.socket(pid)).unwrap());
     node.signal(Signal::SIGKILL);
-    connections.into_iter().for_each(wait_for_the_end_of);
+    for connection in connections {
+        wait_for_the_end_of(connection);
+    }
 }
 
 #[test]
@@ -132,7 +137,8 @@ fn with_stay_the_others_go_on_if_a_server_is_killed() {
     node.stdout.until_all(&["[1] peer 2 is down", "[3] peer 2 is down"]);
     node.signal(Signal::SIGTERM);
     let Finished { code, stdout, .. } = node.finish();
-    assert_eq!((code, stopped(&stdout)), (Some(1), 2), "{stdout:#?}");
+    assert_eq!(code, Some(1), "{stdout:#?}");
+    assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
 }
 
 /// Kills the child of `--all` that is this server.

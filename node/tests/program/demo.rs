@@ -16,7 +16,8 @@ fn two_demos_at_once_deliver_all_messages() {
     let place = Cluster::empty();
     for node in [start_in(&place), start_in(&place)] {
         let Finished { code, stdout, stderr } = node.finish();
-        assert_eq!((code, stderr), (Some(0), vec![]), "{stdout:#?}");
+        assert_eq!(code, Some(0), "{stdout:#?}");
+        assert!(stderr.is_empty(), "{stdout:#?}: {stderr:#?}");
         assert!(stdout.last().unwrap().starts_with("All 4024 messages arrived"), "{stdout:#?}");
     }
     assert_eq!(fs::read_dir(place.path("")).unwrap().count(), 0);

@@ -68,7 +68,8 @@ fn a_full_disk_leaves_no_incomplete_key() {
     keygen.args(["-c", FULL_DISK, "sh", env!("CARGO_BIN_EXE_node"), "keygen", "--all"]);
     keygen.current_dir(cluster.path("")).stdout(Stdio::piped());
     let Finished { code, stdout, stderr } = Process::spawn(&mut keygen).finish();
-    assert_eq!((code, stdout), (Some(2), vec![]));
+    assert_eq!(code, Some(2));
+    assert!(stdout.is_empty(), "{stdout:#?}");
     assert!(stderr[0].contains("cannot write the secret key to ./server-1.key"), "{stderr:?}");
     // Once there is room again, nothing is in the way.
     cluster.succeeds("keygen --all");
@@ -97,7 +98,8 @@ fn with_keys() -> Cluster {
 fn a_key_is_replaced_in_two_steps() {
     let cluster = with_keys();
     let read = || fs::read_to_string(cluster.config()).unwrap();
-    let (before, two) = (read(), Pid::new(2));
+    let before = read();
+    let two = Pid::new(2);
     let stdout = cluster.succeeds("keygen --pid 2 --replace");
     assert_eq!(stdout[..2], ["./server-2.new.key", "./config.json"]);
     assert!(stdout[2].starts_with("next: ") && stdout[2].contains("docs/changing.md"));
@@ -108,7 +110,8 @@ fn a_key_is_replaced_in_two_steps() {
     let new = SecretKey::load(&path).unwrap().public_key();
     let old = SecretKey::load(cluster.path("server-2.key")).unwrap().public_key();
     assert_eq!(Config::load(cluster.config()).unwrap().public_keys(two), [old, new]);
-    let [one, both] = [format!("\"{old}\""), format!("[\"{old}\", \"{new}\"]")];
+    let one = format!("\"{old}\"");
+    let both = format!("[\"{old}\", \"{new}\"]");
     assert_eq!(read(), before.replace(&one, &both));
 
     let stdout = cluster.succeeds("keygen --pid 2 --retire");

@@ -29,7 +29,8 @@ fn a_server_leaves_when_nobody_reads_its_output() {
     let unread = Process::spawn(cluster.command(&["--pid=1"]).stdout(OwnedFd::from(writer)));
     let other = cluster.node(&["--pid=2"]);
     let Finished { code, stderr, .. } = unread.finish();
-    assert_eq!((code, stderr), (Some(0), vec![]));
+    assert_eq!(code, Some(0));
+    assert!(stderr.is_empty(), "{stderr:#?}");
     let Finished { stdout, .. } = other.finish();
     assert!(stdout.iter().any(|line| line == "peer 1 to all: hello there"), "{stdout:#?}");
 }
@@ -43,7 +44,8 @@ fn a_full_disk_is_an_error() {
         let cluster = Cluster::of(&[1]);
         let node = Process::spawn(cluster.command(arguments).stdout(full()));
         let Finished { code, stderr, .. } = node.finish();
-        assert_eq!((code, stderr.len()), (Some(1), 1), "{arguments:?}: {stderr:#?}");
+        assert_eq!(code, Some(1), "{arguments:?}: {stderr:#?}");
+        assert_eq!(stderr.len(), 1, "{arguments:?}: {stderr:#?}");
         assert!(stderr[0].starts_with("node: cannot write to stdout: "), "{stderr:#?}");
         assert!(!cluster.path("server.key").exists(), "its public key was not printed");
     }
@@ -68,7 +70,8 @@ fn the_variable_switches_the_log_on_and_filters_it() {
     }
     for wrong in ["raft_cluster=loud", "raft_cluster=info=debug"] {
         let Finished { code, stdout, stderr } = run(wrong);
-        assert_eq!((code, stdout), (Some(2), vec![]), "{wrong}");
+        assert_eq!(code, Some(2), "{wrong}");
+        assert!(stdout.is_empty(), "{wrong}: {stdout:#?}");
         assert!(stderr[0].starts_with("node: RUST_LOG is not a filter, "), "{stderr:?}");
     }
 }

@@ -29,7 +29,9 @@ fn a_server_can_be_added_and_removed() {
     let cluster = Cluster::of(&[1, 2]);
     let mut servers = Terminal::two_servers(&cluster, &[]);
     cluster.list(&[1, 2, 3]);
-    servers.iter().for_each(|server| reload(server, "added 3"));
+    for server in &servers {
+        reload(server, "added 3");
+    }
     let third = Terminal::server(&cluster, 3, &["--message=here I am"]);
     for server in &mut servers {
         server.node.stdout.until("peer 3 to all: here I am");
@@ -39,7 +41,9 @@ fn a_server_can_be_added_and_removed() {
     third.node.stdout.until_all(&["peer 1 to 3: welcome", "peer 2 to 3: welcome"]);
 
     cluster.list(&[1, 2]);
-    servers.iter().for_each(|server| reload(server, "removed 3"));
+    for server in &servers {
+        reload(server, "removed 3");
+    }
     third.node.stdout.until_all(&["peer 1 has left", "peer 2 has left"]);
     servers[0].types("@3 are you there?");
     let error = servers[0].node.stderr.until("");
@@ -157,11 +161,15 @@ fn a_key_can_be_rotated_while_the_servers_run() {
     cluster.succeeds("keygen --all");
     let mut servers = Terminal::two_servers(&cluster, &["--secret-key=."]);
     cluster.succeeds("keygen --pid=2 --replace");
-    servers.iter().for_each(|server| reload(server, "changed 2"));
+    for server in &servers {
+        reload(server, "changed 2");
+    }
     fs::rename(cluster.path("server-2.new.key"), cluster.path("server-2.key")).unwrap();
     reload(&servers[1], "changed 2");
     cluster.succeeds("keygen --pid=2 --retire");
-    servers.iter().for_each(|server| reload(server, "changed 2"));
+    for server in &servers {
+        reload(server, "changed 2");
+    }
     servers[1].types("with the new key");
     servers[0].node.stdout.until("peer 2 to all: with the new key");
 }

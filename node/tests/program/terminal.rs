@@ -14,11 +14,15 @@ fn a_typed_line_is_broadcast_or_goes_to_the_addressed_server() {
     for line in ["good morning", "@3 only for you", "@x", "@9 who?", "@1 me?", "good bye"] {
         servers[0].types(line);
     }
-    servers.iter_mut().for_each(Terminal::ends_input);
+    for server in &mut servers {
+        server.ends_input();
+    }
 
     let [first, second, third] = servers.map(|server| server.node.finish());
     let all = |text: &str| (Value::from("broadcast"), text.to_owned());
-    let [hello, morning, bye] = ["hello there", "good morning", "good bye"].map(all);
+    let hello = all("hello there");
+    let morning = all("good morning");
+    let bye = all("good bye");
     let only = (Value::from(3), "only for you".to_owned());
     assert_eq!(messages_from(1, &second), [hello.clone(), morning.clone(), bye.clone()]);
     assert_eq!(messages_from(1, &third), [hello.clone(), morning, only, bye]);
@@ -92,5 +96,6 @@ fn with_all_the_first_server_or_the_named_one_sends_a_typed_line() {
     all.node.stderr.until("the running servers are 1, 2, 3");
     all.ends_input();
     let Finished { code, stdout, stderr } = all.node.finish();
-    assert_eq!((code, stderr), (Some(0), vec![]), "{stdout:#?}");
+    assert_eq!(code, Some(0), "{stdout:#?}");
+    assert!(stderr.is_empty(), "{stdout:#?}: {stderr:#?}");
 }

@@ -60,9 +60,12 @@ impl Log {
         let directory = directory.to_owned();
         let (allocated, spares) = mpsc::sync_channel(0);
         thread::spawn(move || {
-            (0..).try_for_each(|number| {
-                allocated.send(Segment::allocate(&directory, number).unwrap())
-            })
+            for number in 0.. {
+                let segment = Segment::allocate(&directory, number).unwrap();
+                if allocated.send(segment).is_err() {
+                    break;
+                }
+            }
         });
         let (disk, records) = mpsc::channel();
         let first = spares.recv()?;
@@ -151,8 +154,11 @@ struct Segment {
 impl Segment {
     fn allocate(directory: &Path, number: u64) -> Result<Self> {
         let path = directory.join(format!("{number}.log"));
-        let (mut file, zeros) = (File::create(&path)?, vec![0; 1 << 20]);
-        (0..SEGMENT_BYTES >> 20).try_for_each(|_| file.write_all(&zeros))?;
+        let mut file = File::create(&path)?;
+        let zeros = vec![0; 1 << 20];
+        for _ in 0..SEGMENT_BYTES >> 20 {
+            file.write_all(&zeros)?;
+        }
         file.sync_all()?;
         File::open(directory)?.sync_all()?;
         Ok(Self { file, path, used_bytes: 0, last_index: 0 })
@@ -173,7 +179,9 @@ fn write(
     mut segment: Segment,
     spares: &Receiver<Segment>,
 ) -> Result<()> {
-    let (mut batch, mut callbacks, mut full) = (Vec::new(), Vec::new(), Vec::<Segment>::new());
+    let mut batch = Vec::new();
+    let mut callbacks = Vec::new();
+    let mut full = Vec::<Segment>::new();
     for first in records {
         batch.resize(HEADER_BYTES, 0);
         for (record, callback) in iter::once(first).chain(records.try_iter()) {
@@ -188,7 +196,9 @@ fn write(
                     let old: Vec<_> =
                         full.extract_if(.., |it| it.last_index <= last.index).collect();
                     thread::spawn(|| {
-                        old.into_iter().for_each(|it| fs::remove_file(it.path).unwrap())
+                        for segment in old {
+                            fs::remove_file(segment.path).unwrap();
+                        }
                     });
                 }
                 Record::Vote(_) | Record::Truncate(_) => {}
@@ -198,7 +208,9 @@ fn write(
             }
         }
         segment.append(&mut batch)?;
-        callbacks.drain(..).for_each(|callback| callback.io_completed(Ok(())));
+        for callback in callbacks.drain(..) {
+            callback.io_completed(Ok(()));
+        }
         if segment.used_bytes >= SEGMENT_BYTES {
             full.push(mem::replace(&mut segment, spares.recv()?));
         }

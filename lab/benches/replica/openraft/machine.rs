@@ -105,7 +105,8 @@ impl RaftStateMachine<Types> for Counter {
     ) -> io::Result<()> {
         self.save(meta, count).await?;
         let mut state = self.state.lock();
-        (state.meta, state.count) = (meta.clone(), count);
+        state.meta = meta.clone();
+        state.count = count;
         Ok(())
     }
 

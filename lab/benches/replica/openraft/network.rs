@@ -33,7 +33,8 @@ enum Request {
 
 pub async fn listen(listener: TcpListener, raft: Raft) {
     loop {
-        tokio::spawn(answer(listener.accept().await.unwrap().0, raft.clone()));
+        let (stream, _) = listener.accept().await.unwrap();
+        tokio::spawn(answer(stream, raft.clone()));
     }
 }
 
@@ -119,7 +120,8 @@ impl RaftNetworkV2<Types> for Peer {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         // A heartbeat is a stream of one request. It must not cost a connection.
-        if input.size_hint().1 == Some(1) {
+        let (_, max_requests) = input.size_hint();
+        if max_requests == Some(1) {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {

@@ -1,16 +1,19 @@
 //! Runs servers under load and random faults, and checks their guarantees.
 
+mod console;
 mod messages;
 mod replica;
+mod role;
 
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::{Parser, ValueEnum};
 use fastrand::Rng;
 use lab::worker;
-use serde::{Deserialize, Serialize};
+
+use crate::console::log;
+use crate::role::Role;
 
 /// Runs servers under load and random faults, and checks their guarantees. Needs root.
 #[derive(Parser)]
@@ -36,12 +39,6 @@ enum Workload {
     Replica,
 }
 
-#[derive(Serialize, Deserialize)]
-enum Role {
-    Messages(messages::server::Setup),
-    Replica(replica::server::Setup),
-}
-
 fn main() -> Result<()> {
     match worker::role()? {
         Some(Role::Messages(setup)) => messages::server::run(&setup),
@@ -54,17 +51,13 @@ fn soak(args: &Args) -> Result<()> {
     let duration = Duration::try_from_secs_f64(args.minutes * 60.0)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     log(&format!("seed {seed}"));
-    args.workloads.iter().try_for_each(|workload| {
-        let (end, random) = (Instant::now() + duration, &mut Rng::with_seed(seed));
+    for workload in &args.workloads {
+        let end = Instant::now() + duration;
+        let random = &mut Rng::with_seed(seed);
         match workload {
-            Workload::Messages => messages::soak(end, random),
-            Workload::Replica => replica::soak(end, random, &args.replica),
+            Workload::Messages => messages::soak(end, random)?,
+            Workload::Replica => replica::soak(end, random, &args.replica)?,
         }
-    })
-}
-
-/// Prints a line with the time since the first one.
-fn log(line: &str) {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    println!("{:>8.2} s  {line}", START.elapsed().as_secs_f64());
+    }
+    Ok(())
 }

@@ -6,6 +6,7 @@
 mod audit;
 mod cluster;
 mod faults;
+mod members;
 pub mod server;
 
 use std::collections::BTreeMap;
@@ -15,29 +16,36 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use fastrand::Rng;
 
-use crate::log;
+use crate::console::log;
 use cluster::Cluster;
 use faults::{Fault, Repair};
+use members::SERVERS;
 
-const SERVERS: usize = 5;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A fault that lasts until its repair.
+struct Active {
+    fault: Fault,
+    server: usize,
+    repair: Repair,
+}
 
 pub fn soak(end: Instant, random: &mut Rng) -> Result<()> {
     let mut cluster = Cluster::start()?;
-    let mut active: BTreeMap<Instant, (Fault, usize, Repair)> = BTreeMap::new();
+    let mut active: BTreeMap<Instant, Active> = BTreeMap::new();
     let mut counts: BTreeMap<Fault, u64> = BTreeMap::new();
     let mut next_log = Instant::now() + LOG_INTERVAL;
     while Instant::now() < end {
         thread::sleep(Duration::from_millis(random.u64(20..400)));
         while let Some(due) = active.first_entry().filter(|it| *it.key() < Instant::now()) {
-            due.remove().2.apply(&mut cluster)?;
+            due.remove().repair.apply(&mut cluster)?;
         }
         let (fault, duration) = Fault::choose(random);
         let at = random.usize(..SERVERS);
-        if !active.values().any(|(other, server, _)| *server == at && fault.conflicts_with(*other))
-        {
+        let conflicts = |other: &Active| other.server == at && fault.conflicts_with(other.fault);
+        if !active.values().any(conflicts) {
             let repair = fault.inject(&mut cluster, at, random)?;
-            active.insert(Instant::now() + duration, (fault, at, repair));
+            active.insert(Instant::now() + duration, Active { fault, server: at, repair });
             *counts.entry(fault).or_default() += 1;
         }
         if Instant::now() > next_log {
@@ -45,14 +53,11 @@ pub fn soak(end: Instant, random: &mut Rng) -> Result<()> {
             log(&cluster.summary());
         }
     }
-    active.into_values().try_for_each(|(.., repair)| repair.apply(&mut cluster))?;
+    for Active { repair, .. } in active.into_values() {
+        repair.apply(&mut cluster)?;
+    }
     cluster.finish()?;
     log(&format!("{} faults: {counts:?}", counts.values().sum::<u64>()));
     log(&format!("exactly once and in order: {}", cluster.summary()));
     Ok(())
-}
-
-/// Returns the indexes of all other servers.
-fn peers_of(server: usize) -> impl Iterator<Item = usize> {
-    (0..SERVERS).filter(move |peer| *peer != server)
 }

@@ -83,7 +83,8 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn succeeds(&self, line: &str) -> Vec<String> {
         let Finished { code, stdout, stderr } = self.run(line);
-        assert_eq!((code, stderr), (Some(0), vec![]), "{line}: {stdout:#?}");
+        assert_eq!(code, Some(0), "{line}: {stdout:#?}");
+        assert!(stderr.is_empty(), "{line}: {stdout:#?}: {stderr:#?}");
         stdout
     }
 
@@ -92,7 +93,8 @@ impl Cluster {
     pub(crate) fn refuses(&self, line: &str, words: &str) {
         let Finished { code, stdout, stderr } = self.run(line);
         let error = stderr.join("\n");
-        assert_eq!((code, stdout), (Some(2), vec![]), "{line}: {error}");
+        assert_eq!(code, Some(2), "{line}: {error}");
+        assert!(stdout.is_empty(), "{line}: {error}: {stdout:#?}");
         assert!(error.starts_with("node: ") && error.contains(words), "{line}: {error}");
     }
 

@@ -29,7 +29,8 @@ impl Process {
 
     pub(crate) fn new(mut child: Child) -> Self {
         let group = Pid::from_raw(child.id().try_into().unwrap());
-        let (stdout, stderr) = (Lines::of(child.stdout.take()), Lines::of(child.stderr.take()));
+        let stdout = Lines::of(child.stdout.take());
+        let stderr = Lines::of(child.stderr.take());
         let (send, exit) = bounded(1);
         thread::spawn(move || send.send(child.wait().unwrap()));
         Self { group, stdout, stderr, exit }
@@ -74,8 +75,11 @@ impl Lines {
         let (send, lines) = unbounded();
         if let Some(stream) = stream {
             thread::spawn(move || {
-                let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-                lines.try_for_each(|line| send.send(line))
+                for line in BufReader::new(stream).lines().map_while(Result::ok) {
+                    if send.send(line).is_err() {
+                        break;
+                    }
+                }
             });
         }
         Self(lines)
@@ -88,7 +92,8 @@ impl Lines {
 
     /// Takes lines until each of these texts was in one of them, in any order.
     pub(crate) fn until_all(&self, texts: &[impl AsRef<str> + Debug]) -> Vec<String> {
-        let (mut lines, deadline) = (Vec::<String>::new(), Instant::now() + TIMEOUT);
+        let mut lines = Vec::<String>::new();
+        let deadline = Instant::now() + TIMEOUT;
         while !texts.iter().all(|text| lines.iter().any(|line| line.contains(text.as_ref()))) {
             match self.0.recv_deadline(deadline) {
                 Ok(line) => lines.push(line),
@@ -100,7 +105,8 @@ impl Lines {
 
     /// Takes the lines up to the end of the stream.
     pub(crate) fn rest(&self) -> Vec<String> {
-        let (mut lines, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        let mut lines = Vec::new();
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.0.recv_deadline(deadline) {
                 Ok(line) => lines.push(line),

@@ -77,7 +77,8 @@ impl Audit {
             (Epoch { removals: 0, ..first.epoch }, 0)
         };
         self.previous = Stamp { epoch, ..Stamp::default() };
-        (self.next_sequence, self.arrived) = (sequence, sequence);
+        self.next_sequence = sequence;
+        self.arrived = sequence;
     }
 }
 

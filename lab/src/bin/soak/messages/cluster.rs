@@ -14,9 +14,9 @@ use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 
 use super::audit::Epoch;
+use super::members::{SERVERS, peers_of};
 use super::server::{MAX_MEMORY_BYTES, Report, Request, Setup};
-use super::{SERVERS, peers_of};
-use crate::Role;
+use crate::role::Role;
 
 pub struct Cluster {
     machines: Vec<Machine>,
@@ -66,7 +66,9 @@ impl Cluster {
         self.last_generation += 1;
         let generation = self.last_generation;
         let mut peers = [Listing::default(); SERVERS];
-        peers[..at].iter_mut().for_each(|peer| peer.is_by_name = true);
+        for peer in &mut peers[..at] {
+            peer.is_by_name = true;
+        }
         let servers = Servers::at((0..SERVERS).map(|peer| self.url(peer, peers[peer])));
         let role = Role::Messages(Setup { servers, index: at, generation });
         let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&role))?;
@@ -114,7 +116,7 @@ impl Cluster {
         let Some(process) = self.processes.get_mut(&at) else { return Ok(()) };
         change(&mut process.peers[peer]);
         let listing = process.peers[peer];
-        let url = (!listing.is_removed).then(|| self.url(peer, listing));
+        let url = if listing.is_removed { None } else { Some(self.url(peer, listing)) };
         self.processes[&at].worker.send(&Request::Reconfigure { peer, url })
     }
 
@@ -134,8 +136,14 @@ impl Cluster {
                 try_poll(&what, heard, |heard| *heard == Some(current))?;
             }
         }
-        self.processes.values().try_for_each(|process| process.worker.send(&Request::Finish))?;
-        mem::take(&mut self.processes).into_values().try_for_each(|process| process.worker.join())
+        for process in self.processes.values() {
+            process.worker.send(&Request::Finish)?;
+        }
+        let processes = mem::take(&mut self.processes);
+        for process in processes.into_values() {
+            process.worker.join()?;
+        }
+        Ok(())
     }
 
     pub fn summary(&self) -> String {

@@ -8,8 +8,8 @@ use fastrand::Rng;
 use lab::network::Impairment;
 use nix::sys::signal::Signal;
 
-use super::SERVERS;
 use super::cluster::Cluster;
+use super::members::SERVERS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -57,7 +57,10 @@ pub enum Repair {
 
 impl Fault {
     pub fn choose(random: &mut Rng) -> (Self, Duration) {
-        let weighted: Vec<_> = SCHEDULE.iter().flat_map(|entry| vec![entry; entry.1]).collect();
+        let mut weighted = Vec::new();
+        for entry @ (_, weight, _) in &SCHEDULE {
+            weighted.extend(vec![entry; *weight]);
+        }
         let (fault, _, millis) = weighted[random.usize(..weighted.len())];
         (*fault, Duration::from_millis(random.u64(millis.clone())))
     }
@@ -73,7 +76,8 @@ impl Fault {
 
     pub fn inject(self, cluster: &mut Cluster, at: usize, random: &mut Rng) -> Result<Repair> {
         let peer = (at + random.usize(1..SERVERS)) % SERVERS;
-        let (machine, other) = (cluster.machine(at), cluster.machine(peer));
+        let machine = cluster.machine(at);
+        let other = cluster.machine(peer);
         match self {
             Self::Reset => machine.reset_connections(other).map(|_| Repair::None),
             Self::ForgetConnections => machine.forget_connections(other).map(Repair::Heal),

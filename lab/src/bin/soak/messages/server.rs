@@ -14,7 +14,7 @@ use raft_cluster::{Envelope, Event, PeerState, Pid, Rejection, Server};
 use serde::{Deserialize, Serialize};
 
 use super::audit::{Audit, Epoch, Stamp};
-use super::{SERVERS, peers_of};
+use super::members::{SERVERS, peers_of};
 
 const MESSAGE_BYTES: usize = 600_000;
 const WINDOW_BYTES: usize = 2 << 20;
@@ -22,11 +22,14 @@ const OUTBOX_CAPACITY: usize = 32;
 
 /// The memory that the options above allow.
 pub const MAX_MEMORY_BYTES: usize = {
-    let (frame, streams, program) = (1 << 20, 8, 12 << 20);
+    let frame = 1 << 20;
+    let streams = 8;
+    let program = 12 << 20;
     let in_libzmq = 2 * WINDOW_BYTES + frame;
     // Each stream has a window in each direction, and one message may arrive in fragments.
     let peer = 2 * (streams * WINDOW_BYTES + in_libzmq) + MESSAGE_BYTES;
-    let (inbox, events) = (WINDOW_BYTES + frame, WINDOW_BYTES + MESSAGE_BYTES);
+    let inbox = WINDOW_BYTES + frame;
+    let events = WINDOW_BYTES + MESSAGE_BYTES;
     (SERVERS - 1) * peer + OUTBOX_CAPACITY * MESSAGE_BYTES + inbox + events + program
 };
 
@@ -80,7 +83,8 @@ pub fn run(setup: &Setup) -> Result<()> {
     })?;
     let epoch = Epoch { generation: setup.generation, removals: 0 };
     let peers = &array::from_fn(|_| Mutex::new(Peer { epoch, ..Peer::default() }));
-    let (server, servers) = (&server, setup.servers.clone());
+    let server = &server;
+    let servers = setup.servers.clone();
     let producer =
         Producer { server, peers, servers, outbox: mailbox.outbox, stamps: Default::default() };
     let consumer = Consumer { server, peers, base_memory_bytes };
@@ -106,7 +110,9 @@ impl Producer<'_> {
         thread::spawn(move || while forward.send(worker::request()).is_ok() {});
         loop {
             self.update_stamps();
-            (0..fastrand::u32(1..2_000)).try_for_each(|_| self.send_random())?;
+            for _ in 0..fastrand::u32(1..2_000) {
+                self.send_random()?;
+            }
             let pause = Duration::from_millis(fastrand::u64(..30));
             let Ok(request) = requests.recv_timeout(pause) else { continue };
             match request? {
@@ -129,7 +135,8 @@ impl Producer<'_> {
             let acknowledged = self.server.stats_of(pid(at)).map_or(0, |stats| stats.acknowledged);
             let peer = self.peers[at].lock();
             stamp.acknowledged = peer.earlier_acknowledged + acknowledged;
-            (stamp.epoch, stamp.heard) = (peer.epoch, peer.audit.epoch());
+            stamp.epoch = peer.epoch;
+            stamp.heard = peer.audit.epoch();
         }
     }
 
@@ -138,7 +145,9 @@ impl Producer<'_> {
         let mut message = postcard::to_stdvec(&self.stamps)?;
         message.resize(fastrand::usize(message.len()..max_bytes), padding(&self.stamps));
         if fastrand::u8(..3) == 0 {
-            self.stamps.iter_mut().for_each(|stamp| stamp.sequence += 1);
+            for stamp in &mut self.stamps {
+                stamp.sequence += 1;
+            }
             return Ok(self.outbox.send(Envelope::broadcast(message))?);
         }
         let to = (index(self.server.pid()) + fastrand::usize(1..SERVERS)) % SERVERS;
@@ -156,7 +165,8 @@ impl Producer<'_> {
         peer.epoch.removals += 1;
         peer.earlier_acknowledged += stats.acknowledged;
         peer.earlier_missed += stats.missed;
-        (peer.returned, peer.events_missed_at_removal) = (0, before.events_missed);
+        peer.returned = 0;
+        peer.events_missed_at_removal = before.events_missed;
         drop(peer);
 
         self.servers.urls.remove(&pid(at).as_u32());
@@ -168,7 +178,8 @@ impl Producer<'_> {
     }
 
     fn list(&mut self, at: usize, url: String) -> Result<()> {
-        if self.servers.urls.insert(pid(at).as_u32(), url).is_none() {
+        let previous = self.servers.urls.insert(pid(at).as_u32(), url);
+        if previous.is_none() {
             self.await_returns(at)?;
         }
         self.server.reconfigure(&self.servers.config()?)?;
@@ -206,7 +217,11 @@ impl Consumer<'_> {
                     Ok(envelope) => self.check(&envelope)?,
                     Err(_) => break,
                 },
-                recv(self.server.events()) -> event => event.iter().for_each(|it| self.observe(it)),
+                recv(self.server.events()) -> event => {
+                    if let Ok(event) = event {
+                        self.observe(&event);
+                    }
+                }
                 recv(reports) -> _ => self.report()?,
             }
         }
@@ -217,10 +232,12 @@ impl Consumer<'_> {
     }
 
     fn check(&self, envelope: &Envelope) -> Result<()> {
-        let (from, to) = (envelope.from, self.server.pid());
+        let from = envelope.from;
+        let to = self.server.pid();
         let (stamps, rest) = postcard::take_from_bytes(&envelope.msg)?;
         ensure!(rest == vec![padding(&stamps); rest.len()], "a message from {from} is damaged");
-        let (stamp, peer) = (stamps[index(to)], &mut *self.peers[index(from)].lock());
+        let stamp = stamps[index(to)];
+        let peer = &mut *self.peers[index(from)].lock();
         peer.has_finished = envelope.msg_id == FINAL;
         let missed = || peer.earlier_missed + self.server.stats_of(from).map_or(0, |it| it.missed);
         peer.audit.check(stamp, peer.epoch, missed).with_context(|| {
