@@ -16,22 +16,31 @@ fn start(total: u16) -> Vec<(Mailbox, Server)> {
     let start = |pid: &Pid| Server::builder(&config, *pid).idle_timeout(None).start();
     let servers: Vec<_> = config.pids().iter().map(|pid| start(pid).expect("it starts")).collect();
     for (_, server) in &servers {
-        let is_up = |event: &Event| matches!(event, Event::Up(_));
-        server.events().iter().filter(is_up).take(usize::from(total) - 1).for_each(drop);
+        let mut absent = total - 1;
+        while absent > 0 {
+            let event = server.events().recv().expect("it runs");
+            if matches!(event, Event::Up(_)) {
+                absent -= 1;
+            }
+        }
     }
     servers
 }
 
 /// Broadcasts `count` messages from server 1. Returns the time until all others have received them.
 fn broadcast(servers: &[(Mailbox, Server)], message: &Bytes, count: u64) -> Duration {
-    let (sender, receivers) = servers.split_first().expect("there are servers");
+    let ((sender, _), receivers) = servers.split_first().expect("there are servers");
     let started = Instant::now();
     thread::scope(|scope| {
         for (mailbox, _) in receivers {
-            scope.spawn(move || mailbox.inbox.iter().take(count as usize).for_each(drop));
+            scope.spawn(move || {
+                for _ in 0..count {
+                    mailbox.inbox.recv().expect("it runs");
+                }
+            });
         }
         for _ in 0..count {
-            sender.0.outbox.send(Envelope::broadcast(message.clone())).expect("it runs");
+            sender.outbox.send(Envelope::broadcast(message.clone())).expect("it runs");
         }
     });
     started.elapsed()
@@ -56,9 +65,12 @@ fn round_trip(criterion: &mut Criterion) {
     let [(one, _server_one), (two, _server_two)] = start(2).try_into().expect("there are two");
     // Answers until the inbox ends.
     thread::spawn(move || {
-        two.inbox
-            .iter()
-            .try_for_each(|question| two.outbox.send(question.reply(question.msg.clone())))
+        for question in &two.inbox {
+            let answer = question.reply(question.msg.clone());
+            if two.outbox.send(answer).is_err() {
+                break;
+            }
+        }
     });
     criterion.bench_function("round trip", |bencher| {
         bencher.iter(|| {

@@ -27,7 +27,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
 
     // A server leaves when its outbox is dropped. An inbox ends when all servers have left, so that
     // this loop ends too.
-    drop((one.outbox, two.outbox));
+    drop(one.outbox);
+    drop(two.outbox);
     for answer in one.inbox {
         println!("server 1 receives from server {}: {}", answer.from, text(&answer));
     }

@@ -22,7 +22,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let config = Config::local(2);
     let (mailbox_one, server_one) = start(&config, ONE)?;
     let (mailbox_two, server_two) = start(&config, TWO)?;
-    let (ask_one, ask_two) = (server_one.asker(), server_two.asker());
+    let ask_one = server_one.asker();
+    let ask_two = server_two.asker();
     thread::scope(|scope| {
         scope.spawn(|| serve(&mailbox_one, &ask_one));
         scope.spawn(|| serve(&mailbox_two, &ask_two));
@@ -68,13 +69,27 @@ fn serve(mailbox: &Mailbox, asker: &Asker) {
 
 /// Asks from several threads at once, and counts the right answers.
 fn ask_many(asker: &Asker, peer: Pid) -> usize {
-    let is_right = |number: &usize| {
-        let answer = asker.ask(peer, format!("question {number}"), DEADLINE);
-        answer.is_ok_and(|answer| answer.msg == format!("QUESTION {number}"))
-    };
-    let ask = || (0..QUESTIONS).filter(is_right).count();
     thread::scope(|scope| {
-        let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(ask)).collect();
-        threads.into_iter().filter_map(|thread| thread.join().ok()).sum()
+        let mut threads = Vec::new();
+        for _ in 0..THREADS {
+            threads.push(scope.spawn(|| ask_in_turn(asker, peer)));
+        }
+        let mut right = 0;
+        for thread in threads {
+            right += thread.join().expect("the thread does not panic");
+        }
+        right
     })
+}
+
+/// Asks one question after the other. Returns the number of right answers.
+fn ask_in_turn(asker: &Asker, peer: Pid) -> usize {
+    let mut right = 0;
+    for number in 0..QUESTIONS {
+        let answer = asker.ask(peer, format!("question {number}"), DEADLINE);
+        if answer.is_ok_and(|answer| answer.msg == format!("QUESTION {number}")) {
+            right += 1;
+        }
+    }
+    right
 }

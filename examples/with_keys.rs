@@ -14,7 +14,8 @@ const TWO: Pid = Pid::new(2);
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     // In production, `node keygen` writes each secret key to a file on the host of its server, and
     // `SecretKey::load` reads it. Only the public keys leave the host.
-    let (key_one, key_two) = (SecretKey::generate()?, SecretKey::generate()?);
+    let key_one = SecretKey::generate()?;
+    let key_two = SecretKey::generate()?;
     let folder = tempfile::tempdir()?;
     let path = folder.path().display().to_string();
     let config = config(&path, key_one.public_key(), key_two.public_key())?;
@@ -47,7 +48,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     two.outbox.send(Envelope::to(ONE, "it is me"))?;
     let envelope = one.inbox.recv()?;
     println!("server {} says: {}", envelope.from, String::from_utf8_lossy(&envelope.msg));
-    drop((one, two));
+    drop(one);
+    drop(two);
     server_one.shutdown();
     server_two.shutdown();
     Ok(())

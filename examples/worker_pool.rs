@@ -19,7 +19,8 @@ const AHEAD: usize = 2 * THREADS;
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let config = Config::local(3);
     let start = |pid| Server::builder(&config, pid).idle_timeout(None).start();
-    let (boss, workers) = (start(BOSS)?, [start(Pid::new(2))?, start(Pid::new(3))?]);
+    let boss = start(BOSS)?;
+    let workers = [start(Pid::new(2))?, start(Pid::new(3))?];
     let jobs: Vec<u32> = (1..=40).map(|n| n * 1_000).collect();
     thread::scope(|scope| {
         for (mailbox, server) in workers {
@@ -67,21 +68,34 @@ fn hand_out(
 fn work(mailbox: &Mailbox, server: Server) {
     let pid = server.pid();
     thread::scope(|scope| {
-        let threads: Vec<_> = (0..THREADS)
-            .map(|_| {
-                // Both ends of a mailbox can be cloned. Each job goes to one free thread.
-                let (inbox, outbox) = (mailbox.inbox.clone(), mailbox.outbox.clone());
-                scope.spawn(move || inbox.iter().filter(|job| serve(job, &outbox)).count())
-            })
-            .collect();
+        let mut threads = Vec::new();
+        for _ in 0..THREADS {
+            // Both ends of a mailbox can be cloned. Each job goes to one free thread.
+            let mailbox = mailbox.clone();
+            threads.push(scope.spawn(move || serve_all(&mailbox)));
+        }
         // The threads keep their outboxes, so this server does not leave by itself. Once the boss
         // has left, `shutdown` ends the inbox, and the threads with it.
         let over = |event: &Event| matches!(event, Event::Left(BOSS) | Event::Down(BOSS));
         let _ = server.events().iter().find(over);
         server.shutdown();
-        let jobs: usize = threads.into_iter().filter_map(|thread| thread.join().ok()).sum();
+        let mut jobs = 0;
+        for thread in threads {
+            jobs += thread.join().expect("the thread does not panic");
+        }
         println!("server {pid} has done {jobs} jobs");
     });
+}
+
+/// Takes jobs until the inbox ends. Returns how many it has done.
+fn serve_all(mailbox: &Mailbox) -> usize {
+    let mut done = 0;
+    for job in &mailbox.inbox {
+        if serve(&job, &mailbox.outbox) {
+            done += 1;
+        }
+    }
+    done
 }
 
 /// Does one job, and returns whether the result was sent.
@@ -89,6 +103,6 @@ fn serve(job: &Envelope, outbox: &Sender<Envelope>) -> bool {
     let Ok(below) = job.parse_json::<u32>() else { return false };
     let is_prime = |n: &u32| (2..).take_while(|d| d * d <= *n).all(|d| n % d != 0);
     let primes = (2..below).filter(is_prime).count();
-    let result = Envelope::json(job.from, &primes);
-    result.is_ok_and(|result| outbox.send(result.with_id(job.msg_id)).is_ok())
+    let Ok(result) = Envelope::json(job.from, &primes) else { return false };
+    outbox.send(result.with_id(job.msg_id)).is_ok()
 }

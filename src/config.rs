@@ -7,6 +7,7 @@ mod fields;
 mod keys;
 pub(crate) mod listen;
 mod local;
+mod place;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,13 +20,14 @@ use serde_json::value::RawValue;
 
 use crate::id::Pid;
 use crate::key::PublicKey;
-use address::{Address, is_lock_of_other};
-use fields::fields;
+use address::{Address, Port, is_lock_of_other};
+use fields::{fields, pid_of};
 
 pub use address::UrlError;
 pub use builder::{ConfigBuilder, ServerEntry};
 pub use error::ConfigError;
-pub use fields::ConfigPlace;
+pub(crate) use error::LISTEN_WANTED;
+pub use place::ConfigPlace;
 
 /// The servers of a cluster, with their urls and keys.
 ///
@@ -43,7 +45,8 @@ pub use fields::ConfigPlace;
 /// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
 /// assert_eq!(config.cluster(), Some("orders"));
 /// assert_eq!(config.info(Pid::new(1)).unwrap()["clients"], "db-1:8080");
-/// assert_eq!([1, 2, 3].map(|pid| config.is_voter(Pid::new(pid))), [true, false, false]);
+/// assert!(config.is_voter(Pid::new(1)));
+/// assert!(!config.is_voter(Pid::new(2)));
 /// # Ok::<(), raft_cluster::ConfigError>(())
 /// ```
 ///
@@ -110,11 +113,6 @@ impl Config {
         let text = str::from_utf8(&bytes)
             .map_err(|source| ConfigError::NotUtf8 { path: path.to_owned(), source })?;
         Self::parse(text, &ConfigPlace::file_at(path))
-    }
-
-    /// Returns a builder, which creates a configuration in code.
-    pub fn builder() -> ConfigBuilder {
-        ConfigBuilder::default()
     }
 
     /// Creates a configuration for tests and demonstrations. It has the servers 1 to `servers`, on
@@ -265,7 +263,7 @@ impl Config {
             warnings: Vec::new(),
         };
         for (index, server) in servers.into_iter().enumerate() {
-            config.add(server, place.server(index + 1, server))?;
+            config.add(server, place.server(index + 1, pid_of(server)))?;
         }
         config.require_all_keys_or_none(place)?;
         Ok(config)
@@ -293,12 +291,10 @@ impl Config {
         self.reject_taken_key(&place, &public_keys)?;
 
         self.pids.push(pid);
-        self.warnings.extend(wrapped.map(|(listed, port)| ConfigWarning::WrappedPort {
-            position: self.pids.len(),
-            pid,
-            listed,
-            port,
-        }));
+        if let Some(Port { listed, port }) = wrapped {
+            let position = self.pids.len();
+            self.warnings.push(ConfigWarning::WrappedPort { position, pid, listed, port });
+        }
         self.members.insert(pid, Member { url, listen, public_keys, is_voter, info });
         Ok(())
     }
@@ -308,7 +304,8 @@ impl Config {
         for (index, key) in keys.iter().enumerate() {
             let has_it = |(_, member): &(&Pid, &Member)| member.public_keys.contains(key);
             if let Some((&first, _)) = self.members.iter().find(has_it) {
-                let (place, entry) = (place.clone(), keys::entry(index, keys.len()));
+                let place = place.clone();
+                let entry = keys::entry(index, keys.len());
                 return Err(ConfigError::RepeatedKey { place, entry, first });
             }
         }

@@ -35,6 +35,8 @@ print_with_causes!(
 /// Writes the message and all causes, separated by colons.
 fn write_with_causes(error: &dyn Error, f: &mut Formatter<'_>) -> fmt::Result {
     write!(f, "{error}")?;
-    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.try_for_each(|cause| write!(f, ": {cause}"))
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        write!(f, ": {cause}")?;
+    }
+    Ok(())
 }

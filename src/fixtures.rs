@@ -71,7 +71,9 @@ pub(crate) fn header(sequence: u64) -> Header {
 
 pub(crate) fn pack(envelopes: &[Envelope]) -> Payload {
     let mut batch = Batch::default();
-    envelopes.iter().for_each(|envelope| batch.push(envelope));
+    for envelope in envelopes {
+        batch.push(envelope);
+    }
     batch.take()
 }
 
@@ -107,7 +109,8 @@ pub(crate) fn assemble(
 ) -> (Parts, Departures, Arrivals) {
     let (outlet, departures) = MemoryOutlet::new();
     let (inlet, waker, arrivals) = MemoryInlet::new();
-    let (inlet, waker) = (Box::new(inlet), Box::new(waker));
+    let inlet = Box::new(inlet);
+    let waker = Box::new(waker);
     let transport =
         Transport { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
     (Parts::new(plan, transport, now), departures, arrivals)

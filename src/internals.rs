@@ -51,5 +51,8 @@ pub fn deframe(
     mut handle: impl FnMut(&[u8], Bytes),
 ) -> std::io::Result<()> {
     let mut deframer = Deframer::new(max_body);
-    pieces.iter().try_for_each(|piece| deframer.push(piece, &mut handle))
+    for piece in pieces {
+        deframer.push(piece, &mut handle)?;
+    }
+    Ok(())
 }

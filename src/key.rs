@@ -1,5 +1,6 @@
 //! Ed25519 keys. In the TLS handshake, a server proves its identity by its secret key.
 
+mod error;
 #[cfg_attr(not(feature = "tls"), path = "key/without_tls.rs")]
 mod pair;
 mod public;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+pub use self::error::KeyError;
 use self::pair::KeyPair;
-use self::public::CHARACTERS;
 pub use self::public::PublicKey;
 use crate::id::Pid;
 
@@ -85,11 +86,17 @@ impl SecretKey {
             io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.to_owned() },
             _ => KeyFileError::Write { path: path.to_owned(), source },
         })?;
-        file.write_all(self.0.pem().as_bytes()).and_then(|()| file.sync_all()).map_err(|source| {
+        if let Err(source) = self.write_to(&mut file) {
             // An incomplete file would prevent the next attempt.
             let _ = fs::remove_file(path);
-            KeyFileError::Write { path: path.to_owned(), source }
-        })
+            return Err(KeyFileError::Write { path: path.to_owned(), source });
+        }
+        Ok(())
+    }
+
+    fn write_to(&self, file: &mut File) -> io::Result<()> {
+        file.write_all(self.0.pem().as_bytes())?;
+        file.sync_all()
     }
 
     /// Returns the public key that belongs to this secret key.
@@ -116,33 +123,6 @@ impl fmt::Debug for SecretKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SecretKey(..)")
     }
-}
-
-/// Why a text is not a key. The error contains no part of the text, which may be a secret key.
-#[derive(Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum KeyError {
-    /// The text does not have the 64 characters of a public key.
-    #[error("a key has {CHARACTERS} characters, not {found}")]
-    WrongLength {
-        /// The number of characters.
-        found: usize,
-    },
-    /// A character of a public key is not a hexadecimal digit.
-    #[error("character {position} is not valid in a key; copy the key as `node keygen` printed it")]
-    NotHex {
-        /// The position of the character, counted from 1.
-        position: usize,
-    },
-    /// The text is not a secret key.
-    #[error(
-        "a secret key must be an unencrypted Ed25519 key in PKCS#8 PEM: create one with `openssl \
-         genpkey -algorithm ed25519`"
-    )]
-    NotPkcs8,
-    /// The library was built without the feature `tls`.
-    #[error("secret keys need the feature `tls`: build this program with it")]
-    NoTls,
 }
 
 /// Why the file of a secret key could not be read or written.
@@ -234,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_group_may_read_a_key_of_root_unless_root_does() {
-        let (root, other) = (0, 1_000);
+        let root = 0;
+        let other = 1_000;
         assert_eq!(forbidden(root, other) & 0o440, 0);
         assert_ne!(forbidden(root, other) & 0o004, 0);
         for (owner, user) in [(root, root), (other, other), (other, root)] {

@@ -14,136 +14,28 @@
 
 mod audit;
 mod cache;
+mod interned;
 mod recovery;
+mod scope;
 mod server;
 mod state;
 mod threads;
 
-use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use stateright::{Checker, Model, Property};
 
 use crate::fixtures::process;
-use crate::id::Pid;
-use crate::link::Limits;
-use crate::link::frame::Frame;
-use crate::model::cache::{Cache, Interned};
-use crate::model::server::Server;
-use crate::model::state::State;
-
-const NOW: Duration = Duration::from_secs(100);
-const HEARTBEAT: Duration = Limits::TEST.heartbeat;
-const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
+use crate::model::cache::Cache;
+use crate::model::scope::{Faults, HEARTBEAT, PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
+use crate::model::server::{Server, Turn};
+use crate::model::state::{Action, Search, State};
 
 /// When a delayed acknowledgement is due.
 const ACK_DELAY: Duration = Duration::from_millis(10);
 
-/// When a connection is replaced because the peer confirms nothing.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// How long an ending server waits for its peers to leave.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The scope of a search.
-#[derive(Clone, Copy, Debug)]
-struct Scope {
-    /// How many envelopes each process of the sender accepts.
-    envelopes: u64,
-    /// How many frames the network holds: first those of the sender, then those of the receiver.
-    frames: [usize; 2],
-    /// The highest retransmission epoch.
-    epochs: u32,
-    /// The largest frame, in bytes.
-    max_frame: usize,
-    /// How many statuses can wait for the output thread.
-    feedback: usize,
-    linger: Duration,
-    /// Whether the receiver's application reads at once. Otherwise it reads at any time.
-    reads_at_once: bool,
-    faults: Faults,
-}
-
-/// The faults and changes that happen to the servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Faults {
-    /// Each server restarts at most once.
-    Restarts,
-    /// Each server hears nothing for the peer timeout or has its connection replaced, at most once.
-    Partitions,
-    /// The sender leaves or is shut down. The receiver restarts at most once.
-    Leaving,
-    /// The sender restarts at most once. At most one frame reaches the receiver later than the peer
-    /// timeout.
-    LateFrame,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Side {
-    Sender,
-    Receiver,
-}
-
-impl Side {
-    const BOTH: [Self; 2] = [Self::Sender, Self::Receiver];
-
-    fn other(self) -> Self {
-        match self {
-            Self::Sender => Self::Receiver,
-            Self::Receiver => Self::Sender,
-        }
-    }
-
-    fn pid(self) -> Pid {
-        Pid::new(self as u32 + 1)
-    }
-}
-
-impl<T> Index<Side> for [T] {
-    type Output = T;
-
-    fn index(&self, side: Side) -> &T {
-        &self[side as usize]
-    }
-}
-
-impl<T> IndexMut<Side> for [T] {
-    fn index_mut(&mut self, side: Side) -> &mut T {
-        &mut self[side as usize]
-    }
-}
-
-/// A step of one server.
-#[derive(Clone, Debug, PartialEq)]
-enum Action {
-    /// The application puts an envelope in the outbox.
-    Push,
-    /// The application takes the envelope out of the inbox.
-    Read,
-    /// The application drops its outbox.
-    Leave,
-    /// The application shuts the server down.
-    Stop,
-    /// A thread runs one turn, this long after the last one.
-    Run(Turn, Duration),
-    Restart,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Turn {
-    Output,
-    Input,
-    /// A turn of the input thread that receives this frame. The network can deliver it again.
-    Deliver(Interned<Frame>),
-}
-
-/// A search through all states of a scope.
-struct Search {
-    scope: Scope,
-    cache: Cache,
-    /// The second process of each server, in its initial state.
-    restarted: [Interned<Server>; 2],
-}
 
 impl Search {
     /// Returns the steps that a server can take without a fault.
@@ -157,13 +49,17 @@ impl Search {
             actions.push(Action::Read);
         }
         if let Some(output) = &server.output {
-            let linger = output.stage.lingers().then_some(self.scope.linger);
-            let times = [Duration::ZERO, HEARTBEAT].into_iter().chain(linger);
-            actions.extend(times.map(|after| Action::Run(Turn::Output, after)));
+            actions.push(Action::Run(Turn::Output, Duration::ZERO));
+            actions.push(Action::Run(Turn::Output, HEARTBEAT));
+            if output.stage.lingers() {
+                actions.push(Action::Run(Turn::Output, self.scope.linger));
+            }
         }
         if let Some(input) = &server.input {
             actions.push(Action::Run(Turn::Input, ACK_DELAY));
-            actions.extend(input.parting.then_some(Action::Run(Turn::Input, PARTING_TIMEOUT)));
+            if input.parting {
+                actions.push(Action::Run(Turn::Input, PARTING_TIMEOUT));
+            }
             actions.extend(deliveries(side, state, Duration::ZERO));
         }
         actions
@@ -217,7 +113,9 @@ impl Model for Search {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("safety", |_, state: &State| state.audit.violation.is_none()),
-            Property::always("liveness", |it: &Self, state| it.cache.recovers(state, &it.scope)),
+            Property::always("liveness", |search: &Self, state: &State| {
+                search.cache.recovers(&state.servers, &state.audit, &search.scope)
+            }),
             Property::sometimes("all acknowledged after all faults", |search, state: &State| {
                 let [sender, receiver] = state.faulted;
                 let left = state.servers[Side::Sender].output.is_none();
@@ -237,7 +135,8 @@ fn check(scope: Scope) {
     let cache = Cache::default();
     let restarted = Side::BOTH.map(|side| cache.intern(Server::start(side, process(2), &scope)));
     let checker = Search { scope, cache, restarted }.checker().spawn_bfs().join();
-    let (states, unique) = (checker.state_count(), checker.unique_state_count());
+    let states = checker.state_count();
+    let unique = checker.unique_state_count();
     println!("{states} states, {unique} of them unique: {scope:?}");
     checker.assert_properties();
 }

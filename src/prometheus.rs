@@ -68,7 +68,8 @@ impl collector::Collector for Collector {
 }
 
 fn encode(mut encoder: DescriptorEncoder<'_>, pid: Pid, stats: &Stats) -> fmt::Result {
-    let (name, help) = ("raft_cluster_server", "The server that is scraped.");
+    let name = "raft_cluster_server";
+    let help = "The server that is scraped.";
     let labels = [("pid", pid.to_string()), ("version", env!("CARGO_PKG_VERSION").to_owned())];
     encoder.encode_descriptor(name, help, None, MetricType::Info)?.encode_info(&labels)?;
     for Metric { name, help, kind, samples } in METRICS {

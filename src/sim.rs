@@ -16,63 +16,21 @@
 //! runs a single seed and prints all its frames.
 
 mod audit;
+mod context;
 mod crashes;
 mod faults;
+mod id;
 mod message;
 mod network;
 mod peer_state;
 mod plan;
 mod process;
+mod runner;
 mod world;
 
-use std::num::NonZero;
-use std::panic::{RefUnwindSafe, catch_unwind};
-use std::sync::LazyLock;
-use std::time::Duration;
-use std::{fmt, thread};
-
 use plan::Plan;
+use runner::{run_seeds, seeds};
 use world::World;
-
-/// How many seeds are run, unless `SIMULATION_SEEDS` is set.
-const SEEDS: u64 = 40;
-
-/// Prints a step of the simulation if a single seed is run.
-fn trace(now: Duration, step: fmt::Arguments<'_>) {
-    static TRACED: LazyLock<bool> = LazyLock::new(|| setting("SIMULATION_SEED").is_some());
-    if *TRACED {
-        eprintln!("{now:>12?} {step}");
-    }
-}
-
-fn seeds() -> u64 {
-    setting("SIMULATION_SEEDS").unwrap_or(SEEDS)
-}
-
-/// Reads a number from the environment.
-fn setting(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
-}
-
-/// Runs this many seeds on all cores, and at least one. `SIMULATION_SEED` selects a single seed.
-fn run_seeds(seeds: u64, run: impl Fn(u64) + RefUnwindSafe + Sync) {
-    let seeds = match setting("SIMULATION_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..seeds.max(1),
-    };
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
-    let failed: Vec<u64> = thread::scope(|scope| {
-        let share = |core| {
-            let share = seeds.clone().skip(core).step_by(cores);
-            scope.spawn(move || share.filter(fails).take(10).collect::<Vec<_>>())
-        };
-        let threads: Vec<_> = (0..cores).map(share).collect();
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    assert!(failed.is_empty(), "replay a failed seed with SIMULATION_SEED=<seed>: {failed:?}");
-}
 
 #[test]
 fn servers_keep_their_promises_for_every_seed() {

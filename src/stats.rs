@@ -199,7 +199,7 @@ impl Rejections {
     }
 
     pub(crate) fn count(&mut self, reason: Rejection) {
-        *match reason {
+        let counter = match reason {
             Rejection::Malformed => &mut self.malformed,
             Rejection::Version(_) => &mut self.version,
             Rejection::OtherCluster => &mut self.other_cluster,
@@ -215,7 +215,8 @@ impl Rejections {
             Rejection::Handshake => &mut self.handshake,
             // These rejections were counted with their own reasons.
             Rejection::Others => return,
-        } += 1;
+        };
+        *counter += 1;
     }
 }
 
@@ -244,14 +245,15 @@ pub struct ConnectionFailures {
 
 impl ConnectionFailures {
     pub(crate) fn count(&mut self, failure: ConnectionFailure) {
-        *match failure {
+        let counter = match failure {
             ConnectionFailure::Name => &mut self.name,
             ConnectionFailure::Refused => &mut self.refused,
             ConnectionFailure::Unanswered => &mut self.unanswered,
             ConnectionFailure::Unreachable => &mut self.unreachable,
             ConnectionFailure::Handshake => &mut self.handshake,
             ConnectionFailure::Silent => &mut self.silent,
-        } += 1;
+        };
+        *counter += 1;
     }
 }
 

@@ -41,7 +41,8 @@
 //!     let mut random = fastrand::Rng::with_seed(seed);
 //!     let network = Network::new(seed);
 //!     let config = Config::local(2);
-//!     let (one, two) = (Pid::new(1), Pid::new(2));
+//!     let one = Pid::new(1);
+//!     let two = Pid::new(2);
 //!     let start = |pid| Server::builder(&config, pid).network(&network).start();
 //!     let (counting, server_1) = start(one)?;
 //!     let (keeping, server_2) = start(two)?;
@@ -61,9 +62,13 @@
 //!         counting.outbox.send(Envelope::to(two, "+1").with_id(id))?;
 //!     }
 //!     // Both servers leave. The inbox ends after the last message.
-//!     drop((counting, keeping.outbox));
-//!     keeping.inbox.iter().for_each(|envelope| apply(&mut disk, &envelope));
-//!     drop((server_1.join(), server_2.join()));
+//!     drop(counting);
+//!     drop(keeping.outbox);
+//!     for envelope in &keeping.inbox {
+//!         apply(&mut disk, &envelope);
+//!     }
+//!     server_1.join();
+//!     server_2.join();
 //!     Ok(disk.count)
 //! }
 //!
@@ -94,9 +99,12 @@
 //!
 //! ```
 //! # let play = |seed: u64| seed;
-//! match std::env::var("SEED") {
-//!     Ok(seed) => drop(play(seed.parse()?)),
-//!     Err(_) => (1..100).for_each(|seed| drop(play(seed))),
+//! let seeds = match std::env::var("SEED") {
+//!     Ok(seed) => vec![seed.parse()?],
+//!     Err(_) => (1..100).collect(),
+//! };
+//! for seed in seeds {
+//!     play(seed);
 //! }
 //! # Ok::<(), std::num::ParseIntError>(())
 //! ```
@@ -128,19 +136,14 @@
 //! - Host names are not resolved. A server is found by its url exactly as the configuration has it.
 //! - The bandwidth is unlimited: a large message takes no longer than a small one.
 
-mod attachment;
-mod driver;
-
 use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-use self::driver::Driver;
 use crate::config::Config;
 use crate::id::Pid;
-use crate::server::{Mailbox, Server, StartError};
-use crate::transport::Binding;
+use crate::server::{Builder, Mailbox, Server, StartError};
+use crate::transport::memory::driver::Driver;
 use crate::transport::memory::network::{self, Faults, Route};
 
 /// A simulated network for tests. See the [module documentation](self).
@@ -193,32 +196,33 @@ impl Network {
 
     /// Cuts the link between two servers in both directions, until it is [healed](Self::heal).
     pub fn cut(&self, a: Pid, b: Pid) {
-        self.change(&[(a, b), (b, a)], |faults| faults.cut_until = Duration::MAX);
+        self.change(&both_ways(a, b), |faults| faults.cut_until = Duration::MAX);
     }
 
     /// Cuts the link from one server to another, but not the way back.
     pub fn cut_one_way(&self, from: Pid, to: Pid) {
-        self.change(&[(from, to)], |faults| faults.cut_until = Duration::MAX);
+        self.change(&[Route { from, to }], |faults| faults.cut_until = Duration::MAX);
     }
 
     /// Breaks the connections between two servers in both directions. About half of the frames in
     /// flight are lost.
     pub fn reset(&self, a: Pid, b: Pid) {
         self.driver.with(|network, _| {
-            network.reset((a, b), 0.5);
-            network.reset((b, a), 0.5);
+            for route in both_ways(a, b) {
+                network.reset(route, 0.5);
+            }
         });
     }
 
     /// Delays each frame between two servers by a random time in this range, in both directions.
     /// Frames stay in order.
     pub fn delay(&self, a: Pid, b: Pid, range: Range<Duration>) {
-        self.change(&[(a, b), (b, a)], move |faults| faults.delay = range.clone());
+        self.change(&both_ways(a, b), move |faults| faults.delay = range.clone());
     }
 
     /// Loses this share of the frames between two servers, from 0.0 to 1.0, in both directions.
     pub fn lose(&self, a: Pid, b: Pid, share: f64) {
-        self.change(&[(a, b), (b, a)], move |faults| faults.loss = share);
+        self.change(&both_ways(a, b), move |faults| faults.loss = share);
     }
 
     /// Ends all faults. The servers connect again within about a second. Frames that are still delayed
@@ -229,12 +233,18 @@ impl Network {
 
     fn change(&self, routes: &[Route], change: impl Fn(&mut Faults)) {
         self.driver.with(|network, _| {
-            routes.iter().for_each(|route| change(&mut network.line(*route).faults));
+            for route in routes {
+                change(&mut network.line(*route).faults);
+            }
         });
     }
+}
 
-    pub(crate) fn listen(&self, own: Pid, url: &str) -> io::Result<Binding> {
-        attachment::listen(&self.driver, own, url)
+impl Builder<'_> {
+    /// Starts the server on a simulated network, without sockets and ports. A test can cause faults
+    /// on this network. Requires the feature `testing`, whose [module](crate::testing) has an example.
+    pub fn network(self, network: &Network) -> Self {
+        self.simulated(network.driver.clone())
     }
 }
 
@@ -242,4 +252,8 @@ impl fmt::Debug for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Network").field("seed", &self.seed).finish_non_exhaustive()
     }
+}
+
+fn both_ways(a: Pid, b: Pid) -> [Route; 2] {
+    [Route { from: a, to: b }, Route { from: b, to: a }]
 }

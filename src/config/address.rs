@@ -11,8 +11,16 @@ const MAX_PATH_BYTES: usize = 107;
 /// The address of a server. Two spellings of the same address have the same `url`.
 pub(super) struct Address {
     pub(super) url: String,
-    /// The port in the file and the port that is used, if they differ.
-    pub(super) wrapped: Option<(u64, u16)>,
+    /// The port, if it is above 65535 in the file.
+    pub(super) wrapped: Option<Port>,
+}
+
+/// The port of a url.
+pub(super) struct Port {
+    /// The port as it is written.
+    pub(super) listed: u64,
+    /// The port modulo 65536, as libzmq uses it.
+    pub(super) port: u16,
 }
 
 impl FromStr for Address {
@@ -123,8 +131,8 @@ pub(super) fn is_lock_of_other(one: &str, other: &str) -> bool {
 
 fn tcp(authority: &str) -> Result<Address, UrlError> {
     let (host, port) = split_port(authority)?;
-    let (listed, port) = wrap_port(port)?;
-    let wrapped = (listed != u64::from(port)).then_some((listed, port));
+    let Port { listed, port } = wrap_port(port)?;
+    let wrapped = (listed != u64::from(port)).then_some(Port { listed, port });
     Ok(Address { url: format!("tcp://{host}:{port}"), wrapped })
 }
 
@@ -142,8 +150,7 @@ fn split_port(authority: &str) -> Result<(String, &str), UrlError> {
     Ok((name_or_ipv4_host(host)?, port))
 }
 
-/// Returns the port as it is written, and modulo 65536 as libzmq uses it.
-fn wrap_port(text: &str) -> Result<(u64, u16), UrlError> {
+fn wrap_port(text: &str) -> Result<Port, UrlError> {
     let invalid = || UrlError::InvalidPort { port: text.to_owned() };
     if text.is_empty() {
         return Err(UrlError::NoPort);
@@ -153,11 +160,14 @@ fn wrap_port(text: &str) -> Result<(u64, u16), UrlError> {
         return Err(invalid());
     }
     let listed: u64 = text.parse().map_err(|_| invalid())?;
-    match (listed, (listed & 0xffff) as u16) {
-        (0, _) => Err(UrlError::PortZero),
-        (port, 0) => Err(UrlError::PortWrapsToZero { port }),
-        wrapped => Ok(wrapped),
+    let port = (listed & 0xffff) as u16;
+    if listed == 0 {
+        return Err(UrlError::PortZero);
     }
+    if port == 0 {
+        return Err(UrlError::PortWrapsToZero { port: listed });
+    }
+    Ok(Port { listed, port })
 }
 
 fn ipv6_host(text: &str) -> Result<String, UrlError> {

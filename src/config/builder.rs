@@ -40,6 +40,13 @@ pub struct ServerEntry {
     info: Option<Value>,
 }
 
+impl Config {
+    /// Returns a builder, which creates a configuration in code.
+    pub fn builder() -> ConfigBuilder {
+        ConfigBuilder::default()
+    }
+}
+
 impl ServerEntry {
     /// Creates an entry for a server. The url is `host:port`, with or without `tcp://`, or
     /// `ipc:///path`.

@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use std::str::Utf8Error;
 
 use super::address::UrlError;
-use super::fields::ConfigPlace;
-use super::listen;
+use super::place::ConfigPlace;
 use crate::id::{Pid, list};
 use crate::key::KeyError;
+
+/// The expected value of the field `listen`, for error messages.
+pub(crate) const LISTEN_WANTED: &str = "an address of the server's machine with a port, such as \
+                                        `0.0.0.0:34465`, `[::]:34465` or `10.0.0.1:34465`";
 
 /// Why a configuration is invalid.
 ///
@@ -143,7 +146,7 @@ pub enum ConfigError {
         reason: UrlError,
     },
     /// The field `listen` of a server is not an address with a port.
-    #[error("{place}: field `listen` is {listen:?}; it must be {}", listen::WANTED)]
+    #[error("{place}: field `listen` is {listen:?}; it must be {}", LISTEN_WANTED)]
     InvalidListen {
         /// The server.
         place: ConfigPlace,

@@ -4,89 +4,14 @@
 //! fields are errors, and each error names the server.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::error::ConfigError;
+use super::place::ConfigPlace;
 use crate::id::Pid;
-
-/// The place of an error in a configuration.
-///
-/// It is displayed as `config.json, server 3 (pid 7)`. If the configuration was not read from a
-/// file, it begins with `the configuration`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConfigPlace {
-    file: Option<PathBuf>,
-    part: Part,
-}
-
-/// The part of a configuration that contains the error.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Part {
-    #[default]
-    Whole,
-    Object,
-    Server {
-        position: usize,
-        pid: Option<Pid>,
-    },
-}
-
-impl ConfigPlace {
-    /// Returns the file, if the configuration was read from one.
-    pub fn file(&self) -> Option<&Path> {
-        self.file.as_deref()
-    }
-
-    /// Returns the position of the server in the list, counted from 1, if the error is in a server.
-    pub fn position(&self) -> Option<usize> {
-        match self.part {
-            Part::Server { position, .. } => Some(position),
-            Part::Whole | Part::Object => None,
-        }
-    }
-
-    /// Returns the pid of the server, if the error is in a server and its pid is valid.
-    pub fn pid(&self) -> Option<Pid> {
-        match self.part {
-            Part::Server { pid, .. } => pid,
-            Part::Whole | Part::Object => None,
-        }
-    }
-
-    pub(super) fn file_at(path: &Path) -> Self {
-        Self { file: Some(path.to_owned()), part: Part::Whole }
-    }
-
-    pub(super) fn object(&self) -> Self {
-        Self { file: self.file.clone(), part: Part::Object }
-    }
-
-    /// Returns the place of a server at this position of the list.
-    pub(super) fn server(&self, position: usize, entry: &RawValue) -> Self {
-        Self { file: self.file.clone(), part: Part::Server { position, pid: pid_of(entry) } }
-    }
-}
-
-impl fmt::Display for ConfigPlace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.file {
-            Some(file) => file.display().fmt(f)?,
-            None => f.write_str("the configuration")?,
-        }
-        match self.part {
-            Part::Whole => Ok(()),
-            Part::Object => f.write_str(", in `object`"),
-            Part::Server { position, pid: None } => write!(f, ", server {position}"),
-            Part::Server { position, pid: Some(pid) } => {
-                write!(f, ", server {position} (pid {pid})")
-            }
-        }
-    }
-}
 
 /// Splits a JSON object into its fields, in the order of `known`.
 ///
@@ -97,7 +22,8 @@ pub(super) fn fields<'a, const N: usize>(
     place: &'a ConfigPlace,
 ) -> Result<[Field<'a>; N], ConfigError> {
     let Ok(Entries(entries)) = serde_json::from_str(json.get()) else {
-        let (place, found) = (place.clone(), describe(json));
+        let place = place.clone();
+        let found = describe(json);
         return Err(ConfigError::NotAnObject { place, known, found });
     };
     let mut fields = known.map(|name| Field { name, place, value: None });
@@ -107,10 +33,10 @@ pub(super) fn fields<'a, const N: usize>(
             let place = place.clone();
             return Err(ConfigError::UnknownField { place, field: name, known });
         };
-        if field.value.replace(value).is_some() {
-            let (place, field) = (place.clone(), field.name);
-            return Err(ConfigError::RepeatedField { place, field });
+        if field.value.is_some() {
+            return Err(ConfigError::RepeatedField { place: place.clone(), field: field.name });
         }
+        field.value = Some(value);
     }
     Ok(fields)
 }
@@ -129,11 +55,14 @@ impl<'a> Field<'a> {
         self,
         wanted: &'static str,
     ) -> Result<T, ConfigError> {
-        let (place, field) = (self.place, self.name);
-        self.optional(wanted)?.ok_or_else(|| {
-            let place = place.clone();
-            ConfigError::MissingField { place, field, wanted }
-        })
+        match self.optional(wanted)? {
+            Some(value) => Ok(value),
+            None => Err(ConfigError::MissingField {
+                place: self.place.clone(),
+                field: self.name,
+                wanted,
+            }),
+        }
     }
 
     /// Parses a field that may be missing.
@@ -178,7 +107,8 @@ impl<'de> Deserialize<'de> for Entries<'de> {
     }
 }
 
-fn pid_of(entry: &RawValue) -> Option<Pid> {
+/// Returns the pid in the entry of a server, if it has a valid one.
+pub(super) fn pid_of(entry: &RawValue) -> Option<Pid> {
     let Entries(entries) = serde_json::from_str(entry.get()).ok()?;
     let (_, pid) = entries.into_iter().find(|(name, _)| name.eq_ignore_ascii_case("mypid"))?;
     serde_json::from_str(pid.get()).ok()

@@ -3,7 +3,8 @@
 use serde_json::value::RawValue;
 
 use super::error::ConfigError;
-use super::fields::{ConfigPlace, Field, describe};
+use super::fields::{Field, describe};
+use super::place::ConfigPlace;
 use crate::key::PublicKey;
 
 /// How many keys a server may have: an old one and a new one.
@@ -29,7 +30,8 @@ pub(super) fn from_field(
     let mut keys = Vec::with_capacity(MAX_KEYS);
     for (index, json) in entries.iter().enumerate() {
         let text: String = serde_json::from_str(json.get()).map_err(|_| {
-            let (place, found) = (place.clone(), describe(json));
+            let place = place.clone();
+            let found = describe(json);
             ConfigError::KeyNotAString { place, entry: index + 1, found }
         })?;
         keys.push(parse(&text, entry(index, entries.len()), place)?);

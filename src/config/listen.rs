@@ -2,19 +2,16 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::error::ConfigError;
-use super::fields::{ConfigPlace, Field};
-
-/// The expected value of the field, for error messages.
-pub(crate) const WANTED: &str = "an address of the server's machine with a port, such as \
-                                 `0.0.0.0:34465`, `[::]:34465` or `10.0.0.1:34465`";
+use super::error::{ConfigError, LISTEN_WANTED};
+use super::fields::Field;
+use super::place::ConfigPlace;
 
 /// Returns the address in the field, if the server has one.
 pub(super) fn from_field(
     field: Field<'_>,
     place: &ConfigPlace,
 ) -> Result<Option<SocketAddr>, ConfigError> {
-    let Some(listen) = field.optional::<String>(WANTED)? else { return Ok(None) };
+    let Some(listen) = field.optional::<String>(LISTEN_WANTED)? else { return Ok(None) };
     match parse(&listen) {
         None => Err(ConfigError::InvalidListen { place: place.clone(), listen }),
         address => Ok(address),

@@ -9,7 +9,7 @@ use super::KeyError;
 const BYTES: usize = 32;
 
 /// The length of a key as text.
-pub(super) const CHARACTERS: usize = 2 * BYTES;
+const CHARACTERS: usize = 2 * BYTES;
 
 /// The Ed25519 public key of a server: its `public_key` in the configuration.
 ///
@@ -65,7 +65,10 @@ impl FromStr for PublicKey {
 
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in self.as_bytes() {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 

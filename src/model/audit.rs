@@ -1,7 +1,7 @@
 //! Checks safety: the guarantees that the applications can observe.
 
 use crate::event::{Event, Rejection};
-use crate::model::Side;
+use crate::model::scope::Side;
 use crate::model::threads::Effects;
 
 /// The history of the envelopes. Each process of the sender numbers its envelopes from zero.
@@ -38,9 +38,16 @@ impl Audit {
 
     /// Records and checks the effects of a turn.
     pub(super) fn observe(&mut self, side: Side, effects: &Effects) {
-        effects.events.iter().for_each(|event| self.check_event(event));
-        effects.delivered.iter().for_each(|id| self.deliver(*id));
-        let (Side::Sender, Some(unacknowledged)) = (side, effects.unacknowledged) else { return };
+        for event in &effects.events {
+            self.check_event(event);
+        }
+        for id in &effects.delivered {
+            self.deliver(*id);
+        }
+        if side != Side::Sender {
+            return;
+        }
+        let Some(unacknowledged) = effects.unacknowledged else { return };
         self.acknowledged = self.pushed - unacknowledged;
         self.require(self.acknowledged <= self.delivered, "acknowledged, but not delivered");
         if let Some(undelivered) = effects.undelivered {
@@ -58,8 +65,10 @@ impl Audit {
     }
 
     fn deliver(&mut self, id: i64) {
-        let (sender, number) = ((id >> 32) as usize - 1, id as u64 & 0xffff);
-        let expected = std::mem::replace(&mut self.expected[sender], number + 1);
+        let sender = (id >> 32) as usize - 1;
+        let number = id as u64 & 0xffff;
+        let expected = self.expected[sender];
+        self.expected[sender] = number + 1;
         self.require(number >= expected, "delivered twice, or out of order");
         if sender == self.sender {
             self.require(number <= expected.max(self.acknowledged), "an envelope was skipped");

@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::event::Event;
 use crate::id::IncarnationNumber;
 use crate::model::audit::Audit;
+use crate::model::interned::Interned;
+use crate::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::model::server::Server;
-use crate::model::state::State;
 use crate::model::threads::{Effects, Threads};
-use crate::model::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::threads::output::Output;
 
 /// A linger time that never runs out while the network works.
@@ -21,22 +21,25 @@ const MAX_TURNS: usize = 1_000;
 /// Whether a state recovers. All frames in the network are lost, and from then on the network
 /// works. Within a few heartbeats, every envelope must be delivered and acknowledged. Then both
 /// servers must shut down in order.
-pub(super) fn recovers(state: &State, scope: &Scope) -> bool {
+pub(super) fn recovers(servers: &[Interned<Server>; 2], audit: &Audit, scope: &Scope) -> bool {
     let scope = Scope { linger: FOREVER, ..*scope };
-    let servers = state.servers.each_ref().map(|server| &**server);
+    let servers = servers.each_ref().map(|server| &**server);
     let saw_goodbye = |it: &Server| it.input.iter().any(|input| input.link.presence().has_left());
     let mut recovery = Recovery {
         now: NOW,
         servers: servers.map(|server| server.resume(&scope, NOW)),
         incarnations: servers.map(|server| server.incarnation),
-        audit: state.audit.clone(),
+        audit: audit.clone(),
         saw_goodbye: servers.map(saw_goodbye),
         turns: 0,
     };
     // A late frame can make the receiver accept a dead process for the peer timeout.
     let delay = if scope.faults == Faults::LateFrame { PEER_TIMEOUT } else { Duration::ZERO };
     let has_recovered = |it: &Recovery| it.audit.is_complete() && it.is_connected();
-    recovery.reaches(has_recovered, delay + HEARTBEAT * 4) && recovery.shuts_down()
+    if !recovery.reaches(has_recovered, delay + HEARTBEAT * 4) {
+        return false;
+    }
+    recovery.shuts_down()
 }
 
 /// Two servers, and a network between them that delivers every frame immediately.
@@ -72,7 +75,9 @@ impl Recovery {
         if self.running().count() < 2 {
             return true;
         }
-        self.servers.iter_mut().for_each(|server| server.outbox = None);
+        for server in &mut self.servers {
+            server.outbox = None;
+        }
         let gave_up = self.running().any(Output::has_given_up);
         let timeout = if gave_up { PEER_TIMEOUT + HEARTBEAT } else { HEARTBEAT / 2 };
         let ended = self.reaches(|it| it.running().count() == 0, timeout);
@@ -84,7 +89,9 @@ impl Recovery {
         let deadline = self.now + timeout;
         while self.turns < MAX_TURNS && self.audit.violation.is_none() {
             let before = self.turns;
-            Side::BOTH.into_iter().for_each(|side| self.run_due_threads(side));
+            for side in Side::BOTH {
+                self.run_due_threads(side);
+            }
             if self.turns > before {
                 continue;
             }
@@ -119,6 +126,8 @@ impl Recovery {
         self.turns += 1;
         self.audit.observe(side, &effects);
         self.saw_goodbye[side] |= effects.events.iter().any(|it| matches!(it, Event::Left(_)));
-        effects.frames.into_iter().for_each(|frame| self.servers[side.other()].arrivals.put(frame));
+        for frame in effects.frames {
+            self.servers[side.other()].arrivals.put(frame);
+        }
     }
 }

@@ -6,8 +6,9 @@ use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
 use crate::link::frame::{Acknowledgement, Frame, Silence, Stamp};
 use crate::message::Envelope;
+use crate::model::interned::Interned;
+use crate::model::scope::{NOW, Scope, Side};
 use crate::model::threads::{Effects, Threads};
-use crate::model::{NOW, Scope, Side, Turn};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::lifecycle::Stage;
@@ -31,6 +32,15 @@ pub(super) struct Server {
     pub(super) leaving: bool,
     /// Whether the application has shut the server down.
     pub(super) stopping: bool,
+}
+
+/// A turn of one of the threads.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Turn {
+    Output,
+    Input,
+    /// A turn of the input thread that receives this frame. The network can deliver it again.
+    Deliver(Interned<Frame>),
 }
 
 impl Server {
@@ -62,7 +72,8 @@ impl Server {
 
     /// Whether the output thread will never get the status that the input thread has.
     pub(super) fn has_lost_status(&self) -> bool {
-        let (Some(output), Some(input)) = (&self.output, &self.input) else { return false };
+        let Some(output) = &self.output else { return false };
+        let Some(input) = &self.input else { return false };
         let Some(reported) = input.link.reported() else { return false };
         let mut link = output.link.clone();
         for status in &self.feedback {
@@ -88,8 +99,12 @@ impl Server {
         for id in &self.outbox {
             threads.outbox.as_ref().unwrap().try_send(envelope(self.side.other(), id)).unwrap();
         }
-        threads.outbox = threads.outbox.filter(|_| !self.leaving);
-        threads.stop = threads.stop.filter(|_| !self.stopping);
+        if self.leaving {
+            threads.outbox = None;
+        }
+        if self.stopping {
+            threads.stop = None;
+        }
         threads
     }
 
@@ -107,7 +122,9 @@ impl Server {
 
     fn turn_output(&mut self, mut threads: Threads, now: Duration) -> Effects {
         let mut effects = threads.turn_output(now);
-        effects.frames.iter_mut().for_each(reset_times);
+        for frame in &mut effects.frames {
+            reset_times(frame);
+        }
         self.output = threads.output.map(|output| output.snapshot(NOW));
         self.outbox.clear();
         self.feedback.clear();

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::link::frame::Frame;
 use crate::model::audit::Audit;
-use crate::model::cache::{Cache, Interned};
-use crate::model::server::Server;
+use crate::model::cache::Cache;
+use crate::model::interned::Interned;
+use crate::model::scope::{PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
+use crate::model::server::{Server, Turn};
 use crate::model::threads::Effects;
-use crate::model::{Action, PEER_TIMEOUT, RECONNECT_TIMEOUT, Search, Side, Turn};
 
 /// Two servers, and the network between them. Each array is indexed by [`Side`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,10 +22,38 @@ pub(super) struct State {
     pub(super) audit: Audit,
 }
 
+/// A step of one server.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Action {
+    /// The application puts an envelope in the outbox.
+    Push,
+    /// The application takes the envelope out of the inbox.
+    Read,
+    /// The application drops its outbox.
+    Leave,
+    /// The application shuts the server down.
+    Stop,
+    /// A thread runs one turn, this long after the last one.
+    Run(Turn, Duration),
+    Restart,
+}
+
+/// A search through all states of a scope.
+pub(super) struct Search {
+    pub(super) scope: Scope,
+    pub(super) cache: Cache,
+    /// The second process of each server, in its initial state.
+    pub(super) restarted: [Interned<Server>; 2],
+}
+
 impl State {
     pub(super) fn new(servers: [Interned<Server>; 2]) -> Self {
-        let (in_flight, faulted, audit) = Default::default();
-        Self { servers, in_flight, faulted, audit }
+        Self {
+            servers,
+            in_flight: Default::default(),
+            faulted: [false; 2],
+            audit: Audit::default(),
+        }
     }
 
     pub(super) fn apply(&mut self, side: Side, action: Action, search: &Search) {
@@ -56,7 +85,8 @@ impl State {
         self.faulted[side] |= [RECONNECT_TIMEOUT, PEER_TIMEOUT].contains(&after);
         let transition = search.cache.turn(&self.servers[side], turn, after, &search.scope);
         let before = std::mem::replace(&mut self.servers[side], transition.server.clone());
-        let (effects, listener) = (&transition.effects, transition.server.listener());
+        let effects = &transition.effects;
+        let listener = transition.server.listener();
         if listener.is_some() && (listener != before.listener() || effects.reconnected) {
             self.audit.require(resends_all(effects), "no immediate resend after a possible loss");
         }

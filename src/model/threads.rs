@@ -10,7 +10,7 @@ use crate::id::IncarnationNumber;
 use crate::link::frame::Frame;
 use crate::link::{FrameSizes, Limits, PeerStatus};
 use crate::message::Envelope;
-use crate::model::{Scope, Side};
+use crate::model::scope::{Scope, Side};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::lifecycle::{Command, Stage};
@@ -61,9 +61,9 @@ impl Threads {
         now: Duration,
     ) -> Self {
         let peer = side.other().pid();
-        let feedback = bounded(scope.feedback);
+        let (feedback_sender, feedback) = bounded(scope.feedback);
         for &status in statuses {
-            feedback.0.try_send(Feedback { peer, status }).unwrap();
+            feedback_sender.try_send(Feedback { peer, status }).unwrap();
         }
         let frames = FrameSizes { min: scope.max_frame, max: scope.max_frame };
         let plan = Plan {
@@ -75,14 +75,15 @@ impl Threads {
             linger: scope.linger,
             ..fixtures::plan()
         };
-        let (parts, departures, arrivals) = fixtures::assemble(plan, feedback.clone(), now);
+        let (parts, departures, arrivals) =
+            fixtures::assemble(plan, (feedback_sender, feedback.clone()), now);
         Self {
             output: Some(parts.output),
             input: Some(parts.input),
             outbox: Some(parts.mailbox.outbox),
             stop: Some(parts.stop),
             arrivals,
-            feedback: feedback.1,
+            feedback,
             inbox: parts.mailbox.inbox,
             events: parts.events,
             departures,
@@ -100,7 +101,7 @@ impl Threads {
     /// When a thread runs even if nothing happens before.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         let output_due = self.output.as_ref().map(|_| self.output_wait.until);
-        output_due.into_iter().chain(self.input_due).min()
+        [output_due, self.input_due].into_iter().flatten().min()
     }
 
     /// Whether the wait of the output thread has timed out, or one of its channels is ready.
@@ -131,7 +132,8 @@ impl Threads {
             output::Next::Again => self.output_wait.until = now,
             output::Next::Wait(wait) => self.output_wait = wait,
             output::Next::End => {
-                let report = self.output.take().and_then(|output| output.end(now).pop());
+                let output = self.output.take().expect("the output thread runs");
+                let report = output.end(now).pop();
                 effects.undelivered = Some(report.map_or(0, |it| it.undelivered.len() as u64));
             }
         }
@@ -161,6 +163,7 @@ impl Threads {
     }
 
     pub(super) fn end_input(&mut self) {
-        (self.input, self.input_due) = (None, None);
+        self.input = None;
+        self.input_due = None;
     }
 }

@@ -85,7 +85,7 @@ fn each_number_of_the_statistics_has_one_series() {
     assert_eq!(stats.rejections.total(), (61..=73).sum::<u64>());
     let samples = export(stats);
     let values: Vec<_> =
-        samples.iter().map(|line| line.rsplit_once(' ').unwrap().1.to_owned()).collect();
+        samples.iter().map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
     let server = (3..=5).chain(7..=10).chain(61..=73);
     let peer = (11..=16).chain(21..=28).chain(31..=36).chain(41..=44).chain(51..=56);
     let expected = server.chain(peer);

@@ -109,7 +109,8 @@ impl Membership {
             log!(info, "server", "the server is reconfigured", changes = %changes);
             Ok(())
         })?;
-        (current.config, current.secret) = (config.clone(), secret);
+        current.config = config.clone();
+        current.secret = secret;
         Ok(changes)
     }
 
@@ -164,7 +165,8 @@ impl Membership {
         keys: Option<Arc<Keyring>>,
     ) -> Result<(), ReconfigureError> {
         let now = self.clock.now();
-        let (before, after) = (old.peers_of(self.own), new.peers_of(self.own));
+        let before = old.peers_of(self.own);
+        let after = new.peers_of(self.own);
         let counters = &self.shared.counters;
         // New peers need counters before their first frame arrives. Removed ones need them until
         // the threads have removed them.
@@ -173,22 +175,32 @@ impl Membership {
         counters.list(&all);
 
         let outlet = |pid| self.dialer.outlet(pid, new.url(pid).unwrap_or_default(), keys.as_ref());
-        let sender = |pid| PeerSender::new(&self.shared, pid, outlet(pid), now);
-        let has_moved = |pid: &Pid| *pid != self.own && old.url(*pid) != new.url(*pid);
-        let moved = changes.changed.iter().copied().filter(has_moved);
-        let added = changes.added.iter().copied();
+        let mut senders = Vec::new();
+        let mut receivers = Vec::new();
+        for &pid in &changes.added {
+            senders.push(PeerSender::new(&self.shared, pid, outlet(pid), now));
+            receivers.push(PeerReceiver::new(&self.shared, pid, now));
+        }
+        let mut rerouted = Vec::new();
+        for &pid in &changes.changed {
+            if pid != self.own && old.url(pid) != new.url(pid) {
+                rerouted.push((pid, outlet(pid)));
+            }
+        }
+
         let (done, is_done) = bounded(1);
-        let change = Change {
-            removed: changes.removed.clone(),
-            senders: added.clone().map(sender).collect(),
-            receivers: added.map(|pid| PeerReceiver::new(&self.shared, pid, now)).collect(),
-            rerouted: moved.map(|pid| (pid, outlet(pid))).collect(),
-            keys,
-            done,
+        let change =
+            Change { removed: changes.removed.clone(), senders, receivers, rerouted, keys, done };
+        let applied = match self.changes.send(change) {
+            Ok(()) => is_done.recv().is_ok(),
+            Err(_) => false,
         };
-        let applied = self.changes.send(change).is_ok() && is_done.recv().is_ok();
-        counters.list(if applied { &after } else { &before });
-        applied.then_some(()).ok_or(ReconfigureError::Ended)
+        if !applied {
+            counters.list(&before);
+            return Err(ReconfigureError::Ended);
+        }
+        counters.list(&after);
+        Ok(())
     }
 }
 

@@ -5,17 +5,11 @@ mod questions;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::Reason;
-use crate::id::{Incarnation, Pid};
+use crate::id::Pid;
 use crate::sim::audit::questions::QuestionAudit;
+use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::{Mode, Record};
 use crate::stats::{Dropped, PeerStats};
-
-/// Identifies a process by its incarnation.
-pub(super) type ProcessId = u64;
-
-pub(super) fn process_id(incarnation: Incarnation) -> ProcessId {
-    incarnation.number().expect("the incarnation has a process").to_wire()
-}
 
 /// Checks every step of every server. A violated guarantee fails the test.
 #[derive(Default)]
@@ -127,7 +121,10 @@ impl Link {
     ) {
         let dropped = &mut self.dropped;
         let (count, outcome) = match reason {
-            Reason::Removed => return self.return_after_removal(record),
+            Reason::Removed => {
+                self.return_after_removal(record);
+                return;
+            }
             Reason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
             Reason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
             Reason::WindowFull => (&mut dropped.window_full, Outcome::Missed),
@@ -160,8 +157,9 @@ impl Link {
 
     /// Gives a pending envelope its outcome.
     fn resolve(&mut self, record: Record, outcome: Outcome) -> &mut Entry {
-        let index = self.find(record).and_then(|index| self.pending.take(&index));
-        let index = index.unwrap_or_else(|| panic!("{record:?} is not pending: {outcome:?}"));
+        let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
+        let was_pending = self.pending.remove(&index);
+        assert!(was_pending, "{record:?} is not pending: {outcome:?}");
         self.entries[index].outcome = outcome;
         &mut self.entries[index]
     }
@@ -183,7 +181,8 @@ impl Link {
     /// Records that the peer is added again. Its statistics restart.
     pub(super) fn add_peer(&mut self) {
         assert!(self.pending.is_empty(), "an envelope was sent to a removed peer");
-        (self.acknowledged, self.dropped) = (0, Dropped::default());
+        self.acknowledged = 0;
+        self.dropped = Dropped::default();
         self.first = self.entries.len();
     }
 
@@ -237,7 +236,10 @@ impl Link {
         assert!(self.pending.is_empty(), "{:?} are still pending for {at}", self.pending);
         let end = self.entries.len();
         let outboxes: BTreeSet<u32> = self.entries.iter().map(|entry| entry.outbox).collect();
-        let needed = outboxes.into_iter().map(|outbox| self.count_missed(end, at, outbox)).sum();
+        let mut needed = 0;
+        for outbox in outboxes {
+            needed += self.count_missed(end, at, outbox);
+        }
         self.receiver(at).match_reports(needed, None, at);
     }
 
@@ -273,7 +275,8 @@ impl Link {
         let reported_to_others =
             others.any(|(_, other)| !other.missed.is_empty() || other.ahead > 0);
         let last = self.receiver(at).last.get(&outbox).copied();
-        let (mut needed, mut optional) = (0, 0);
+        let mut needed = 0;
+        let mut optional = 0;
         for index in last.map_or(0, |last| last + 1)..end {
             let entry = &mut self.entries[index];
             if entry.outbox != outbox {

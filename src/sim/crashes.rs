@@ -6,19 +6,21 @@
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
-use super::plan::{HEARTBEAT, LINGER, Plan, RECONNECT_GRACE, up_to};
-use super::process::NEVER;
+use super::plan::{HEARTBEAT, LINGER, NEVER, Plan, RECONNECT_GRACE, up_to};
+use super::runner::{run_seeds, seeds};
 use super::world::World;
 use crate::id::Pid;
+use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
+const ONE_TO_TWO: Route = Route { from: ONE, to: TWO };
 
 /// The time between two refused connection attempts, and some more for the threads to wake.
 const ATTEMPT: Duration = Duration::from_millis(210);
 
 fn with_two_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
-    super::run_seeds(super::seeds() / 10, |seed| {
+    run_seeds(seeds() / 10, |seed| {
         scenario(&mut World::new(seed, Plan::undisturbed));
     });
 }
@@ -78,13 +80,13 @@ fn connection_resets_alone_never_cause_down() {
 #[test]
 fn refusing_peer_that_is_heard_is_down_for_one_heartbeat_at_most() {
     with_connected_servers(|world| {
-        world.network.set_firewall((ONE, TWO), true);
-        world.network.network.reset((ONE, TWO), 0.5);
+        world.network.set_firewall(ONE_TO_TWO, true);
+        world.network.network.reset(ONE_TO_TWO, 0.5);
         world.run_for(HEARTBEAT * 3 / 2);
         assert!(world.is_up(ONE, TWO));
         world.run_for(HEARTBEAT * 2);
         assert!(world.is_up(ONE, TWO) && world.downs() <= 1);
-        world.network.set_firewall((ONE, TWO), false);
+        world.network.set_firewall(ONE_TO_TWO, false);
     });
 }
 
@@ -92,7 +94,7 @@ fn refusing_peer_that_is_heard_is_down_for_one_heartbeat_at_most() {
 fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
     with_connected_servers(|world| {
         let until = world.now + HEARTBEAT * 4;
-        for route in [(ONE, TWO), (TWO, ONE)] {
+        for route in [ONE_TO_TWO, ONE_TO_TWO.reversed()] {
             world.network.cut(route, until);
             world.network.set_firewall(route, true);
             world.network.network.reset(route, 0.5);
@@ -100,7 +102,7 @@ fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
         world.run_for(RECONNECT_GRACE + ATTEMPT);
         assert!(!world.is_up(ONE, TWO) && !world.is_up(TWO, ONE));
         world.run_for(HEARTBEAT * 4);
-        for route in [(ONE, TWO), (TWO, ONE)] {
+        for route in [ONE_TO_TWO, ONE_TO_TWO.reversed()] {
             world.network.set_firewall(route, false);
         }
         world.run_for(HEARTBEAT * 2);

@@ -124,10 +124,17 @@ pub(super) fn draw(
         _ => Recipient::Peer(Pid::new(other)),
     };
     let largest = max_message as usize * 21 / 20;
-    let (small, any) = (Record::LEN..=largest.min(60), Record::LEN..=largest);
-    let chunk = plan.chunk.filter(|_| rng.bool()).map(|chunk| chunk.min(largest));
+    let small = Record::LEN..=largest.min(60);
+    let any = Record::LEN..=largest;
+    let chunk = match plan.chunk {
+        Some(chunk) if rng.bool() => Some(chunk.min(largest)),
+        _ => None,
+    };
     let lengths = if rng.u32(..4) == 0 { any } else { small };
-    let bytes = chunk.unwrap_or_else(|| rng.usize(lengths));
+    let bytes = match chunk {
+        Some(chunk) => chunk,
+        None => rng.usize(lengths),
+    };
     let mut body = record.write(bytes);
     body.resize(bytes, (record.serial % 251) as u8);
     let envelope = Envelope { to, ..Envelope::broadcast(body.freeze()) };

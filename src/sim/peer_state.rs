@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::event::Event;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::{Incoming, Presence};
-use crate::sim::audit::ProcessId;
+use crate::sim::id::ProcessId;
 use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
 
 /// The state of each peer, and how long the process has been awake.
@@ -77,14 +77,18 @@ impl PeerStates {
         let elapsed = now - self.ran_at;
         self.ran_at = now;
         self.idle += if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
-        self.peers.values_mut().for_each(|peer| peer.silence += elapsed.min(HEARTBEAT));
+        for peer in self.peers.values_mut() {
+            peer.silence += elapsed.min(HEARTBEAT);
+        }
     }
 
     /// Records which process of a peer the link accepts.
     pub(super) fn note_process(&mut self, link: &Incoming) {
         let peer = self.peer(link.ends().peer);
         peer.process = link.peer_process().map(IncarnationNumber::to_wire);
-        peer.accepted.extend(peer.process);
+        if let Some(process) = peer.process {
+            peer.accepted.insert(process);
+        }
         peer.up = link.presence() == Presence::Up;
     }
 
@@ -150,12 +154,16 @@ impl PeerStates {
                 return;
             }
             Event::Stalled(pid) => {
-                let was_stalled = std::mem::replace(&mut self.peer(pid).stalled, true);
-                return assert!(!was_stalled, "{event} twice");
+                let peer = self.peer(pid);
+                assert!(!peer.stalled, "{event} twice");
+                peer.stalled = true;
+                return;
             }
             Event::Flowing(pid) => {
-                let was_stalled = std::mem::take(&mut self.peer(pid).stalled);
-                return assert!(was_stalled, "{event} and was not stalled");
+                let peer = self.peer(pid);
+                assert!(peer.stalled, "{event} and was not stalled");
+                peer.stalled = false;
+                return;
             }
             ref other => panic!("{other}"),
         };
@@ -177,9 +185,12 @@ impl PeerStates {
         };
         assert!(has_cause, "{event} while {:?}, silent for {:?}", peer.state, peer.silence);
         peer.state = next;
-        let departs = matches!(next, State::Down | State::Restarted | State::Left);
-        peer.departures += u64::from(departs);
-        self.downs += usize::from(next == State::Down);
+        if matches!(next, State::Down | State::Restarted | State::Left) {
+            peer.departures += 1;
+        }
+        if next == State::Down {
+            self.downs += 1;
+        }
     }
 
     /// Checks that silent peers are noticed. Call this after each turn of the input thread.

@@ -15,6 +15,9 @@ pub(super) const RECONNECT_GRACE: Duration = Limits::TEST.reconnect_grace;
 /// How long a server that leaves waits for its peers.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
+/// "Never", in virtual time.
+pub(super) const NEVER: Duration = Duration::from_secs(1 << 30);
+
 /// The largest message that any server accepts, in bytes.
 const LARGEST: u32 = 3_000;
 /// The same for seeds with bulk transfers.
@@ -87,17 +90,21 @@ impl Plan {
             late_starts: true,
             fault_period: millis(rng, &[2_000, 8_000, 15_000]),
             fault_interval: millis(rng, &[300, 1_000, 4_000]),
-            faults: FAULTS.into_iter().filter(|_| rng.u32(..3) == 0).collect(),
+            faults: draw_faults(rng),
             clock_jumps: rng.u32(..6) == 0,
             loss: pick(rng, &[0, 0, 2, 10, 30]),
             repeats: pick(rng, &[0, 0, 5, 20]),
             detours: pick(rng, &[0, 0, 5, 30]),
             delay: millis(rng, &[1, 10, 200]),
             think_time: millis(rng, &[50, 200, 1_000]),
-            window: (rng.u32(..4) != 0).then(|| draw_window(rng)),
+            window: if rng.u32(..4) != 0 { Some(draw_window(rng)) } else { None },
             outbox: pick(rng, &[1, 8, 1_000]),
             inbox: pick(rng, &[1, 4, 1_000]),
-            idle_timeout: (rng.u32(..6) == 0).then(|| millis(rng, &[1_500, 2_000, 6_000])),
+            idle_timeout: if rng.u32(..6) == 0 {
+                Some(millis(rng, &[1_500, 2_000, 6_000]))
+            } else {
+                None
+            },
             leaves_unread: rng.u32(..4) == 0,
             feedback: pick(rng, &[1, 2, 8]),
             frames: pick(rng, &FRAMES),
@@ -176,9 +183,21 @@ impl Plan {
     pub(super) fn draw_limits(&self, rng: &mut Rng) -> Limits {
         let window = self.window.unwrap_or_else(|| draw_window(rng));
         let max_message = if self.is_bulk() { BULK } else { pick(rng, &[120, 400, LARGEST]) };
-        let (min_backlog, frames) = (window / pick(rng, &[1, 2, 4]), self.frames);
+        let min_backlog = window / pick(rng, &[1, 2, 4]);
+        let frames = self.frames;
         Limits { window, min_backlog, frames, max_message, large_message: LARGE, ..Limits::TEST }
     }
+}
+
+/// Draws about a third of the faults.
+fn draw_faults(rng: &mut Rng) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for fault in FAULTS {
+        if rng.u32(..3) == 0 {
+            faults.push(fault);
+        }
+    }
+    faults
 }
 
 fn draw_window(rng: &mut Rng) -> usize {

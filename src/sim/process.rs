@@ -8,130 +8,33 @@ mod checks;
 mod feedback;
 mod membership;
 mod questions;
+mod state;
+mod traffic;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, never};
-
-use crate::event::Event;
+use self::application::Application;
+use self::feedback::FeedbackTap;
+pub(super) use self::state::{Change, Process};
+use self::state::{Connection, Thread};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Limits;
 use crate::link::frame::{ClusterId, Header};
 use crate::server::assembly::{Parts, Transport};
-use crate::server::outboxes::Outboxes;
-use crate::sim::audit::ProcessId;
+use crate::sim::context::Context;
+use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
 use crate::sim::peer_state::PeerStates;
-use crate::sim::plan::{HEARTBEAT, LINGER, Plan, up_to};
-use crate::sim::process::application::Application;
-use crate::sim::process::feedback::FeedbackTap;
-pub(super) use crate::sim::process::membership::Change;
-use crate::sim::process::membership::PendingChange;
-use crate::sim::world::Context;
-use crate::stats::Stats;
-use crate::threads::change::Change as ThreadChange;
-use crate::threads::input::{self, Input};
-use crate::threads::output::{self, Output};
-use crate::threads::shared::{Plan as ServerPlan, Shared};
-use crate::transport::memory::network::{ConnectionId, Route};
-use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Owner, Sent};
-use crate::transport::{ConnectionEvent, Outlet};
-
-/// "Never", in virtual time.
-pub(super) const NEVER: Duration = Duration::from_secs(1 << 30);
+use crate::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
+use crate::threads::shared::Plan as ServerPlan;
+use crate::threads::{input, output};
+use crate::transport::memory::MemoryInlet;
+use crate::transport::memory::network::Route;
 
 /// The longest time until a waiting thread wakes, and the longest turn.
 const WAKES_WITHIN: Duration = Duration::from_micros(200);
-
-/// How much longer than the linger time a process may take to end. Its peers have to leave, and its
-/// threads have to wake several times.
-const END_SLACK: Duration = Duration::from_millis(1_500);
-
-/// A running process.
-pub(super) struct Process {
-    pub(super) pid: Pid,
-    pub(super) id: ProcessId,
-    pub(super) limits: Limits,
-    /// Whether the server had an earlier process.
-    pub(super) has_predecessor: bool,
-    output: Thread<Output, output::Wait>,
-    input: Thread<Input, input::Wait>,
-    feedback: FeedbackTap,
-    pub(super) app: Application,
-    outboxes: Arc<Outboxes>,
-    events: Receiver<Event>,
-    pub(super) links: Vec<Connection>,
-    arrivals: Arrivals,
-    /// The senders of the frames that have arrived and are not read yet.
-    unread: VecDeque<(Pid, ProcessId)>,
-    pub(super) peer_states: PeerStates,
-    pub(super) paused_until: Duration,
-    pub(super) started: Duration,
-    /// When the process must have ended, if this is limited.
-    end_by: Option<Duration>,
-    /// How long the process has been awake since its application stopped sending.
-    lingered: Option<Duration>,
-    ran_at: Duration,
-    shared: Shared,
-    changes: Sender<ThreadChange>,
-    pending_change: Option<PendingChange>,
-}
-
-/// The logic of a thread, and when its next turn is due.
-struct Thread<T, W> {
-    /// `None` once it has ended.
-    logic: Option<T>,
-    /// What the thread waits for, if it waits.
-    wait: Option<W>,
-    due: Duration,
-}
-
-impl<T, W> Thread<T, W> {
-    fn new(logic: T, now: Duration) -> Self {
-        Self { logic: Some(logic), wait: None, due: now }
-    }
-}
-
-/// The connection to one peer.
-pub(super) struct Connection {
-    pub(super) peer: Pid,
-    departures: Departures,
-    pub(super) connection: ConnectionId,
-    events: Receiver<ConnectionEvent>,
-    /// Whether the connection accepts everything and sends nothing.
-    pub(super) stuck: bool,
-    /// When a removed peer may be added again at the earliest.
-    removed_until: Option<Duration>,
-    /// Whether the peer was ever removed.
-    was_removed: bool,
-    /// When the peer was last added.
-    added_at: Duration,
-}
-
-impl Connection {
-    fn new(route: Route, notify: Sender<()>, network: &mut SimNetwork, now: Duration) -> Self {
-        let (owner, events) = Owner::new(notify);
-        Self {
-            peer: route.1,
-            departures: never(),
-            connection: network.add(route, owner),
-            events,
-            stuck: false,
-            removed_until: None,
-            was_removed: false,
-            added_at: now,
-        }
-    }
-
-    /// Returns a new outlet for the server, which replaces the last one.
-    fn open_outlet(&mut self) -> Box<dyn Outlet> {
-        let (outlet, departures) = MemoryOutlet::simulated(self.events.clone());
-        self.departures = departures;
-        Box::new(outlet)
-    }
-}
 
 impl Process {
     pub(super) fn start(
@@ -145,9 +48,14 @@ impl Process {
         let peers: Vec<_> = plan.pids().filter(|peer| *peer != pid).collect();
         let (inlet, waker, arrivals) = MemoryInlet::new();
         let (notify, notified) = crossbeam_channel::bounded(1);
-        let link = |peer: &Pid| Connection::new((pid, *peer), notify.clone(), network, now);
-        let mut links: Vec<_> = peers.iter().map(link).collect();
-        let outlets = links.iter_mut().map(Connection::open_outlet).collect();
+        let mut links = Vec::new();
+        let mut outlets = Vec::new();
+        for &peer in &peers {
+            let mut link =
+                Connection::new(Route { from: pid, to: peer }, notify.clone(), network, now);
+            outlets.push(link.open_outlet());
+            links.push(link);
+        }
         let (feedback, feedback_ends) = FeedbackTap::new(plan.feedback);
         let server_plan = ServerPlan {
             own: pid,
@@ -160,7 +68,8 @@ impl Process {
             idle_timeout: plan.idle_timeout,
             linger: LINGER,
         };
-        let (inlet, waker) = (Box::new(inlet), Box::new(waker));
+        let inlet = Box::new(inlet);
+        let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
         let parts = Parts::new(server_plan, transport, now);
         network.listen(pid, arrivals.clone(), now);
@@ -195,44 +104,36 @@ impl Process {
         self.input.due.min(self.output.due).max(self.paused_until)
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        self.output.logic.is_none()
-    }
-
-    /// Whether the application has dropped none of its channels.
-    pub(super) fn is_open(&self) -> bool {
-        self.app.outbox.is_some() && self.app.stop.is_some() && self.app.inbox.is_some()
-    }
-
-    pub(super) fn stats(&self) -> Stats {
-        self.shared.counters.snapshot(self.ran_at)
-    }
-
-    pub(super) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {
-        self.links.iter().map(|link| link.peer)
-    }
-
-    fn link(&self, peer: Pid) -> &Connection {
-        self.links.iter().find(|link| link.peer == peer).expect("a peer")
-    }
-
-    pub(super) fn link_mut(&mut self, peer: Pid) -> &mut Connection {
-        self.links.iter_mut().find(|link| link.peer == peer).expect("a peer")
-    }
-
-    /// The peers that are not removed.
-    fn members(&self) -> impl Iterator<Item = Pid> + '_ {
-        self.links.iter().filter(|link| link.removed_until.is_none()).map(|link| link.peer)
-    }
-
-    fn draw_peer(&self, world: &mut Context<'_>) -> Pid {
-        self.links[world.rng.usize(..self.links.len())].peer
-    }
-
     /// Records that a frame has reached the process.
     pub(super) fn note_arrival(&mut self, header: &Header) {
         if self.input.logic.is_some() {
             self.unread.push_back((header.from, header.incarnation.to_wire()));
+        }
+    }
+
+    /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
+    /// a while.
+    pub(super) fn use_channels(&mut self, world: &mut Context<'_>) {
+        let floods = world.now < self.app.floods_until;
+        let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
+        self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
+        let writes = if world.healed {
+            self.read(if self.app.ignores_inbox { 0 } else { usize::MAX }, world.audit);
+            let extra_writes = std::mem::take(&mut self.app.extra_writes);
+            extra_writes + usize::from(self.app.unsent.is_some())
+        } else {
+            self.read(world.rng.usize(..world.plan.inbox.max(8) * 2), world.audit);
+            match &self.app.outbox {
+                _ if floods => 50,
+                Some(outbox) if outbox.len() < 8 => world.rng.usize(..3),
+                _ => 0,
+            }
+        };
+        for _ in 0..writes {
+            self.write(world);
+        }
+        if world.plan.questions {
+            self.use_asker(world);
         }
     }
 
@@ -273,10 +174,13 @@ impl Process {
         self.input.wait = None;
         self.arrivals.take_wake_up();
         self.peer_states.wake(now);
-        let (before, entered) = (self.arrivals.len(), self.app.entered());
+        let before = self.arrivals.len();
+        let entered = self.app.entered();
         let was_open = input.is_inbox_open();
         let next = input.turn(now).unwrap();
-        input.links().for_each(|link| self.peer_states.note_process(link));
+        for link in input.links() {
+            self.peer_states.note_process(link);
+        }
         for (peer, process) in self.unread.drain(..before - self.arrivals.len()) {
             self.peer_states.note_frame(peer, process);
         }
@@ -308,7 +212,8 @@ impl Process {
     fn run_output(&mut self, world: &mut Context<'_>) {
         let now = world.now;
         self.output.wait = None;
-        let elapsed = now - std::mem::replace(&mut self.ran_at, now);
+        let elapsed = now - self.ran_at;
+        self.ran_at = now;
         let awake = if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
         self.lingered = self.lingered.map(|lingered| lingered + awake);
         self.feedback.forward(self.id, world);
@@ -320,38 +225,14 @@ impl Process {
                 self.output.wait = Some(wait);
                 self.check_blocking(world);
             }
-            output::Next::End => return self.end(world),
-        }
-        let acknowledged = self.output.logic.as_mut().map(Output::take_acknowledged);
-        self.check_output(acknowledged.unwrap_or_default(), world);
-    }
-
-    /// Passes the frames that were sent to the network.
-    fn transmit(&mut self, world: &mut Context<'_>) {
-        for link in &mut self.links {
-            for (count, sent) in link.departures.try_iter().enumerate() {
-                assert!(count < 1_000, "{} to {}: sends endlessly", self.id, link.peer);
-                match sent {
-                    Sent::Connect => {
-                        link.stuck = false;
-                        world.network.connect(link.connection, world.now);
-                    }
-                    Sent::Frame(_) if link.stuck => {}
-                    Sent::Frame(frame) => world.network.send(link.connection, &frame, world.now),
-                }
+            output::Next::End => {
+                self.end(world);
+                return;
             }
         }
-    }
-
-    /// Whether the input thread still delivers envelopes and answers.
-    pub(super) fn is_inbox_open(&self) -> bool {
-        self.input.logic.as_ref().is_some_and(Input::is_inbox_open)
-    }
-
-    /// Wakes both threads, since one of them may wait for a channel that was dropped.
-    fn wake_both(&mut self) {
-        self.input.due = self.input.due.min(self.started);
-        self.output.due = self.output.due.min(self.started);
+        let Some(output) = &mut self.output.logic else { return };
+        let acknowledged = output.take_acknowledged();
+        self.check_output(acknowledged, world);
     }
 
     /// Pauses the process. Its deadline for ending moves by the pause.

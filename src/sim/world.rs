@@ -9,18 +9,25 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::id::Pid;
-use crate::sim::audit::{Audit, ProcessId};
+use crate::sim::audit::Audit;
+use crate::sim::context::Context;
+use crate::sim::faults::Fault;
+use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
-use crate::sim::plan::{Plan, up_to};
-use crate::sim::process::{NEVER, Process};
-use crate::sim::trace;
+use crate::sim::plan::{NEVER, Plan, up_to};
+use crate::sim::process::{Change, Process};
+use crate::sim::runner::trace;
+use crate::transport::memory::network::Route;
 
 /// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
 /// these times add up.
 const FRAME_TIME: Duration = Duration::from_millis(20);
 
 /// The longest duration of a fault. It is longer than the peer timeout.
-pub(super) const LONGEST_FAULT: Duration = Duration::from_secs(8);
+const LONGEST_FAULT: Duration = Duration::from_secs(8);
+
+/// The longest time for which an application sends as much as it can.
+const FLOOD: Duration = Duration::from_millis(100);
 
 pub(super) struct World {
     pub(super) now: Duration,
@@ -34,21 +41,13 @@ pub(super) struct World {
     starts: Vec<(Pid, Duration)>,
     /// The servers that have ever started.
     started: BTreeSet<Pid>,
-    /// The smallest and the largest incarnation so far.
-    ids: (ProcessId, ProcessId),
+    /// The smallest incarnation so far.
+    smallest_id: ProcessId,
+    /// The largest incarnation so far.
+    largest_id: ProcessId,
     pub(super) next_fault: Duration,
     /// Whether the faults have ended. From then on, the applications only read.
     healed: bool,
-}
-
-/// The parts of the world that a process uses.
-pub(super) struct Context<'a> {
-    pub(super) now: Duration,
-    pub(super) healed: bool,
-    pub(super) plan: &'a Plan,
-    pub(super) rng: &'a mut Rng,
-    pub(super) network: &'a mut SimNetwork,
-    pub(super) audit: &'a mut Audit,
 }
 
 impl World {
@@ -56,21 +55,24 @@ impl World {
     pub(super) fn new(seed: u64, adapt: fn(Plan, &mut Rng) -> Plan) -> Self {
         let mut rng = Rng::with_seed(seed);
         let plan = adapt(Plan::draw(&mut rng), &mut rng);
-        let starts = plan.pids().map(|pid| {
+        let mut starts = Vec::new();
+        for pid in plan.pids() {
             let late =
                 if rng.u32(..4) == 0 { up_to(&mut rng, LONGEST_FAULT) } else { Duration::ZERO };
-            (pid, if plan.late_starts { late } else { Duration::ZERO })
-        });
+            let at = if plan.late_starts { late } else { Duration::ZERO };
+            starts.push((pid, at));
+        }
         Self {
             now: Duration::ZERO,
-            starts: starts.collect(),
+            starts,
             network: SimNetwork::new(rng.u64(..), &plan),
             rng,
             plan,
             audit: Audit::default(),
             processes: Vec::new(),
             started: BTreeSet::new(),
-            ids: (1_000, 1_000),
+            smallest_id: 1_000,
+            largest_id: 1_000,
             next_fault: Duration::ZERO,
             healed: false,
         }
@@ -104,7 +106,8 @@ impl World {
     /// Runs until `done` returns `true`, which must happen within this time.
     #[track_caller]
     fn expect_within(&mut self, time: Duration, done: impl Fn(&Self) -> bool) {
-        assert!(self.run_until(self.now + time, done), "timed out {}", self.describe());
+        let is_done = self.run_until(self.now + time, done);
+        assert!(is_done, "timed out {}", self.describe());
     }
 
     fn poll_timeout(&self) -> Duration {
@@ -130,6 +133,65 @@ impl World {
         }
         self.run_processes();
         self.remove_ended();
+    }
+
+    fn inject_fault(&mut self) {
+        self.next_fault = self.now + up_to(&mut self.rng, self.plan.fault_interval);
+        let Some(fault) = self.rng.choice(self.plan.faults.iter().copied()) else { return };
+        let a = self.rng.u32(..self.plan.servers);
+        let b = (a + self.rng.u32(1..self.plan.servers)) % self.plan.servers;
+        let a = Pid::new(a + 1);
+        let b = Pid::new(b + 1);
+        let route = Route { from: a, to: b };
+        let until = self.now + up_to(&mut self.rng, LONGEST_FAULT);
+        trace(self.now, format_args!("{fault:?} {a} {b} until {until:?}"));
+        match fault {
+            Fault::PartitionOneWay => self.network.cut(route, until),
+            Fault::Partition => {
+                self.network.cut(route, until);
+                self.network.cut(route.reversed(), until);
+            }
+            Fault::Isolate => self.isolate(a, until),
+            Fault::Stall => self.network.network.line(route).faults.stalled_until = until,
+            Fault::Reset => {
+                let loss = if self.rng.bool() { 1.0 } else { 0.5 };
+                self.reset(a, b, loss);
+            }
+            _ => self.inject_process_fault(fault, a, b, until),
+        }
+    }
+
+    pub(super) fn isolate(&mut self, pid: Pid, until: Duration) {
+        for other in self.plan.pids() {
+            for route in both(pid, other) {
+                self.network.cut(route, until);
+            }
+        }
+    }
+
+    /// Breaks the connections between two servers. They lose this share of their frames in flight.
+    pub(super) fn reset(&mut self, a: Pid, b: Pid, loss: f64) {
+        for route in both(a, b) {
+            self.network.network.reset(route, loss);
+        }
+    }
+
+    fn inject_process_fault(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Duration) {
+        let Some(at) = self.newest(pid) else { return };
+        let process = &mut self.processes[at];
+        match fault {
+            Fault::Blackhole => process.link_mut(peer).stuck = true,
+            Fault::Kill => self.kill(pid, until),
+            Fault::TakeOver => self.start(pid),
+            Fault::Pause => process.pause(until, self.now),
+            Fault::StopReading => process.app.busy_until = until,
+            Fault::DropInbox => process.drop_inbox(&mut self.audit),
+            Fault::Leave => process.leave(&mut self.audit),
+            Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
+            Fault::Reroute => process.change(peer, Change::Reroute, self.now),
+            Fault::ShutDown => process.shut_down(self.rng.bool(), self.now),
+            _ => process.app.floods_until = self.now + up_to(&mut self.rng, FLOOD),
+        }
     }
 
     /// Returns the index of the newest process of a server, which has its address.
@@ -169,7 +231,8 @@ impl World {
     }
 
     fn run_processes(&mut self) {
-        let (now, healed) = (self.now, self.healed);
+        let now = self.now;
+        let healed = self.healed;
         let Self { plan, rng, network, audit, processes, .. } = self;
         let mut context = Context { now, healed, plan, rng, network, audit };
         for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
@@ -197,14 +260,13 @@ impl World {
     /// Draws the incarnation of a new process. If the process takes over an address, it gets the
     /// larger one.
     fn draw_id(&mut self, pid: Pid) -> ProcessId {
-        let (smallest, largest) = &mut self.ids;
         let alone = !self.processes.iter().any(|process| process.pid == pid);
         if self.plan.clock_jumps && alone && self.rng.bool() {
-            *smallest -= 1;
-            return *smallest;
+            self.smallest_id -= 1;
+            return self.smallest_id;
         }
-        *largest += 1;
-        *largest
+        self.largest_id += 1;
+        self.largest_id
     }
 
     /// Removes all processes of each server except the newest.
@@ -256,7 +318,8 @@ impl World {
     fn describe(&self) -> String {
         let describe = |from: &Process| {
             let peers = from.peers().map(|peer| {
-                let (pending, up) = (self.audit.pending(from.id, peer), from.peer_states.up(peer));
+                let pending = self.audit.pending(from.id, peer);
+                let up = from.peer_states.up(peer);
                 format!("[{peer}: {pending} pending, hears {up:?}]")
             });
             format!("{} {}\n", from.describe(), peers.collect::<String>())
@@ -264,4 +327,8 @@ impl World {
         let processes: String = self.processes.iter().map(describe).collect();
         format!("at {:?}, {:?}\n{processes}", self.now, self.plan)
     }
+}
+
+fn both(a: Pid, b: Pid) -> [Route; 2] {
+    [Route { from: a, to: b }, Route { from: b, to: a }]
 }

@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+/// Longer than any server runs, and short enough to be added to a time without overflow.
+pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+
 /// Measures the time since the server started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(Instant);

@@ -97,7 +97,8 @@ impl IdleStrategy {
     }
 
     fn should_poll(&mut self, now: Duration) -> bool {
-        if self.yielded_at.take().is_some_and(|yielded_at| now > yielded_at + SLOW_YIELD) {
+        let yielded_at = self.yielded_at.take();
+        if yielded_at.is_some_and(|yielded_at| now > yielded_at + SLOW_YIELD) {
             self.cooldown_until = now + COOLDOWN;
         }
         let since = *self.since.get_or_insert(now);
@@ -106,9 +107,10 @@ impl IdleStrategy {
 
     /// Returns how long to pause after a turn that took this many envelopes.
     pub(crate) fn pause(&mut self, envelopes: usize, now: Duration) -> Duration {
-        self.moderation
-            .as_mut()
-            .map_or(Duration::ZERO, |moderation| moderation.pause(envelopes, now))
+        match &mut self.moderation {
+            Some(moderation) => moderation.pause(envelopes, now),
+            None => Duration::ZERO,
+        }
     }
 }
 
@@ -174,7 +176,12 @@ mod tests {
             assert!(spinning.stays_awake(now) && !sleeping.stays_awake(now));
             assert_eq!(spinning.pause(1, now), Duration::ZERO);
         }
-        let pauses = (0..100).filter(|now| !sleeping.pause(5, micros(1_000 + now)).is_zero());
-        assert!(pauses.count() > 50);
+        let mut pauses = 0;
+        for now in (1_000..1_100).map(micros) {
+            if !sleeping.pause(5, now).is_zero() {
+                pauses += 1;
+            }
+        }
+        assert!(pauses > 50);
     }
 }

@@ -46,8 +46,12 @@ impl PauseDetector {
 
     /// Notes that the thread runs. Returns how late it is, if that exceeds the tolerance.
     pub(crate) fn wake(&mut self, now: Duration) -> Option<Duration> {
-        let pause = now.saturating_sub(self.due.replace(now).unwrap_or(now));
-        let waited = self.run_delay.as_mut().map_or(Duration::ZERO, |delay| delay.growth(now));
+        let pause = now.saturating_sub(self.due.unwrap_or(now));
+        self.due = Some(now);
+        let waited = match &mut self.run_delay {
+            Some(delay) => delay.growth(now),
+            None => Duration::ZERO,
+        };
         let lost = pause.max(waited);
         if lost > MIN_LOST {
             self.lost += lost;
@@ -73,7 +77,8 @@ mod tests {
     fn a_thread_without_a_deadline_does_not_pause() {
         let mut detector = PauseDetector::new(at(1_000), at(0));
         detector.sleep(None);
-        assert_eq!((detector.wake(at(100_000)), detector.lost()), (None, at(0)));
+        assert_eq!(detector.wake(at(100_000)), None);
+        assert_eq!(detector.lost(), at(0));
     }
 
     #[test]
@@ -84,7 +89,8 @@ mod tests {
         }
         assert_eq!(detector.lost(), at(90 + 190), "20 ms do not count");
         detector.sleep(Some(at(500)));
-        assert_eq!((detector.wake(at(400)), detector.lost()), (None, at(280)), "it was not late");
+        assert_eq!(detector.wake(at(400)), None, "it was not late");
+        assert_eq!(detector.lost(), at(280), "it was not late");
     }
 
     #[test]

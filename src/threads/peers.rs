@@ -55,7 +55,8 @@ impl<P: Peer> Peers<P> {
     #[inline]
     pub(crate) fn position(&self, pid: Pid) -> Option<usize> {
         let found = self.indices.binary_search_by_key(&pid, |(pid, _)| *pid).ok()?;
-        Some(self.indices[found].1)
+        let (_, index) = self.indices[found];
+        Some(index)
     }
 
     pub(crate) fn get_mut(&mut self, pid: Pid) -> Option<&mut P> {

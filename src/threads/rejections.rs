@@ -63,8 +63,13 @@ impl RejectionReporter {
         }
         let has_room = self.recent.len() < MAX_RECENT || reason == Rejection::Others;
         if has_room {
-            let (due, interval) = (Duration::ZERO, Duration::ZERO);
-            self.recent.push(Recent { reason, address, count: 1, due, interval });
+            self.recent.push(Recent {
+                reason,
+                address,
+                count: 1,
+                due: Duration::ZERO,
+                interval: Duration::ZERO,
+            });
         }
         has_room
     }
@@ -137,14 +142,17 @@ mod tests {
         rejections.report(Duration::ZERO);
         assert_eq!(reported(), [(rejection(1), 1)]);
         // The known reason waits for its interval. The others are new.
-        (1..=18).chain(1..=18).for_each(|number| rejections.note(rejection(number), None));
+        for number in (1..=18).chain(1..=18) {
+            rejections.note(rejection(number), None);
+        }
         rejections.report(INTERVAL / 2);
         let mut expected: Vec<_> = (2..=16).map(|number| (rejection(number), 2)).collect();
         expected.push((Rejection::Others, 4));
         assert_eq!(reported(), expected);
         assert_eq!(rejections.poll_timeout(), Some(INTERVAL));
         rejections.report(INTERVAL);
-        assert_eq!((reported(), rejections.poll_timeout()), (vec![(rejection(1), 2)], None));
+        assert_eq!(reported(), [(rejection(1), 2)]);
+        assert_eq!(rejections.poll_timeout(), None);
         assert_eq!(rejections.counters.snapshot(Duration::ZERO).rejected, 37);
         // Old reasons make room for new ones.
         rejections.report(INTERVAL * 10);
@@ -179,7 +187,9 @@ mod tests {
     fn rejections_from_different_addresses_are_reported_separately() {
         let (mut rejections, events) = rejections();
         let addresses = [None, Some(IpAddr::from([127, 0, 0, 1]))];
-        addresses.into_iter().for_each(|address| rejections.note(rejection(1), address));
+        for address in addresses {
+            rejections.note(rejection(1), address);
+        }
         rejections.report(Duration::ZERO);
         assert_eq!(events.len(), 2);
     }

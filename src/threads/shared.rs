@@ -47,8 +47,11 @@ impl Shared {
 
     /// Creates a sink for events. If both threads have ended, its channel is closed.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
-        let closed = || EventChannel::new(Arc::clone(&self.counters)).0;
-        self.events.upgrade().unwrap_or_else(closed).sink(quota)
+        if let Some(channel) = self.events.upgrade() {
+            return channel.sink(quota);
+        }
+        let (closed, _) = EventChannel::new(Arc::clone(&self.counters));
+        closed.sink(quota)
     }
 
     pub(super) fn rejection_reporter(&self) -> RejectionReporter {

@@ -108,7 +108,8 @@ impl Connector {
             State::Trying { .. } => {}
             State::Connected { since } => {
                 if confirmed_at > since {
-                    (self.failures, self.silent) = (0, 0);
+                    self.failures = 0;
+                    self.silent = 0;
                 }
                 if now >= self.silent_at(since, confirmed_at) {
                     if confirmed_at <= since {
@@ -126,7 +127,8 @@ impl Connector {
                     let longest = self.silence_timeout * (1 << MAX_DOUBLINGS);
                     self.setup_time = now.saturating_sub(since).min(longest);
                 }
-                (self.was_closed, self.refuses_since) = (false, None);
+                self.was_closed = false;
+                self.refuses_since = None;
                 self.state = State::Connected { since: now };
             }
             (ConnectionEvent::Failed(cause), State::Trying { since }) => {
@@ -163,11 +165,16 @@ impl Connector {
         now: Duration,
     ) -> ConnectionEvent {
         // Other failures say nothing about the peer, so the time starts again.
-        let refuses = self.refuses_since.map(|since| if cause.is_refusal() { since } else { now });
-        self.refuses_since = refuses;
-        let grace_over = refuses.map(|since| since + self.reconnect_grace).filter(|at| *at > now);
-        let until = since + self.next_backoff();
-        let until = grace_over.map_or(until, |over| over.min(until));
+        if self.refuses_since.is_some() && !cause.is_refusal() {
+            self.refuses_since = Some(now);
+        }
+        let mut until = since + self.next_backoff();
+        if let Some(refuses_since) = self.refuses_since {
+            let grace_over = refuses_since + self.reconnect_grace;
+            if grace_over > now {
+                until = until.min(grace_over);
+            }
+        }
         self.state = State::Waiting { tried: since, until };
         ConnectionEvent::Failed(cause)
     }
@@ -212,7 +219,8 @@ impl Connector {
 
     /// Connects to another address.
     pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Duration) {
-        std::mem::replace(&mut self.outlet, outlet).close(Duration::ZERO);
+        let previous = std::mem::replace(&mut self.outlet, outlet);
+        previous.close(Duration::ZERO);
         self.reset(now);
     }
 
@@ -223,8 +231,10 @@ impl Connector {
     }
 
     fn reset(&mut self, now: Duration) {
-        (self.failures, self.silent) = (0, 0);
-        (self.was_closed, self.refuses_since) = (false, None);
+        self.failures = 0;
+        self.silent = 0;
+        self.was_closed = false;
+        self.refuses_since = None;
         self.state = State::Waiting { tried: now, until: now };
     }
 
@@ -235,7 +245,9 @@ impl Connector {
         | State::Connected { since }) = &mut self.state;
         *since += pause;
         // The peer may have accepted connections during the pause, so the time starts again.
-        self.refuses_since = self.refuses_since.map(|_| now);
+        if self.refuses_since.is_some() {
+            self.refuses_since = Some(now);
+        }
     }
 
     /// Closes the connection, as [`Outlet::close`] does.

@@ -4,6 +4,10 @@
 //! over the same network in virtual time. The model and the unit tests hold the
 //! other ends of the channels themselves, and decide which frames arrive.
 
+#[cfg(feature = "testing")]
+pub(crate) mod attachment;
+#[cfg(feature = "testing")]
+pub(crate) mod driver;
 pub(crate) mod network;
 
 use std::io;
@@ -92,7 +96,7 @@ impl Owner {
 impl Outlet for MemoryOutlet {
     fn connect(&mut self) {
         // The events of the last connection no longer matter.
-        self.events.try_iter().for_each(drop);
+        while self.events.try_recv().is_ok() {}
         // A network that has ended delivers nothing anyway.
         let _ = (self.send)(Sent::Connect);
     }

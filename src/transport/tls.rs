@@ -69,6 +69,9 @@ fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
 
 /// Returns the key of the other side, once the handshake has proved it.
 fn proven_key(tls: &CommonState) -> Option<PublicKey> {
-    let presented = tls.peer_certificates().filter(|_| !tls.is_handshaking())?;
+    if tls.is_handshaking() {
+        return None;
+    }
+    let presented = tls.peer_certificates()?;
     PublicKey::from_spki(presented.first()?)
 }

@@ -16,6 +16,7 @@ mod monitor;
 mod outlet;
 mod path_lock;
 mod shared;
+mod socket;
 #[cfg(feature = "tls")]
 mod stream;
 mod version;
@@ -25,7 +26,6 @@ pub use version::{Libzmq, libzmq};
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 
@@ -37,17 +37,6 @@ use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
 use crate::transport::{Binding, Dialer, Inlet, Outlet};
-
-/// The longest time for the handshake of a connection, in milliseconds.
-const HANDSHAKE_MS: i32 = 5_000;
-
-/// The silence after which the kernel probes a connection, in seconds. After a partition, the far
-/// side does not close it.
-const KEEPALIVE_IDLE_S: i32 = 30;
-/// The time between two probes, in seconds.
-const KEEPALIVE_INTERVAL_S: i32 = 10;
-/// How many unanswered probes end the connection.
-const KEEPALIVE_PROBES: i32 = 3;
 
 /// How many peers share one context of libzmq. A context has room for 1,023 sockets, and the crate
 /// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
@@ -63,7 +52,9 @@ pub(crate) fn listen(
     allocator::keep_freed_memory();
     let (notify, notified) = bounded(1);
     let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: limits.max_held() };
-    let (context, waker, max_body) = (dialer.context(), ZmqWaker::new()?, limits.frames.max);
+    let context = dialer.context();
+    let waker = ZmqWaker::new()?;
+    let max_body = limits.frames.max;
     let inlet: Box<dyn Inlet> = match keys {
         #[cfg(feature = "tls")]
         Some(keys) => Box::new(stream::TlsInlet::bind(context, endpoint, &waker, max_body, keys)?),
@@ -98,44 +89,4 @@ impl Dialer for ZmqDialer {
         let attempt = Attempt::new(peer, self.context(), url, keys.cloned(), self.max_held);
         Box::new(ZmqOutlet::new(attempt, self.notify.clone()))
     }
-}
-
-/// Blocks until an item is ready, the timeout is over, or a signal arrives.
-fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -> io::Result<()> {
-    match zmq::poll(items, timeout.map_or(-1, whole_millis)) {
-        Ok(_) | Err(zmq::Error::EINTR) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Receives a further part of a message. This never blocks, since messages arrive as a whole.
-fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
-    uninterrupted(|| socket.recv_msg(0))
-}
-
-/// Repeats a call that a signal has interrupted.
-fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
-    loop {
-        match call() {
-            Err(zmq::Error::EINTR) => {}
-            result => return result,
-        }
-    }
-}
-
-/// Returns `timeout` in milliseconds, rounded up, so that no wait ends early.
-fn whole_millis(timeout: Duration) -> i64 {
-    i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
-}
-
-/// Sets the options that the sockets of both directions share.
-fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
-    socket.set_linger(0)?;
-    socket.set_ipv6(url.starts_with("tcp://["))?;
-    socket.set_handshake_ivl(HANDSHAKE_MS)?;
-    socket.set_tcp_keepalive(1)?;
-    socket.set_tcp_keepalive_idle(KEEPALIVE_IDLE_S)?;
-    socket.set_tcp_keepalive_intvl(KEEPALIVE_INTERVAL_S)?;
-    socket.set_tcp_keepalive_cnt(KEEPALIVE_PROBES)?;
-    Ok(())
 }

@@ -11,9 +11,13 @@ use crate::support::{Cluster, ONE, TWO, await_event, join, receive, shut_down, s
 fn a_server_without_an_outbox_leaves_and_still_receives() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, server_two)] = cluster.start_all();
-    (0..1_000).for_each(|id| one.outbox.send(Envelope::broadcast("last").with_id(id)).unwrap());
+    for id in 0..1_000 {
+        one.outbox.send(Envelope::broadcast("last").with_id(id)).unwrap();
+    }
     drop(one.outbox);
-    (0..1_000).for_each(|id| assert_eq!(receive(&two).msg_id, id));
+    for id in 0..1_000 {
+        assert_eq!(receive(&two).msg_id, id);
+    }
     await_event(&server_two, |event| *event == Event::Left(ONE));
     two.outbox.send(Envelope::broadcast("are you there?")).unwrap();
     drop(two.outbox);
@@ -33,7 +37,8 @@ fn a_server_runs_until_its_last_outbox_or_asker_is_dropped() {
     let further = server_one.outbox_to(TWO).unwrap();
     let asker = server_one.asker();
     two.outbox.send(Envelope::to(ONE, "anything else?")).unwrap();
-    drop((one.outbox, two.outbox));
+    drop(one.outbox);
+    drop(two.outbox);
     further.send(Envelope::to(TWO, "first")).unwrap();
     drop(further);
     assert_eq!(until_end(&two.inbox).next().unwrap().msg, "first");
@@ -42,9 +47,9 @@ fn a_server_runs_until_its_last_outbox_or_asker_is_dropped() {
     let received: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg).collect();
     assert_eq!(received, ["one more thing"]);
     assert_eq!(until_end(&one.inbox).count(), 0);
-    [server_one, server_two]
-        .into_iter()
-        .for_each(|server| assert!(join(server).all_acknowledged()));
+    for server in [server_one, server_two] {
+        assert!(join(server).all_acknowledged());
+    }
 }
 
 #[test]
@@ -77,21 +82,27 @@ fn a_dropped_server_sends_its_queued_messages() {
 fn a_shutdown_accounts_for_every_message_of_busy_senders() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, _server_two)] = cluster.start_all();
-    let senders: Vec<_> = (0..4)
-        .map(|_| {
-            let outbox = one.outbox.clone();
-            thread::spawn(move || {
-                let accepted =
-                    (0_u64..).take_while(|_| outbox.send(Envelope::to(TWO, "x")).is_ok());
-                accepted.count() as u64
-            })
-        })
-        .collect();
-    (0..1_000).for_each(|_| drop(receive(&two)));
+    let mut senders = Vec::new();
+    for _ in 0..4 {
+        let outbox = one.outbox.clone();
+        senders.push(thread::spawn(move || {
+            let mut accepted = 0_u64;
+            while outbox.send(Envelope::to(TWO, "x")).is_ok() {
+                accepted += 1;
+            }
+            accepted
+        }));
+    }
+    for _ in 0..1_000 {
+        receive(&two);
+    }
     // Server 2 reads until its inbox ends, so that nothing remains undelivered.
-    thread::spawn(move || two.inbox.iter().for_each(drop));
+    thread::spawn(move || while two.inbox.recv().is_ok() {});
     let stats = shut_down(server_one).stats;
-    let sent: u64 = senders.into_iter().map(|sender| sender.join().unwrap()).sum();
+    let mut sent = 0;
+    for sender in senders {
+        sent += sender.join().unwrap();
+    }
     let unacknowledged = sent - stats.peer(TWO).unwrap().acknowledged;
     // The senders refill the outbox while the server closes it. Messages in it at that moment are
     // lost, and counted as discarded.

@@ -25,7 +25,8 @@ fn messages_arrive_in_the_order_they_were_sent() {
     let cluster = Cluster::over_tcp(3);
     let threads = cluster.start_all::<3>().map(|(mailbox, server)| {
         thread::spawn(move || {
-            let (own, peers) = (server.pid(), server.peers());
+            let own = server.pid();
+            let peers = server.peers();
             let Mailbox { outbox, inbox, .. } = mailbox;
             let sender = thread::spawn(move || {
                 for id in 0..MESSAGES {
@@ -88,7 +89,8 @@ fn broken_connections_neither_lose_nor_repeat_messages() {
                 }
             }
         }
-        drop((one.outbox, two.outbox));
+        drop(one.outbox);
+        drop(two.outbox);
         assert_eq!(until_end(&two.inbox).count(), 0);
         assert!(join(server_one).all_acknowledged());
         join(server_two);
@@ -114,7 +116,9 @@ fn a_restarted_peer_receives_unacknowledged_messages() {
     let (two, server_two) = cluster.start(TWO);
     let first = receive(&two).msg_id;
     assert!(first <= 2, "only messages 0 and 1 can be acknowledged, but {first} arrives first");
-    (first + 1..MESSAGES).for_each(|id| assert_eq!(receive(&two).msg_id, id));
+    for id in first + 1..MESSAGES {
+        assert_eq!(receive(&two).msg_id, id);
+    }
     await_event(&server_one, |event| *event == Event::Restarted(TWO));
     // A reply is only for the process that sent the question.
     one.outbox.send(question.reply("I do").with_id(77)).unwrap();
@@ -156,7 +160,9 @@ fn undeliverable_messages_are_returned() {
     let report = shut_down(server_one);
     assert_eq!(report.undelivered(), 3);
     let peer = report.stats.peer(TWO).unwrap();
-    assert_eq!((peer.accepted, peer.acknowledged, peer.dropped.total()), (3, 1, 2));
+    assert_eq!(peer.accepted, 3);
+    assert_eq!(peer.acknowledged, 1);
+    assert_eq!(peer.dropped.total(), 2);
 }
 
 #[test]
@@ -202,7 +208,8 @@ fn a_late_server_receives_earlier_messages() {
         assert_eq!(envelope.msg_id, id);
         assert!(envelope.msg.iter().all(|byte| *byte == id as u8));
     }
-    drop((one, two));
+    drop(one);
+    drop(two);
     assert!(join(server_one).all_acknowledged());
     join(server_two);
 }
@@ -211,7 +218,9 @@ fn a_late_server_receives_earlier_messages() {
 fn shutdown_reports_messages_to_a_peer_that_never_started() {
     let cluster = Cluster::new(2);
     let (one, server_one) = start(cluster.builder(ONE).linger(Duration::from_millis(10)));
-    (0..100).for_each(|id| one.outbox.send(Envelope::broadcast("hello").with_id(id)).unwrap());
+    for id in 0..100 {
+        one.outbox.send(Envelope::broadcast("hello").with_id(id)).unwrap();
+    }
     // The outbox still exists: the shutdown closes it.
     let report = shut_down(server_one);
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());

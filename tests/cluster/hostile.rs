@@ -29,6 +29,7 @@ fn a_connection_that_does_not_speak_zmtp_is_closed() {
     let noise: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(100_000).collect();
     let cluster = Cluster::over_tcp(2);
     let servers = cluster.start_all();
+    let [(_, server_one), _] = &servers;
     let address = cluster.url(ONE).strip_prefix("tcp://").unwrap();
     for garbage in [b"GET / HTTP/1.1\r\n\r\n", &noise[..], &noise[..1], &[0xff; 1_000]] {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -39,7 +40,7 @@ fn a_connection_that_does_not_speak_zmtp_is_closed() {
         let is_open = end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
         assert!(!is_open, "the connection stays open, seed {seed}");
     }
-    await_event(&servers[0].1, |event| matches!(event, Event::Rejected { .. }));
+    await_event(server_one, |event| matches!(event, Event::Rejected { .. }));
     assert_serving(&servers);
 }
 
@@ -47,15 +48,16 @@ fn a_connection_that_does_not_speak_zmtp_is_closed() {
 fn malformed_messages_are_rejected() {
     let cluster = Cluster::over_tcp(2);
     let servers = cluster.start_all();
+    let [(_, server_one), _] = &servers;
     let context = zmq::Context::new();
     let socket = context.socket(zmq::DEALER).unwrap();
     socket.connect(cluster.url(ONE)).unwrap();
     for parts in [vec![&b""[..]], vec![b"hello"], vec![&[0; 124], b"body"], vec![b"x"; 1_000]] {
         socket.send_multipart(parts, 0).unwrap();
     }
-    await_rejection(&servers[0].1, Rejection::Malformed);
+    await_rejection(server_one, Rejection::Malformed);
     socket.send("rcl\x02", 0).unwrap();
-    await_rejection(&servers[0].1, Rejection::Version(2));
+    await_rejection(server_one, Rejection::Version(2));
     assert_serving(&servers);
 }
 
@@ -64,15 +66,16 @@ fn unlisted_servers_and_other_clusters_are_rejected() {
     let cluster = Cluster::over_tcp(3);
     let listed = cluster.only(&[ONE, TWO]);
     let servers = [ONE, TWO].map(|pid| start(builder(&listed, pid)));
+    let [(_, server_one), _] = &servers;
     let (three, server_three) = cluster.start(THREE);
     three.outbox.send(Envelope::broadcast("let me in")).unwrap();
-    await_rejection(&servers[0].1, Rejection::UnknownSender(THREE));
+    await_rejection(server_one, Rejection::UnknownSender(THREE));
 
     let other = Config::builder().cluster("other").server(ONE, cluster.url(ONE));
     let other = other.server(TWO, free_url()).build().unwrap();
     let (two, server_two) = start(builder(&other, TWO));
     two.outbox.send(Envelope::broadcast("let me in")).unwrap();
-    await_rejection(&servers[0].1, Rejection::OtherCluster);
+    await_rejection(server_one, Rejection::OtherCluster);
     assert_serving(&servers);
     // A shutdown would wait for the linger time, since no server acknowledges their messages.
     server_three.abort();

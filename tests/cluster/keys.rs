@@ -20,10 +20,17 @@ fn keys<const N: usize>() -> [SecretKey; N] {
 
 /// Returns the configuration with these public keys.
 fn with_keys(plain: &Config, keys: &[(Pid, &SecretKey)]) -> Config {
-    config(plain.pids().iter().map(|&pid| {
-        let own = keys.iter().filter(|(owner, _)| *owner == pid).map(|(_, key)| key.public_key());
-        own.fold(ServerEntry::new(pid, plain.url(pid).unwrap()), ServerEntry::public_key)
-    }))
+    let mut entries = Vec::new();
+    for &pid in plain.pids() {
+        let mut entry = ServerEntry::new(pid, plain.url(pid).unwrap());
+        for (owner, key) in keys {
+            if *owner == pid {
+                entry = entry.public_key(key.public_key());
+            }
+        }
+        entries.push(entry);
+    }
+    config(entries)
 }
 
 fn start(config: &Config, pid: Pid, key: &SecretKey) -> (Mailbox, Server) {
@@ -44,10 +51,14 @@ fn under_load(mailboxes: [&Mailbox; 2], action: impl FnOnce() + Send) {
         next = ids.end;
         for mailbox in mailboxes {
             let message = |id| Envelope::broadcast(vec![7; 1_000]).with_id(id);
-            ids.clone().for_each(|id| mailbox.outbox.send(message(id)).unwrap());
+            for id in ids.clone() {
+                mailbox.outbox.send(message(id)).unwrap();
+            }
         }
         for mailbox in mailboxes {
-            ids.clone().for_each(|id| assert_eq!(receive(mailbox).msg_id, id));
+            for id in ids.clone() {
+                assert_eq!(receive(mailbox).msg_id, id);
+            }
         }
     };
     exchange();
@@ -69,7 +80,8 @@ fn messages_of_all_sizes_arrive() {
             one.outbox.send(Envelope::to(TWO, message.clone())).unwrap();
             assert!(receive(&two).msg == message, "{len} bytes");
         }
-        drop((one, two));
+        drop(one);
+        drop(two);
         for report in [server_one, server_two].map(join) {
             assert!(report.all_acknowledged() && report.stats.rejected == 0, "{report:?}");
         }
@@ -82,9 +94,10 @@ fn a_capture_shows_messages_only_without_keys() {
         [(Cluster::over_tcp(2), true), (Cluster::over_tcp(2).with_keys(), false)]
     {
         let proxy = Proxy::to(cluster.url(TWO));
-        let two = cluster.start(TWO);
-        let one = support::start(cluster.builder_with(&cluster.moved(TWO, &proxy.url), ONE));
-        assert_delivers(&one.0, &two.0);
+        let (two, _server_two) = cluster.start(TWO);
+        let (one, _server_one) =
+            support::start(cluster.builder_with(&cluster.moved(TWO, &proxy.url), ONE));
+        assert_delivers(&one, &two);
         assert_eq!(proxy.has_carried(CONFIDENTIAL), is_readable);
         assert_eq!(proxy.has_carried("rcl\x03"), is_readable);
     }
@@ -92,7 +105,8 @@ fn a_capture_shows_messages_only_without_keys() {
 
 #[test]
 fn a_server_with_wrong_keys_is_rejected_until_they_are_corrected() {
-    let (cluster, [a, b, other]) = (Cluster::over_tcp(2), &keys());
+    let cluster = Cluster::over_tcp(2);
+    let [a, b, other] = &keys();
     let listing = |one, two| with_keys(&cluster.config, &[(ONE, one), (TWO, two)]);
     let (one, server_one) = start(&listing(a, b), ONE, a);
     let assert_rejected = |(mailbox, server): (Mailbox, Server), reason| {
@@ -109,7 +123,8 @@ fn a_server_with_wrong_keys_is_rejected_until_they_are_corrected() {
 
 #[test]
 fn a_listed_server_cannot_use_another_pid() {
-    let (plain, [a, b, c]) = (Cluster::over_tcp(3).config, &keys());
+    let plain = Cluster::over_tcp(3).config;
+    let [a, b, c] = &keys();
     let (one, server) = start(&with_keys(&plain, &[(ONE, a), (TWO, b), (THREE, c)]), ONE, a);
     let (two, impostor) = start(&with_keys(&plain, &[(ONE, a), (TWO, c), (THREE, b)]), THREE, b);
     two.outbox.send(Envelope::to(ONE, "let me in")).unwrap();
@@ -123,11 +138,13 @@ fn a_listed_server_cannot_use_another_pid() {
 
 #[test]
 fn rotation_under_load_loses_no_messages() {
-    let (plain, [a, old, new]) = (Cluster::over_tcp(2).config, &keys());
+    let plain = Cluster::over_tcp(2).config;
+    let [a, old, new] = &keys();
     let before = with_keys(&plain, &[(ONE, a), (TWO, old)]);
     let both = with_keys(&plain, &[(ONE, a), (TWO, old), (TWO, new)]);
     let after = with_keys(&plain, &[(ONE, a), (TWO, new)]);
-    let [(one, server_one), (two, server_two)] = [start(&before, ONE, a), start(&before, TWO, old)];
+    let (one, server_one) = start(&before, ONE, a);
+    let (two, server_two) = start(&before, TWO, old);
     let reconfigure_all = |config| {
         for server in [&server_one, &server_two] {
             let before = server_one.stats_of(TWO).unwrap().acknowledged;
@@ -147,9 +164,11 @@ fn rotation_under_load_loses_no_messages() {
 
 #[test]
 fn a_revoked_key_neither_sends_nor_receives_on_open_connections() {
-    let (cluster, [a, b, other]) = (Cluster::new(2), &keys());
+    let cluster = Cluster::new(2);
+    let [a, b, other] = &keys();
     let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
-    let [(one, server_one), (two, server_two)] = [start(&config, ONE, a), start(&config, TWO, b)];
+    let (one, server_one) = start(&config, ONE, a);
+    let (two, server_two) = start(&config, TWO, b);
     await_connection(&server_one, (&one, &two));
     server_one.reconfigure(&with_keys(&cluster.config, &[(ONE, a), (TWO, other)])).unwrap();
     for mailbox in [&one, &two] {
@@ -165,14 +184,16 @@ fn a_revoked_key_neither_sends_nor_receives_on_open_connections() {
 
 #[test]
 fn a_server_refuses_a_missing_or_wrong_secret_key() {
-    let (cluster, [a, b]) = (Cluster::new(2), &keys());
+    let cluster = Cluster::new(2);
+    let [a, b] = &keys();
     let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
     let error = Server::start(&config, ONE).unwrap_err();
     assert!(matches!(error, StartError::NoSecretKey { pid: ONE }), "{error}");
     let error = Server::builder(&cluster.config, ONE).secret_key(a.clone()).start().unwrap_err();
     assert!(matches!(error, StartError::NoPublicKeys { pid: ONE }), "{error}");
 
-    let [(one, server), (two, _server_two)] = [start(&config, ONE, a), start(&config, TWO, b)];
+    let (one, server) = start(&config, ONE, a);
+    let (two, _server_two) = start(&config, TWO, b);
     let error = server.reconfigure_with_key(&config, b.clone()).unwrap_err();
     let ReconfigureError::Keys { source } = error else { panic!("{error}") };
     assert!(matches!(source, StartError::WrongSecretKey { owner: Some(TWO), .. }), "{source}");

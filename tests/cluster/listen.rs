@@ -7,12 +7,15 @@ use crate::support::{ONE, Proxy, TWO, builder, config, free_url, receive, start}
 
 #[test]
 fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
-    let (address, peer) = (free_url(), ServerEntry::new(TWO, free_url()));
+    let address = free_url();
+    let peer = ServerEntry::new(TWO, free_url());
     let behind = |router: &Proxy, listen: &str| {
         config([ServerEntry::new(ONE, &router.url).listen(listen), peer.clone()])
     };
-    let [before, after] = [Proxy::to(&address), Proxy::to(&address)];
-    let [old, new] = [behind(&before, &address), behind(&after, &address)];
+    let before = Proxy::to(&address);
+    let after = Proxy::to(&address);
+    let old = behind(&before, &address);
+    let new = behind(&after, &address);
     let (one, server_one) = start(builder(&old, ONE));
     assert_eq!(server_one.url(), address);
     assert_eq!(server_one.reconfigure(&new).unwrap().changed, [ONE]);

@@ -53,12 +53,14 @@ fn a_server_logs_state_changes() {
     let start = |pid| start(cluster.builder(pid).peer_timeout(Duration::from_millis(300)));
     let (one, server_one) = start(ONE);
     let line = await_line(&lines, ONE, "the server starts");
-    assert_eq!((&line["target"], &line["level"]), (&"raft_cluster::server".into(), &"INFO".into()));
+    assert_eq!(line["target"], "raft_cluster::server");
+    assert_eq!(line["level"], "INFO");
     assert_eq!(line["span"]["incarnation"], server_one.incarnation().to_string());
 
     let (_two, server_two) = start(TWO);
     let line = await_line(&lines, ONE, "the peer is up");
-    assert_eq!((&line["target"], &line["peer"]), (&"raft_cluster::peer".into(), &2.into()));
+    assert_eq!(line["target"], "raft_cluster::peer");
+    assert_eq!(line["peer"], 2);
     assert_eq!(line["incarnation"], server_two.incarnation().to_string());
     server_two.abort();
     let line = await_line(&lines, ONE, "the peer is down");
@@ -78,7 +80,8 @@ fn single_messages_are_not_logged() {
         one.outbox.send(Envelope::to(TWO, "x")).unwrap();
         receive(&two);
     }
-    drop((one, two));
+    drop(one);
+    drop(two);
     assert!(join(server_one).all_acknowledged());
     join(server_two);
     assert!(lines.len() < MESSAGES / 2, "{} lines", lines.len());

@@ -74,7 +74,8 @@ fn frames_lost_by_a_reset_are_resent() {
     cluster.network().delay(ONE, TWO, Duration::ZERO..Duration::ZERO);
     cluster.network().reset(ONE, TWO);
     assert_eq!(receive(&two).msg, "lost at first");
-    drop((one, two));
+    drop(one);
+    drop(two);
     assert!(join(server_one).stats.peer(TWO).unwrap().resent > 0);
     join(server_two);
 }
@@ -89,7 +90,8 @@ fn lost_frames_are_resent() {
         assert_eq!(receive(&two).msg_id, id);
     }
     cluster.network().heal();
-    drop((one, two));
+    drop(one);
+    drop(two);
     // With this seed, the network loses some of the twenty messages.
     assert!(join(server_one).stats.peer(TWO).unwrap().resent > 0);
     join(server_two);

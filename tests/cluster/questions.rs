@@ -12,9 +12,10 @@ use crate::support::{BOUND, Cluster, ONE, THREE, TWO, receive, shut_down, until_
 fn serve(mailbox: &Mailbox, asker: &Asker) -> usize {
     let mut others = 0;
     for envelope in until_end(&mailbox.inbox) {
-        match envelope.is_question() {
-            true => asker.answer(&envelope, envelope.msg.to_ascii_uppercase()).unwrap(),
-            false => others += 1,
+        if envelope.is_question() {
+            asker.answer(&envelope, envelope.msg.to_ascii_uppercase()).unwrap();
+        } else {
+            others += 1;
         }
     }
     others
@@ -28,7 +29,8 @@ fn ask_many(asker: &Asker, peer: Pid) {
                 for number in 0..300 {
                     let answer = asker.ask(peer, format!("{name}{number}"), BOUND).unwrap();
                     let expected = format!("{name}{number}").to_ascii_uppercase();
-                    assert_eq!((answer.from, answer.msg), (peer, expected.into()));
+                    assert_eq!(answer.from, peer);
+                    assert_eq!(answer.msg, expected);
                 }
             });
         }
@@ -39,7 +41,8 @@ fn ask_many(asker: &Asker, peer: Pid) {
 fn concurrent_questions_get_their_own_answers() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, server_two)] = cluster.start_all();
-    let (ask_one, ask_two) = (server_one.asker(), server_two.asker());
+    let ask_one = server_one.asker();
+    let ask_two = server_two.asker();
     thread::scope(|scope| {
         let readers =
             [scope.spawn(|| serve(&one, &ask_one)), scope.spawn(|| serve(&two, &ask_two))];

@@ -13,14 +13,13 @@ use crate::support::{
 fn an_added_server_receives_messages_sent_before_it_starts() {
     let cluster = Cluster::over_tcp(3);
     let two_servers = cluster.only(&[ONE, TWO]);
-    let [(one, server_one), (two, server_two)] =
-        [ONE, TWO].map(|pid| start(builder(&two_servers, pid)));
+    let (one, server_one) = start(builder(&two_servers, ONE));
+    let (two, server_two) = start(builder(&two_servers, TWO));
     for server in [&server_one, &server_two] {
         let changes = server.reconfigure(&cluster.config).unwrap();
-        assert_eq!(
-            (changes.added, changes.removed, changes.changed),
-            (vec![THREE], vec![], vec![])
-        );
+        assert_eq!(changes.added, vec![THREE]);
+        assert_eq!(changes.removed, vec![]);
+        assert_eq!(changes.changed, vec![]);
     }
     assert_eq!(server_one.peers(), [TWO, THREE]);
     one.outbox.send(Envelope::broadcast("welcome").with_id(1)).unwrap();
@@ -29,7 +28,9 @@ fn an_added_server_receives_messages_sent_before_it_starts() {
     assert_eq!(receive(&three).msg_id, 1);
     three.outbox.send(Envelope::broadcast("thank you").with_id(2)).unwrap();
     assert_eq!([&one, &two].map(|mailbox| receive(mailbox).msg_id), [2, 2]);
-    drop((one, two, three));
+    drop(one);
+    drop(two);
+    drop(three);
     for server in [server_one, server_two, server_three] {
         assert!(join(server).all_acknowledged());
     }
@@ -64,10 +65,13 @@ fn adding_a_removed_peer_again_reports_no_restart() {
         server_one.reconfigure(&cluster.config).unwrap();
         await_event(&server_two, |event| *event == Event::Up(ONE));
     }
-    drop((one.outbox, two.outbox));
+    drop(one.outbox);
+    drop(two.outbox);
     assert_eq!(until_end(&one.inbox).count(), 0);
     assert!(!until_end(server_one.events()).any(|event| event == Event::Restarted(TWO)));
-    [server_one, server_two].into_iter().for_each(|server| drop(join(server)));
+    for server in [server_one, server_two] {
+        join(server);
+    }
 }
 
 #[test]

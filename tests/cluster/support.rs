@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use raft_cluster::crossbeam_channel::{RecvTimeoutError, bounded};
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, ConfigBuilder, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver,
-    Rejection, Report, SecretKey, Server, ServerEntry,
+    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver, Rejection, Report,
+    SecretKey, Server, ServerEntry,
 };
 use tempfile::TempDir;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
@@ -128,7 +128,9 @@ impl Cluster {
         let pids = self.config.pids();
         let servers = std::array::from_fn(|at| start(options(self.builder(pids[at]))));
         for (_, server) in &servers {
-            (1..N).for_each(|_| drop(await_event(server, |event| matches!(event, Event::Up(_)))));
+            for _ in 1..N {
+                await_event(server, |event| matches!(event, Event::Up(_)));
+            }
         }
         servers
     }
@@ -148,7 +150,11 @@ pub fn start(builder: Builder<'_>) -> (Mailbox, Server) {
 }
 
 pub fn config(entries: impl IntoIterator<Item = ServerEntry>) -> Config {
-    entries.into_iter().fold(Config::builder(), ConfigBuilder::entry).build().unwrap()
+    let mut builder = Config::builder();
+    for entry in entries {
+        builder = builder.entry(entry);
+    }
+    builder.build().unwrap()
 }
 
 /// Returns a TCP address of this host that no other test uses.
@@ -158,9 +164,10 @@ pub fn config(entries: impl IntoIterator<Item = ServerEntry>) -> Config {
 pub fn free_url() -> String {
     static NEXT: AtomicU16 = AtomicU16::new(10_000);
     let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let host = match cfg!(target_os = "linux") {
-        true => Ipv4Addr::new(127, 64 | high, middle, low),
-        false => Ipv4Addr::LOCALHOST,
+    let host = if cfg!(target_os = "linux") {
+        Ipv4Addr::new(127, 64 | high, middle, low)
+    } else {
+        Ipv4Addr::LOCALHOST
     };
     loop {
         let port = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -173,10 +180,11 @@ pub fn free_url() -> String {
 /// Logs to the output of the test, which is shown if the test fails. This applies to all servers
 /// that this thread starts. Returns `None` if the test has set its own subscriber.
 fn log_to_test() -> Option<DefaultGuard> {
-    tracing::dispatcher::get_default(Dispatch::is::<NoSubscriber>).then(|| {
-        let log = tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false);
-        tracing::subscriber::set_default(log.with_test_writer().finish())
-    })
+    if !tracing::dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
+        return None;
+    }
+    let log = tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false);
+    Some(tracing::subscriber::set_default(log.with_test_writer().finish()))
 }
 
 /// Returns the next envelope of the inbox.

@@ -9,7 +9,8 @@ const TWO: Pid = Pid::new(2);
 
 #[test]
 fn builder_and_file_give_equal_configurations() {
-    let [old, new] = [(); 2].map(|()| SecretKey::generate().unwrap().public_key());
+    let old = SecretKey::generate().unwrap().public_key();
+    let new = SecretKey::generate().unwrap().public_key();
     let entry = ServerEntry::new(ONE, "LOCALHOST:100001").public_key(old).public_key(new);
     let other = SecretKey::generate().unwrap().public_key();
     let config = Config::builder()

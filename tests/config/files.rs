@@ -20,7 +20,8 @@ fn with_urls(urls: &[&str]) -> String {
 
 /// Returns a configuration with these entries in `Servers` and a matching `total`.
 fn with_servers(servers: &[&str]) -> String {
-    let (total, servers) = (servers.len(), servers.join(","));
+    let total = servers.len();
+    let servers = servers.join(",");
     format!(r#"{{"object": {{"total": {total}, "Servers": [{servers}]}}}}"#)
 }
 
@@ -285,8 +286,10 @@ fn errors_have_their_place_as_a_field() {
     match Config::load(&path) {
         Err(ConfigError::InvalidUrl { place, url, reason, .. }) => {
             assert_eq!(place.file(), Some(path.as_path()));
-            assert_eq!((place.position(), place.pid()), (Some(2), Some(Pid::new(2))));
-            assert_eq!((url.as_str(), reason), ("b", UrlError::NoPort));
+            assert_eq!(place.position(), Some(2));
+            assert_eq!(place.pid(), Some(Pid::new(2)));
+            assert_eq!(url.as_str(), "b");
+            assert_eq!(reason, UrlError::NoPort);
         }
         other => panic!("{other:?}"),
     }

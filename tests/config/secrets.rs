@@ -35,7 +35,8 @@ fn a_secret_key_has_one_public_key() {
         assert_eq!(key.to_string(), public);
         assert_eq!(public.parse::<PublicKey>(), Ok(key));
     }
-    let [first, second] = [0, 1].map(|_| SecretKey::generate().unwrap().public_key());
+    let first = SecretKey::generate().unwrap().public_key();
+    let second = SecretKey::generate().unwrap().public_key();
     assert_ne!(first, second);
 }
 
@@ -141,7 +142,9 @@ fn a_secret_key_is_never_shown() {
 fn a_server_starts_with_the_secret_of_either_listed_key() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("ipc://{}/1", folder.path().display());
-    let [old, new, other] = [0, 1, 2].map(|_| SecretKey::generate().unwrap());
+    let old = SecretKey::generate().unwrap();
+    let new = SecretKey::generate().unwrap();
+    let other = SecretKey::generate().unwrap();
     let entry = ServerEntry::new(Pid::new(1), url);
     let entry = entry.public_key(old.public_key()).public_key(new.public_key());
     let config = Config::builder().entry(entry).build().unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Incoming, MAX_ACK_DELAY};
+use super::Incoming;
 use crate::link::frame::{Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
 
@@ -10,22 +10,19 @@ impl Incoming {
     /// Returns the status that the sending half must have received by now. Returns `None` if there
     /// is still something to report.
     pub(crate) fn reported(&self) -> Option<PeerStatus> {
-        let pending = self.pending_status.is_some() || self.acknowledge_at.is_some();
+        let pending = self.schedule.is_pending() || self.schedule.poll_timeout().is_some();
         if pending || self.has_arrivals() {
             return None;
         }
         let mut copy = self.clone();
-        copy.schedule_status(AckTiming::Delayed);
+        copy.schedule.request(AckTiming::Delayed);
         copy.poll_status()
     }
 
     /// Sets all times to `now`.
     pub(crate) fn reset_times(&mut self, now: Duration) {
-        self.heard_at = now;
-        self.confirmed_at = now;
-        self.reported_at = now;
-        self.acknowledge_at = self.acknowledge_at.map(|_| now + MAX_ACK_DELAY);
-        self.unacknowledged = 0;
+        self.detector.reset_times(now);
+        self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
             // The model uses the mailbox's stream only.

@@ -20,7 +20,7 @@ impl Reassembly {
 
     /// Whether a fragment claims to be a part of this payload.
     pub(super) fn matches(&self, fragment: &Payload) -> bool {
-        (self.kind, self.whole_len) == (fragment.kind, fragment.whole_len)
+        self.kind == fragment.kind && self.whole_len == fragment.whole_len
     }
 
     /// The length of the complete payload, in bytes.
@@ -64,10 +64,11 @@ mod tests {
     fn memory_grows_with_the_received_bytes_up_to_the_payload_length() {
         let kind = Kind::Batch { envelopes: 1 };
         let mut reassembly = Reassembly::new(&Payload { whole_len: 1_000, ..Payload::empty(kind) });
-        let capacities = [0, 100, 200, 300, 400, 500, 600, 700, 800, 900].map(|offset| {
+        let mut capacities = Vec::new();
+        for offset in (0..1_000).step_by(100) {
             reassembly.append(offset, &[0; 100]);
-            reassembly.body.capacity()
-        });
+            capacities.push(reassembly.body.capacity());
+        }
         assert_eq!(capacities, [100, 200, 400, 400, 800, 800, 800, 800, 1_000, 1_000]);
     }
 }

@@ -118,10 +118,11 @@ fn half_a_window_is_acknowledged_immediately() {
     for sequence in 1..=3 {
         incoming.receive(batch(sequence), 1);
     }
-    let next_ack = [2, 3, 4].map(|millis| {
+    let mut next_ack = Vec::new();
+    for millis in [2, 3, 4] {
         incoming.pop(at(millis));
-        incoming.poll_status().map(|status| status.ack_timing)
-    });
+        next_ack.push(incoming.poll_status().map(|status| status.ack_timing));
+    }
     assert_eq!(next_ack, [None, None, Some(AckTiming::Immediate)]);
 }
 
@@ -192,7 +193,8 @@ fn hear(incoming: &mut Incoming, number: u64, millis: u64) -> Result<u64, Reject
 #[test]
 fn newer_process_replaces_the_current_one_immediately_and_older_one_after_silence() {
     let mut incoming = connected();
-    let (older, newer) = (PEER - 1, PEER + 1);
+    let older = PEER - 1;
+    let newer = PEER + 1;
     assert_eq!(hear(&mut incoming, newer, 1), Ok(newer));
     assert_eq!(hear(&mut incoming, PEER, 2), Ok(newer));
     let conflict = Err(Rejection::Conflict(Pid::new(2)));
@@ -265,7 +267,8 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
         incoming.receive(with_silence(Some(second * 1_000 - 1_900), 1), second * 1_000);
     }
     incoming.handle_timeout(at(6_899));
-    assert_eq!((events(&mut incoming), incoming.poll_timeout()), (vec![], Some(at(6_900))));
+    assert_eq!(events(&mut incoming), []);
+    assert_eq!(incoming.poll_timeout(), Some(at(6_900)));
     incoming.handle_timeout(at(6_900));
     assert_eq!(events(&mut incoming), [PeerEvent::OneWay]);
     // Frames that another process heard do not count.
@@ -294,7 +297,9 @@ fn peer_learns_that_it_is_heard_while_its_frames_wait() {
     let mut reported = Vec::new();
     for (sequence, millis) in (1..).zip((100..3_000).step_by(100)) {
         incoming.handle_frame(batch(sequence), at(millis)).unwrap();
-        reported.extend(incoming.poll_status().map(|status| status.heard_at));
+        if let Some(status) = incoming.poll_status() {
+            reported.push(status.heard_at);
+        }
     }
     assert_eq!(reported, [500, 1_000, 1_500, 2_000, 2_500].map(at));
 }

@@ -42,7 +42,9 @@ mod tests {
     #[test]
     fn probes_never_stop_and_a_pause_postpones_them() {
         let mut probe = Probe::default();
-        (0..40).for_each(|_| probe.handle_probe(at(1_000)));
+        for _ in 0..40 {
+            probe.handle_probe(at(1_000));
+        }
         probe.handle_pause(at(7));
         assert_eq!(probe.due(at(50), at(500)), at(1_507));
     }

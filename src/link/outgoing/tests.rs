@@ -5,11 +5,12 @@ mod membership;
 mod stats;
 mod streams;
 
+use super::congestion::{CongestionWindow, FrameStart};
 use super::*;
 use crate::fixtures::{self, at, ends, pair};
 use crate::id::{IncarnationNumber, Pid};
-use crate::link::FrameSizes;
-use crate::link::frame::{Frame, Position, Sequence, Silence};
+use crate::link::frame::{Position, Progress, STREAMS, Sequence, Silence};
+use crate::link::{FRAME_OVERHEAD, FrameSizes, Presence};
 
 const OWN: u64 = 7;
 const PEER: u64 = 8;
@@ -90,7 +91,8 @@ fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
     assert_eq!(sent(&mut outgoing, 3), [1, 2]);
     assert_eq!(outgoing.handle_status(&ack(4, 4)), refused);
     let stats = outgoing.stats(at(4));
-    assert_eq!((stats.acknowledged, stats.in_flight), (0, 4));
+    assert_eq!(stats.acknowledged, 0);
+    assert_eq!(stats.in_flight, 4);
     assert_eq!(outgoing.handle_status(&ack(5, 3)), Ok(()));
     assert_eq!(outgoing.stats(at(5)).acknowledged, 4);
 }
@@ -106,7 +108,9 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     assert_eq!(outgoing.room(100, MAILBOX, at(5_001)), Room::Refuse(Reason::PeerDown));
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
-    (0..4).for_each(|probe| drop(sent(&mut outgoing, 4_300 + 2_000 * probe)));
+    for probe in 0..4 {
+        drop(sent(&mut outgoing, 4_300 + 2_000 * probe));
+    }
     sent(&mut outgoing, 4_400);
     assert_eq!(outgoing.poll_timeout(at(4_400)), Some(at(5_001)));
     // A pause of this process extends the timeout.
@@ -131,7 +135,9 @@ fn missed_envelopes_are_added_up_until_the_peer_is_up() {
 #[test]
 fn missed_envelopes_are_reported_only_if_the_window_has_room() {
     let mut outgoing = outgoing();
-    (0..4).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
+    for _ in 0..4 {
+        outgoing.push(pair(), MAILBOX, None, at(0));
+    }
     outgoing.refuse(returned(pair()), MAILBOX);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 2), [1, 2, 3, 4]);
@@ -242,9 +248,11 @@ fn last_frame_for_the_previous_process_is_ignored() {
 #[test]
 fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     let mut outgoing = outgoing();
-    outgoing.congestion = CongestionWindow::new(FrameSizes::DEFAULT, 2_060);
+    *outgoing.pacer.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 2_060);
     outgoing.handle_status(&ack(1, 1)).unwrap();
-    (0..10).for_each(|_| outgoing.push(pair(), MAILBOX, None, at(0)));
+    for _ in 0..10 {
+        outgoing.push(pair(), MAILBOX, None, at(0));
+    }
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let ack_requests: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
     // Each frame takes between a tenth and an eighth of the window, so there is no room for a tenth

@@ -78,7 +78,8 @@ impl Head {
         let length = (word >> LENGTH_SHIFT) as usize;
         let broadcast = word & BROADCAST == BROADCAST;
         let flags = word.to_le_bytes()[0];
-        let (delivery, role) = (Delivery::from_wire(flags), Role::from_wire(flags)?);
+        let delivery = Delivery::from_wire(flags);
+        let role = Role::from_wire(flags)?;
         (length <= rest.len()).then_some((Self { broadcast, msg_id, delivery, role, length }, rest))
     }
 }
@@ -103,8 +104,8 @@ pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
 }
 
 fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> Payload {
-    let [whole_len, largest] =
-        [body.len(), largest].map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
+    let whole_len = u32::try_from(body.len()).unwrap_or(u32::MAX);
+    let largest = u32::try_from(largest).unwrap_or(u32::MAX);
     Payload { kind: Kind::Batch { envelopes }, whole_len, largest, delivery, body }
 }
 
@@ -169,24 +170,31 @@ impl Batch {
     }
 }
 
-/// Splits a payload into the envelopes that fail a condition, and those that meet it. The condition
-/// depends on the delivery options and on the length of the message.
-pub(crate) fn split(
-    payload: Payload,
-    meets: impl Fn(Delivery, usize) -> bool,
-) -> (Payload, Payload) {
-    let (mut others, mut met) = (Batch::default(), Batch::default());
+/// The two parts of a payload. Either may have no envelopes.
+pub(crate) struct Split {
+    pub(crate) kept: Payload,
+    pub(crate) dropped: Payload,
+}
+
+/// Splits a payload. `is_dropped` gets the delivery options of each envelope, and the length of its
+/// message.
+pub(crate) fn split(payload: Payload, is_dropped: impl Fn(Delivery, usize) -> bool) -> Split {
+    let mut kept = Batch::default();
+    let mut dropped = Batch::default();
     if let Kind::Batch { .. } = payload.kind {
         let mut rest = Reader { body: payload.body, at: 0, previous_id: 0 };
         while let Some((head, msg)) = rest.next() {
-            let batch = if meets(head.delivery, head.length) { &mut met } else { &mut others };
-            batch.append(head, &msg);
+            if is_dropped(head.delivery, head.length) {
+                dropped.append(head, &msg);
+            } else {
+                kept.append(head, &msg);
+            }
         }
-        (others.take(), met.take())
-    } else if meets(payload.delivery, payload.len()) {
-        (others.take(), payload)
+        Split { kept: kept.take(), dropped: dropped.take() }
+    } else if is_dropped(payload.delivery, payload.len()) {
+        Split { kept: kept.take(), dropped: payload }
     } else {
-        (payload, met.take())
+        Split { kept: payload, dropped: dropped.take() }
     }
 }
 
@@ -253,15 +261,17 @@ impl Envelopes {
         let is_fragment = payload.is_fragment();
         let Payload { kind, delivery, body, .. } = payload;
         let length = body.len();
-        let (single, body) = match kind {
-            _ if is_fragment => (None, Bytes::new()),
+        let mut single = None;
+        let mut batch = Reader { body: Bytes::new(), at: 0, previous_id: 0 };
+        match kind {
+            _ if is_fragment => {}
             Kind::Single { to, msg_id, role } => {
                 let broadcast = to == Recipient::Broadcast;
-                (Some((Head { broadcast, msg_id, delivery, role, length }, body)), Bytes::new())
+                single = Some((Head { broadcast, msg_id, delivery, role, length }, body));
             }
-            _ => (None, body),
-        };
-        Self { ends, single, batch: Reader { body, at: 0, previous_id: 0 } }
+            _ => batch.body = body,
+        }
+        Self { ends, single, batch }
     }
 }
 

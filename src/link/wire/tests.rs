@@ -207,7 +207,9 @@ fn unused_encoding_of_an_id_is_rejected() {
 #[test]
 fn small_batch_after_a_large_one_takes_little_memory() {
     let mut batch = Batch::default();
-    (0..5_000).for_each(|_| batch.push(&Envelope::broadcast("warm")));
+    for _ in 0..5_000 {
+        batch.push(&Envelope::broadcast("warm"));
+    }
     batch.take();
     batch.push(&Envelope::broadcast("x"));
     let capacity = Vec::from(batch.take().body).capacity();
@@ -223,6 +225,7 @@ fn envelope_is_never_both_question_and_answer() {
     let mut body = pack(&[envelope]).body.to_vec();
     body[0] |= both;
     assert_eq!(decode_batch(body.into()), None);
-    let single = (KIND_SINGLE, 0, 0, FLAG_QUESTION | FLAG_ANSWER);
-    assert_eq!(kind_of(single, Pid::new(1)), Err(DecodeError::Field("flags")));
+    let single_flags = FLAG_QUESTION | FLAG_ANSWER;
+    let single = KindFields { kind: KIND_SINGLE, envelopes: 0, msg_id: 0, single_flags };
+    assert_eq!(single.decode(Pid::new(1)), Err(DecodeError::Field("flags")));
 }

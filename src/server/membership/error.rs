@@ -72,14 +72,11 @@ fn cluster(name: &Option<String>) -> String {
 }
 
 fn other_security(has_keys: bool) -> &'static str {
-    match has_keys {
-        true => {
-            "this server uses keys, but the configuration has none: to switch encryption off, \
+    if has_keys {
+        "this server uses keys, but the configuration has none: to switch encryption off, \
              restart all servers"
-        }
-        false => {
-            "this server runs without keys and cannot take any now: to switch encryption on, \
+    } else {
+        "this server runs without keys and cannot take any now: to switch encryption on, \
              restart all servers"
-        }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{ProcessId, process_id};
 use crate::id::Pid;
 use crate::message::Envelope;
+use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::QuestionId;
 use crate::threads::questions::NoAnswer;
 
@@ -33,17 +33,18 @@ impl QuestionAudit {
 
     /// Records a question to the current process of a peer.
     pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, receiver: ProcessId) {
-        let (reached, answered, completed) = (false, false, false);
-        let question = Question { peer, receiver, reached, answered, completed };
-        assert!(self.questions.insert(id, question).is_none(), "{id:?} is asked twice");
+        let question =
+            Question { peer, receiver, reached: false, answered: false, completed: false };
+        let previous = self.questions.insert(id, question);
+        assert!(previous.is_none(), "{id:?} is asked twice");
     }
 
     /// Records that a question was read from an inbox.
     pub(crate) fn reach(&mut self, id: QuestionId, at: ProcessId) {
         let question = self.question(id);
         assert_eq!(at, question.receiver, "{id:?} is for another process");
-        let again = std::mem::replace(&mut question.reached, true);
-        assert!(!again, "{id:?} reached {at} twice");
+        assert!(!question.reached, "{id:?} reached {at} twice");
+        question.reached = true;
     }
 
     /// Records that an answer was put in an outbox.
@@ -54,8 +55,8 @@ impl QuestionAudit {
     /// Records the result that the asker gets.
     pub(crate) fn complete(&mut self, id: QuestionId, result: &Result<Envelope, NoAnswer>) {
         let question = self.question(id);
-        let again = std::mem::replace(&mut question.completed, true);
-        assert!(!again, "{id:?} gets {result:?}, but was over");
+        assert!(!question.completed, "{id:?} gets {result:?}, but was over");
+        question.completed = true;
         let Ok(answer) = result else { return };
         assert_eq!(QuestionId::of(answer), id, "the answer belongs to another question");
         assert!(question.reached && question.answered, "{id:?} was not answered: {answer:?}");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::Process;
 use super::asking::REPLIES;
+use super::state::Process;
 use crate::message::Envelope;
+use crate::sim::context::Context;
 use crate::sim::message::{self, Mode, QuestionId};
 use crate::sim::plan::up_to;
-use crate::sim::world::Context;
 
 /// The longest delay of an answer.
 const MAX_DELAY: Duration = Duration::from_secs(6);
@@ -55,13 +55,17 @@ impl Process {
 
     /// Answers through the asker or the mailbox's outbox. Returns `false` if there is no room.
     fn answer(&mut self, question: &Envelope, world: &mut Context<'_>) -> bool {
-        let (id, to) = (QuestionId::of(question), question.from);
+        let id = QuestionId::of(question);
+        let to = question.from;
         let bytes = if world.healed { QuestionId::LEN } else { self.draw_length(world) };
         let msg = id.write(self.next_record(), bytes);
-        let mailbox = self.app.free_outbox().filter(|_| world.rng.u32(..4) == 0);
+        let mailbox = match self.app.free_outbox() {
+            Some(outbox) if world.rng.u32(..4) == 0 => Some(outbox),
+            _ => None,
+        };
         let (sent, outbox_id) = match (mailbox, &self.app.asking.asker) {
             (Some(outbox), _) => (outbox.try_send(question.reply(msg)), REPLIES),
-            (None, Some(asker)) => (asker.answer(question, msg), self.app.asking.outbox_ids().1),
+            (None, Some(asker)) => (asker.answer(question, msg), self.app.asking.answer_outbox()),
             (None, None) => return true,
         };
         if sent.is_ok() {

@@ -3,62 +3,69 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, TrySendError};
+use crossbeam_channel::{Receiver, Sender};
 
 use super::asking::Asking;
-use super::{END_SLACK, NEVER, Process};
-use crate::event::{Event, Reason, Rejection};
 use crate::id::{Incarnation, Pid};
-use crate::message::{Envelope, Recipient};
+use crate::message::Envelope;
 use crate::server::Mailbox;
-use crate::sim::audit::{Audit, process_id};
-use crate::sim::message::{self, Mode, QuestionId, Record};
-use crate::sim::plan::{LINGER, up_to};
-use crate::sim::world::Context;
 use crate::threads::lifecycle::Command;
 
 /// The channels of an application, and its behaviour.
 #[derive(Default)]
 pub(crate) struct Application {
     pub(crate) outbox: Option<Sender<Envelope>>,
-    /// The additional outboxes, with their peers and their numbers.
-    extra_outboxes: Vec<(Pid, u32, Sender<Envelope>)>,
+    /// The additional outboxes.
+    pub(super) extra_outboxes: Vec<ExtraOutbox>,
     /// How many additional outboxes were opened.
-    opened: u32,
+    pub(super) opened: u32,
     pub(crate) asking: Asking,
     /// The last process of each peer that an envelope came from.
-    incarnations: BTreeMap<Pid, Incarnation>,
+    pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
     pub(super) stop: Option<Sender<Command>>,
     /// An envelope that found the outbox full.
-    unsent: Option<Envelope>,
+    pub(super) unsent: Option<Envelope>,
     /// How many envelopes the application has written.
-    written: u64,
+    pub(super) written: u64,
     /// How many envelopes the application has read.
-    taken: usize,
+    pub(super) taken: usize,
     /// Until when the application sends whenever there is room.
     pub(crate) floods_until: Duration,
     /// When the application uses its channels next.
     pub(crate) busy_until: Duration,
     /// Whether the application reads everything immediately.
-    reads_all: bool,
+    pub(super) reads_all: bool,
     /// Whether the application never reads its inbox again.
-    ignores_inbox: bool,
+    pub(super) ignores_inbox: bool,
     /// Whether the application has dropped an inbox that was not empty.
     pub(super) dropped_unread: bool,
     /// How many envelopes the application still writes after the faults.
     pub(crate) extra_writes: usize,
 }
 
+/// An outbox that sends to one peer.
+pub(super) struct ExtraOutbox {
+    pub(super) peer: Pid,
+    /// Its number in the audit.
+    pub(super) id: u32,
+    pub(super) sender: Sender<Envelope>,
+}
+
 impl Application {
     pub(super) fn new(mailbox: Mailbox, stop: Sender<Command>, now: Duration) -> Self {
-        let (outbox, inbox) = (Some(mailbox.outbox), Some(mailbox.inbox));
-        Self { outbox, inbox, stop: Some(stop), busy_until: now, ..Self::default() }
+        Self {
+            outbox: Some(mailbox.outbox),
+            inbox: Some(mailbox.inbox),
+            stop: Some(stop),
+            busy_until: now,
+            ..Self::default()
+        }
     }
 
     /// The outbox of the mailbox, unless it is dropped or an envelope waits for room in it.
     pub(super) fn free_outbox(&self) -> Option<&Sender<Envelope>> {
-        self.outbox.as_ref().filter(|_| self.unsent.is_none())
+        if self.unsent.is_some() { None } else { self.outbox.as_ref() }
     }
 
     /// Whether the application holds an outbox of any kind.
@@ -76,248 +83,5 @@ impl Application {
         self.reads_all = true;
         self.floods_until = now;
         self.busy_until = now;
-    }
-}
-
-impl Process {
-    /// Reads the events, and passes them to the checks.
-    pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
-        for event in self.events.try_iter() {
-            match event {
-                Event::Missed { from, count } => {
-                    let sender = self.peer_states.process_of(from);
-                    world.audit.link(sender, self.pid).report_missed(count, self.id);
-                }
-                Event::Undeliverable { reason: Reason::NoSuchPeer, envelope, .. } => {
-                    assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
-                }
-                Event::Undeliverable { peer, envelope, reason } => {
-                    self.note_returned(
-                        peer,
-                        Record::of(&envelope),
-                        envelope.msg.len(),
-                        reason,
-                        world,
-                    );
-                    if envelope.is_question() {
-                        self.app.asking.returned.push((QuestionId::of(&envelope), reason));
-                    }
-                }
-                Event::Rejected { reason: Rejection::Conflict(_), .. } => {}
-                Event::Rejected { reason: Rejection::UnknownSender(peer), .. } => {
-                    assert!(self.link(peer).was_removed, "{peer} was never removed");
-                }
-                // The message was for the previous process, which accepted larger ones.
-                Event::Rejected { reason: Rejection::TooLarge(_), .. } if self.has_predecessor => {}
-                Event::Rejected { reason, .. } => panic!("{} rejects: {reason}", self.id),
-                event => {
-                    let refusing = |pid| world.network.is_refusing(pid, world.now);
-                    self.peer_states.check_event(&event, refusing);
-                }
-            }
-        }
-    }
-
-    /// Records that a message of `bytes` has returned as undeliverable.
-    pub(super) fn note_returned(
-        &self,
-        peer: Pid,
-        record: Record,
-        bytes: usize,
-        reason: Reason,
-        world: &mut Context<'_>,
-    ) {
-        if let Reason::TooLarge { limit } = reason {
-            assert!(bytes > limit as usize, "{record:?} has only {bytes} bytes");
-        }
-        let link = world.audit.link(self.id, peer);
-        if matches!(reason, Reason::TooLarge { .. }) && bytes > self.limits.max_message as usize {
-            link.reject_too_large(record);
-        } else {
-            link.return_to_sender(record, reason, self.feedback.process_of(peer));
-        }
-    }
-
-    /// Reads at most this many envelopes from the inbox.
-    pub(crate) fn read(&mut self, envelopes: usize, audit: &mut Audit) {
-        let Some(inbox) = &self.app.inbox else { return };
-        for envelope in inbox.try_iter().take(envelopes) {
-            self.app.taken += 1;
-            let record = Record::of(&envelope);
-            assert!(message::includes(envelope.to, self.pid), "{} got {envelope:?}", self.id);
-            assert!(message::is_intact(&envelope), "{} got a mixed message: {envelope:?}", self.id);
-            self.peer_states.check_writer(envelope.from, record.writer);
-            assert_eq!(process_id(envelope.incarnation), record.writer);
-            self.app.incarnations.insert(envelope.from, envelope.incarnation);
-            audit.link(record.writer, self.pid).deliver(record, self.id);
-            assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
-            if envelope.is_question() {
-                assert!(!message::is_forwarded(&envelope), "{envelope:?} is not a question");
-                audit.questions.reach(QuestionId::of(&envelope), self.id);
-                self.app.asking.read.push(envelope);
-            }
-        }
-    }
-
-    /// When the application uses its channels next.
-    pub(crate) fn application_due(&self) -> Duration {
-        let app = &self.app;
-        let waits = app.unsent.is_some() && app.outbox.as_ref().is_some_and(|out| !out.is_full());
-        let reads = app.reads_all && app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty());
-        let soon = waits && app.reads_all || reads || app.extra_writes > 0;
-        let due = if soon { Duration::ZERO } else { app.busy_until };
-        due.max(self.paused_until)
-    }
-
-    /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
-    /// a while.
-    pub(crate) fn use_channels(&mut self, world: &mut Context<'_>) {
-        let floods = world.now < self.app.floods_until;
-        let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
-        self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
-        let writes = if world.healed {
-            self.read(if self.app.ignores_inbox { 0 } else { usize::MAX }, world.audit);
-            std::mem::take(&mut self.app.extra_writes) + usize::from(self.app.unsent.is_some())
-        } else {
-            self.read(world.rng.usize(..world.plan.inbox.max(8) * 2), world.audit);
-            match &self.app.outbox {
-                _ if floods => 50,
-                Some(outbox) if outbox.len() < 8 => world.rng.usize(..3),
-                _ => 0,
-            }
-        };
-        (0..writes).for_each(|_| self.write(world));
-        if world.plan.questions {
-            self.use_asker(world);
-        }
-    }
-
-    /// Puts an envelope in an outbox. If the outbox of the mailbox is full, the application keeps
-    /// the envelope.
-    fn write(&mut self, world: &mut Context<'_>) {
-        if self.is_adding_peer() {
-            return;
-        }
-        if self.app.free_outbox().is_some() && world.plan.extra_outboxes && world.rng.bool() {
-            return self.write_to_extra_outbox(world);
-        }
-        let Some(outbox) = &self.app.outbox else { return };
-        let envelope = match self.app.unsent.take() {
-            Some(envelope) => message::renumbered(envelope, self.next_record()),
-            None => self.draw(world),
-        };
-        match outbox.try_send(envelope.clone()) {
-            Ok(()) => self.note_sent(envelope.to, 0, Mode::of(&envelope), world),
-            Err(TrySendError::Full(envelope)) => self.app.unsent = Some(envelope),
-            // The server is shutting down.
-            Err(TrySendError::Disconnected(_)) => self.app.outbox = None,
-        }
-    }
-
-    /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
-    /// finds no room is discarded.
-    fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {
-        if self.app.extra_outboxes.len() < 4 && world.rng.u32(..4) == 0 {
-            let peer = self.draw_peer(world);
-            self.app.opened += 1;
-            return self.app.extra_outboxes.push((peer, self.app.opened, self.outboxes.open(peer)));
-        }
-        let app = &mut self.app;
-        if app.extra_outboxes.is_empty() {
-            return;
-        }
-        let at = world.rng.usize(..app.extra_outboxes.len());
-        if world.rng.u32(..20) == 0 {
-            app.extra_outboxes.remove(at);
-            return self.wake_both();
-        }
-        let envelope = self.draw(world);
-        let (peer, outbox_id, ref outbox) = self.app.extra_outboxes[at];
-        if outbox.try_send(envelope.clone()).is_ok() {
-            // The recipient in the envelope does not matter here.
-            self.note_sent(peer.into(), outbox_id, Mode::of(&envelope), world);
-        }
-    }
-
-    fn draw(&self, world: &mut Context<'_>) -> Envelope {
-        let largest = self.limits.max_message;
-        let envelope = message::draw(world.rng, self.next_record(), self.pid, world.plan, largest);
-        let incarnation = match envelope.to {
-            Recipient::Peer(peer) => self.app.incarnations.get(&peer),
-            Recipient::Broadcast => self.app.incarnations.values().next(),
-        };
-        match (world.rng.u32(..4), incarnation) {
-            (0, _) if world.plan.delivery_options => envelope.or_return(),
-            (1, Some(incarnation)) if world.plan.delivery_options => {
-                envelope.for_incarnation(*incarnation)
-            }
-            _ => envelope,
-        }
-    }
-
-    pub(super) fn next_record(&self) -> Record {
-        Record { writer: self.id, serial: self.app.written }
-    }
-
-    /// Records that the envelope with the [next record](Self::next_record) was put in an outbox.
-    pub(super) fn note_sent(
-        &mut self,
-        to: Recipient,
-        outbox_id: u32,
-        mode: Mode,
-        world: &mut Context<'_>,
-    ) {
-        for peer in self.members().filter(|peer| message::includes(to, *peer)) {
-            world.audit.link(self.id, peer).put(self.next_record(), outbox_id, mode);
-        }
-        self.app.written += 1;
-    }
-
-    /// Drops the inbox. If the application has written an odd number of envelopes, unread ones are
-    /// lost.
-    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit) {
-        if self.app.written % 2 == 0 {
-            self.read(usize::MAX, audit);
-        }
-        let unread = self.app.inbox.take().is_some_and(|inbox| !inbox.is_empty());
-        self.app.dropped_unread |= unread;
-        self.wake_both();
-    }
-
-    /// Keeps the inbox, but never reads it again.
-    pub(crate) fn stop_reading(&mut self) {
-        self.app.reads_all = false;
-        self.app.ignores_inbox = true;
-    }
-
-    /// Drops all outboxes.
-    pub(crate) fn leave(&mut self, audit: &mut Audit) {
-        self.app.outbox = None;
-        self.app.extra_outboxes.clear();
-        self.app.asking.leave(audit);
-        self.app.unsent = None;
-        self.lingered.get_or_insert(Duration::ZERO);
-        self.wake_both();
-    }
-
-    /// Shuts the server down. If `floods` is set, the application keeps sending as long as it can.
-    pub(crate) fn shut_down(&mut self, floods: bool, now: Duration) {
-        if self.app.stop.take().is_some() {
-            self.lingered.get_or_insert(Duration::ZERO);
-            if floods {
-                self.app.floods_until = NEVER;
-                self.app.busy_until = now;
-            }
-            self.wake_both();
-            self.end_by = Some(now.max(self.paused_until) + LINGER + END_SLACK);
-        }
-    }
-
-    /// How many envelopes the server has not taken from the application yet.
-    pub(crate) fn unsent(&self) -> usize {
-        let extra_outboxes = self.app.extra_outboxes.iter().map(|(.., outbox)| outbox.len());
-        let waiting =
-            self.app.outbox.as_ref().map_or(0, Sender::len) + extra_outboxes.sum::<usize>();
-        waiting + usize::from(self.app.outbox.is_some() && self.app.unsent.is_some())
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
-use super::NEVER;
 use crate::event::Reason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
 use crate::sim::audit::Audit;
 use crate::sim::message::{QuestionId, Record};
+use crate::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
 
 /// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
@@ -71,10 +71,14 @@ impl Asking {
         self.asker.is_some() || self.open.iter().any(|question| question.unsent.is_some())
     }
 
-    /// The numbers of the outboxes for questions and for answers.
-    pub(super) fn outbox_ids(&self) -> (u32, u32) {
-        let questions = ASKERS + 2 * self.askers;
-        (questions, questions + 1)
+    /// The number of the current asker's outbox for questions.
+    pub(super) fn question_outbox(&self) -> u32 {
+        ASKERS + 2 * self.askers
+    }
+
+    /// The number of the current asker's outbox for answers.
+    pub(super) fn answer_outbox(&self) -> u32 {
+        self.question_outbox() + 1
     }
 
     /// How many questions still have to be answered.

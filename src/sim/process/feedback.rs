@@ -6,8 +6,8 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::Intake;
-use crate::sim::audit::ProcessId;
-use crate::sim::world::Context;
+use crate::sim::context::Context;
+use crate::sim::id::ProcessId;
 use crate::threads::feedback::Feedback;
 
 /// The channel from the input thread to the output thread. The simulation forwards each message, so
@@ -25,9 +25,15 @@ pub(super) struct FeedbackTap {
 impl FeedbackTap {
     /// Also returns the ends for the input thread and for the output thread.
     pub(super) fn new(capacity: usize) -> (Self, (Sender<Feedback>, Receiver<Feedback>)) {
-        let ((input_end, from_input), (to_output, output_end)) = (bounded(capacity), unbounded());
-        let (to_output, peer_processes) = (Some(to_output), BTreeMap::new());
-        (Self { from_input, held: None, to_output, peer_processes }, (input_end, output_end))
+        let (input_end, from_input) = bounded(capacity);
+        let (to_output, output_end) = unbounded();
+        let tap = Self {
+            from_input,
+            held: None,
+            to_output: Some(to_output),
+            peer_processes: BTreeMap::new(),
+        };
+        (tap, (input_end, output_end))
     }
 
     /// The process of a peer that the output thread knows.
@@ -62,7 +68,8 @@ impl FeedbackTap {
             let peer_process = status.incarnation.map(IncarnationNumber::to_wire);
             let known = self.peer_processes.get(&peer) == Some(&peer_process);
             if count > 0 && (!known || world.rng.bool()) {
-                return self.held = Some(feedback);
+                self.held = Some(feedback);
+                return;
             }
             self.peer_processes.insert(peer, peer_process);
             if status.received_ack.intake != Intake::Open {

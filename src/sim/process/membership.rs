@@ -2,34 +2,13 @@
 
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::bounded;
 
-use super::Process;
+use super::state::{Change, Connection, PendingChange, Process};
 use crate::id::Pid;
-use crate::sim::process::Connection;
-use crate::sim::world::Context;
+use crate::sim::context::Context;
 use crate::threads::change::Change as ThreadChange;
 use crate::threads::{input, output};
-
-/// A change that the threads are carrying out.
-pub(super) struct PendingChange {
-    kind: Change,
-    peer: Pid,
-    /// Whether the output thread has applied the change.
-    output_done: bool,
-    done: Receiver<()>,
-}
-
-/// The kind of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// Removes the peer, until this time at least.
-    Remove(Duration),
-    /// Adds the peer again.
-    Add,
-    /// Connects to another address of the peer.
-    Reroute,
-}
 
 impl Process {
     /// Removes a peer or changes its address, unless another change is in progress.
@@ -59,8 +38,14 @@ impl Process {
         // The counters must include the peer before it is heard, and as long as it can be heard.
         self.list_counters(Some(peer));
         let (done, is_done) = bounded(1);
-        let (removed, senders, receivers, rerouted) = (vec![], vec![], vec![], vec![]);
-        let mut change = ThreadChange { removed, senders, receivers, rerouted, keys: None, done };
+        let mut change = ThreadChange {
+            removed: Vec::new(),
+            senders: Vec::new(),
+            receivers: Vec::new(),
+            rerouted: Vec::new(),
+            keys: None,
+            done,
+        };
         match kind {
             Change::Remove(_) => change.removed.push(peer),
             Change::Add => {
@@ -93,21 +78,25 @@ impl Process {
     /// Records that the output thread has applied the change. Call this after each of its turns.
     pub(super) fn note_output_change(&mut self, world: &mut Context<'_>) {
         let Some(pending_change) = &mut self.pending_change else { return };
-        if std::mem::replace(&mut pending_change.output_done, true) {
+        if pending_change.output_done {
             return;
         }
-        let (kind, peer) = (pending_change.kind, pending_change.peer);
+        pending_change.output_done = true;
+        let kind = pending_change.kind;
+        let peer = pending_change.peer;
         let link = self.link_mut(peer);
         match kind {
             Change::Remove(until) => {
-                (link.removed_until, link.was_removed) = (Some(until), true);
+                link.removed_until = Some(until);
+                link.was_removed = true;
                 self.feedback.peer_processes.remove(&peer);
                 self.peer_states.forget_stall(peer);
                 world.audit.link(self.id, peer).remove_peer();
                 self.list_counters(None);
             }
             Change::Add => {
-                (link.removed_until, link.added_at) = (None, world.now);
+                link.removed_until = None;
+                link.added_at = world.now;
                 world.audit.link(self.id, peer).add_peer();
             }
             Change::Reroute => {}
@@ -116,9 +105,13 @@ impl Process {
 
     /// Records that the input thread has applied the change too. Call this after each of its turns.
     pub(super) fn note_input_change(&mut self) {
-        let done = self.pending_change.take_if(|change| change.done.try_recv().is_ok());
-        if let Some(change) = done.filter(|change| change.kind != Change::Reroute) {
+        let Some(change) = &self.pending_change else { return };
+        if change.done.try_recv().is_err() {
+            return;
+        }
+        if change.kind != Change::Reroute {
             self.peer_states.forget(change.peer);
         }
+        self.pending_change = None;
     }
 }

@@ -8,15 +8,16 @@ use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 
 use super::asking::Question;
-use super::{NEVER, Process};
+use super::state::Process;
 use crate::event::Reason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
-use crate::sim::audit::{Audit, process_id};
+use crate::sim::audit::Audit;
+use crate::sim::context::Context;
+use crate::sim::id::process_id;
 use crate::sim::message::{Mode, QuestionId, Record};
-use crate::sim::plan::up_to;
-use crate::sim::world::Context;
+use crate::sim::plan::{NEVER, up_to};
 use crate::threads::questions::{NoAnswer, Passed};
 
 /// The longest time for which an application waits for an answer.
@@ -51,7 +52,8 @@ impl Process {
         let renews = self.app.asking.askers == 0 || !world.healed && world.rng.u32(..30) == 0;
         if renews && !leaves {
             let members: Vec<_> = self.members().collect();
-            let (questions, outboxes) = (self.shared.questions.clone(), self.outboxes.clone());
+            let questions = self.shared.questions.clone();
+            let outboxes = self.outboxes.clone();
             self.app.asking.asker = Some(Asker::new(questions, outboxes, &members));
             self.app.asking.askers += 1;
             self.wake_both();
@@ -61,7 +63,10 @@ impl Process {
     fn ask_peers(&mut self, world: &mut Context<'_>) {
         if world.healed {
             for (peer, count) in std::mem::take(&mut self.app.asking.final_questions) {
-                let asked = (0..count).take_while(|_| self.ask(peer, NEVER, world)).count() as u32;
+                let mut asked = 0;
+                while asked < count && self.ask(peer, NEVER, world) {
+                    asked += 1;
+                }
                 if asked < count {
                     self.app.asking.final_questions.insert(peer, count - asked);
                 }
@@ -77,8 +82,13 @@ impl Process {
     fn ask(&mut self, peer: Pid, until: Duration, world: &mut Context<'_>) -> bool {
         let Some(asker) = &self.app.asking.asker else { return false };
         let opened = asker.open(peer, Bytes::new(), Instant::now());
-        let opened = opened.inspect_err(|no_answer| self.check_refusal(peer, *no_answer));
-        let Ok((question, outbox, asked)) = opened else { return false };
+        let (question, outbox, asked) = match opened {
+            Ok(opened) => opened,
+            Err(no_answer) => {
+                self.check_refusal(peer, no_answer);
+                return false;
+            }
+        };
         assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
         let receiver = process_id(question.incarnation);
         self.peer_states.check_writer(peer, receiver);
@@ -93,7 +103,7 @@ impl Process {
             msg_id: question.msg_id,
             asked,
             unsent: Some((question, outbox)),
-            outbox_id: asking.outbox_ids().0,
+            outbox_id: asking.question_outbox(),
             record: Record::default(),
             bytes,
             until,
@@ -113,16 +123,6 @@ impl Process {
             _ => false,
         };
         assert!(has_cause, "{} cannot ask {peer}: {no_answer}", self.id);
-    }
-
-    /// Draws the length of a question or an answer, in bytes. A few exceed the limit of the sender
-    /// or of the peer.
-    pub(super) fn draw_length(&self, world: &mut Context<'_>) -> usize {
-        let largest = self.limits.max_message as usize * 21 / 20;
-        match world.rng.u32(..8) {
-            0 => world.rng.usize(QuestionId::LEN..=largest),
-            _ => world.rng.usize(QuestionId::LEN..=60),
-        }
     }
 
     /// Puts the open questions in their outboxes, if there is room.
@@ -157,7 +157,9 @@ impl Process {
             }
         }
         let mut open = std::mem::take(&mut self.app.asking.open);
-        open.iter_mut().for_each(|question| self.check_question(question, world.audit));
+        for question in &mut open {
+            self.check_question(question, world.audit);
+        }
         for (id, reason) in self.app.asking.returned.drain(..) {
             let waits = open.iter().any(|question| question.id == id && !question.completed);
             assert!(!waits, "{id:?} returned ({reason}), but its asker still waits");
@@ -200,7 +202,7 @@ impl Process {
     /// Records that a question has returned, as its asker knows.
     fn note_return(&mut self, peer: Pid, msg_id: i64, reason: Reason, world: &mut Context<'_>) {
         let mut open = self.app.asking.open.iter_mut();
-        let question = open.find(|question| (question.peer, question.msg_id) == (peer, msg_id));
+        let question = open.find(|question| question.peer == peer && question.msg_id == msg_id);
         let question = question.expect("an open question");
         question.returned = true;
         let Question { record, bytes, .. } = *question;

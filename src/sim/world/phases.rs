@@ -6,8 +6,8 @@ use super::{FRAME_TIME, World};
 use crate::id::Pid;
 use crate::sim::faults::Fault;
 use crate::sim::network::Traffic;
-use crate::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT};
-use crate::sim::process::{NEVER, Process};
+use crate::sim::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT};
+use crate::sim::process::Process;
 use crate::stats::PeerState;
 
 impl World {
@@ -38,7 +38,9 @@ impl World {
         self.next_fault = NEVER;
         self.remove_replaced();
         self.network.heal(self.now);
-        self.starts.iter_mut().for_each(|(_, at)| *at = self.now);
+        for (_, at) in &mut self.starts {
+            *at = self.now;
+        }
         for process in &mut self.processes {
             process.paused_until = process.paused_until.min(self.now);
             process.app.heal(self.now);
@@ -71,13 +73,16 @@ impl World {
     /// may be cut too. The other servers must see it as down, and keep trying to reach it.
     pub(crate) fn sleep(&mut self) {
         const HOUR: Duration = Duration::from_secs(3_600);
-        let (asleep, wakes) = (self.rng.usize(..self.processes.len()), self.now + HOUR);
+        let asleep = self.rng.usize(..self.processes.len());
+        let wakes = self.now + HOUR;
         let sleeper = self.processes[asleep].pid;
         let isolated = self.rng.bool();
         if isolated {
             self.isolate(sleeper, wakes);
         }
-        self.processes.iter_mut().for_each(|process| process.app.extra_writes = 5);
+        for process in &mut self.processes {
+            process.app.extra_writes = 5;
+        }
         self.run_for(HEARTBEAT / 20);
         if isolated && self.rng.bool() {
             // When it wakes, it still has to send the envelopes that it lingers for.
@@ -170,24 +175,34 @@ impl World {
         let healthy = self.all_healthy() && !unread;
         if unread {
             let index = self.rng.usize(..self.processes.len().max(1));
-            self.processes.iter_mut().skip(index).take(1).for_each(Process::stop_reading);
-            self.processes.iter_mut().for_each(|process| process.app.extra_writes = 20);
+            if let Some(process) = self.processes.get_mut(index) {
+                process.stop_reading();
+            }
+            for process in &mut self.processes {
+                process.app.extra_writes = 20;
+            }
             self.run_for(HEARTBEAT);
         }
-        self.processes.iter_mut().for_each(|process| process.leave(&mut self.audit));
+        for process in &mut self.processes {
+            process.leave(&mut self.audit);
+        }
         // A server that misses a peer waits for the whole linger time.
         let timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
         if !unread {
-            return self.end_within(timeout);
+            self.end_within(timeout);
+            return;
         }
         // An application that does not read blocks the outboxes of its peers. Their linger time
         // starts only if the probes of the inbox let enough envelopes in, which has no deadline.
         if self.run_until(self.now + timeout * 3, |world| world.processes.len() <= 1) {
             // The last server waits until its peers count as down. Then it waits for the linger
             // time, which a probe can restart. The last frame of a peer is still in flight.
-            return self.end_within(FRAME_TIME + PEER_TIMEOUT + LINGER * 2);
+            self.end_within(FRAME_TIME + PEER_TIMEOUT + LINGER * 2);
+            return;
         }
-        self.processes.iter_mut().for_each(|process| process.shut_down(false, self.now));
+        for process in &mut self.processes {
+            process.shut_down(false, self.now);
+        }
         self.end_within(LINGER + PEER_TIMEOUT);
     }
 

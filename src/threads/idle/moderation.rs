@@ -32,9 +32,10 @@ impl Moderation {
 
     /// Returns how long to pause after a turn that took this many envelopes.
     pub(super) fn pause(&mut self, envelopes: usize, now: Duration) -> Duration {
-        if std::mem::take(&mut self.has_paused) && envelopes < 2 {
+        if self.has_paused && envelopes < 2 {
             self.exempt = EXEMPT;
         }
+        self.has_paused = false;
         let earliest = now.saturating_sub(self.gap * BURST);
         self.paid_until = self.paid_until.clamp(earliest, now) + self.gap;
         if self.exempt > 0 {
@@ -61,12 +62,13 @@ mod tests {
     /// turn.
     fn pauses(moderation: &mut Moderation, envelopes: usize, apart: Duration) -> Vec<u128> {
         let mut now = micros(1_000);
-        let mut pause = || {
+        let mut pauses = Vec::new();
+        for _ in 0..12 {
             let pause = moderation.pause(envelopes, now);
             now += pause + apart;
-            pause.as_micros()
-        };
-        (0..12).map(|_| pause()).collect()
+            pauses.push(pause.as_micros());
+        }
+        pauses
     }
 
     #[test]

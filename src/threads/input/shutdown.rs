@@ -72,14 +72,14 @@ impl Shutdown {
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
             Stage::Stopping | Stage::Ending => false,
         };
-        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
-        match self.alone_since {
-            Some(since) => {
-                let is_unread = now >= since.max(self.active_at).saturating_add(self.linger);
-                (is_unread || !has_arrivals(peers, now)).then_some(Ending::PeersLeft)
-            }
-            None => (now >= self.idle_deadline(peers, now)?).then_some(Ending::Idle),
+        if !is_alone {
+            self.alone_since = None;
+            let idle_deadline = self.idle_deadline(peers, now)?;
+            return (now >= idle_deadline).then_some(Ending::Idle);
         }
+        let alone_since = *self.alone_since.get_or_insert(now);
+        let is_unread = now >= alone_since.max(self.active_at).saturating_add(self.linger);
+        (is_unread || !has_arrivals(peers, now)).then_some(Ending::PeersLeft)
     }
 
     /// Returns when the idle timeout is over. It does not run while the server has an outbox, or
@@ -89,8 +89,11 @@ impl Shutdown {
         peers: &Peers<PeerReceiver>,
         now: Duration,
     ) -> Option<Duration> {
-        let runs = self.stage != Stage::Open && !has_arrivals(peers, now);
-        Some(self.active_at.saturating_add(self.idle_timeout.filter(|_| runs)?))
+        if self.stage == Stage::Open || has_arrivals(peers, now) {
+            return None;
+        }
+        let timeout = self.idle_timeout?;
+        Some(self.active_at.saturating_add(timeout))
     }
 
     /// Starts or continues the wait for parting peers. Returns whether it is over.

@@ -38,7 +38,7 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
         bench.put_frame(header, batch(&["one"]));
         bench.waits(0);
         bench.inbox.try_recv().unwrap();
-        bench.feedback.try_iter().for_each(drop);
+        while bench.feedback.try_recv().is_ok() {}
     }
     bench.put(GAPS + 1, Payload::GOODBYE);
     bench.waits(0);
@@ -57,11 +57,12 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
 fn the_thread_waits_for_the_network_if_the_application_does_not_read() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
     bench.put(1, batch(&["one", "two", "three"]));
-    let rooms = [0, 49, 50, 900].map(|millis| {
+    let mut rooms = Vec::new();
+    for millis in [0, 49, 50, 900] {
         let wait = bench.waits(millis);
         assert_eq!(wait.timeout, Some(INBOX_POLL_INTERVAL));
-        wait.room
-    });
+        rooms.push(wait.room);
+    }
     assert_eq!(rooms, [true, true, false, false]);
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
     assert!(bench.waits(902).room, "the application reads again");
@@ -161,14 +162,18 @@ fn unread_envelopes_keep_the_inbox_open_for_the_linger_time() {
         bench.put(1, batch(&["one", "two"]));
         bench.waits(0);
         // The peer times out, and then the server leaves.
-        (1..=6).for_each(|second| assert!(bench.is_full(second * 900)));
+        for second in 1..=6 {
+            assert!(bench.is_full(second * 900));
+        }
         bench.waits(6_000);
         bench.reach(&[Stage::Leaving]);
         bench.waits(6_500);
         bench
     };
     let mut bench = unread();
-    [7_000, 8_000, 9_000, 9_499].into_iter().for_each(|millis| assert!(bench.is_full(millis)));
+    for millis in [7_000, 8_000, 9_000, 9_499] {
+        assert!(bench.is_full(millis));
+    }
     bench.waits(9_500);
     assert!(!bench.input.is_inbox_open());
 
@@ -198,18 +203,22 @@ fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
     let mut bench = Bench::new(&Bounds { inbox: 1_000, ..Bounds::default() });
     bench.put(1, Payload::HEARTBEAT);
     bench.waits(0);
-    (1..=5).for_each(|second| assert!(!bench.is_full(second * 900)));
+    for second in 1..=5 {
+        assert!(!bench.is_full(second * 900));
+    }
     let other = Header { to: Pid::new(3), ..header(1) };
     for _ in 0..FRAMES_AT_ONCE {
         bench.put_frame(other, Payload::HEARTBEAT);
     }
     bench.put(1, Payload::HEARTBEAT);
-    bench.events.try_iter().for_each(drop);
+    while bench.events.try_recv().is_ok() {}
     assert_eq!(bench.turn(5_000), Next::Again);
     bench.waits(5_000);
     let down = bench.events.try_iter().any(|event| event == Event::Down(PEER));
     assert!(!down);
-    (1..=6).for_each(|second| assert!(!bench.is_full(5_000 + second * 900)));
+    for second in 1..=6 {
+        assert!(!bench.is_full(5_000 + second * 900));
+    }
     assert_eq!(bench.events.try_iter().collect::<Vec<_>>(), [Event::Down(PEER)]);
 }
 
@@ -244,7 +253,8 @@ fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
         bench.put(3, batch(&["a message"]));
         bench.turn(tick * 900);
     }
-    assert_eq!((bench.input.is_inbox_open(), bench.input.ended), (false, Ending::InboxDropped));
+    assert!(!bench.input.is_inbox_open());
+    assert_eq!(bench.input.ended, Ending::InboxDropped);
 }
 
 /// Sends a frame of the process with this number.

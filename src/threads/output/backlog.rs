@@ -15,8 +15,9 @@ pub(super) struct Sizes {
 impl Sizes {
     pub(super) fn add(&mut self, messages: usize, bytes: usize) {
         if self.messages > DECAY_AFTER {
-            let Self { messages, bytes, largest } = *self;
-            *self = Self { messages: messages / 2, bytes: bytes / 2, largest: largest / 2 };
+            self.messages /= 2;
+            self.bytes /= 2;
+            self.largest /= 2;
         }
         self.messages += messages;
         self.bytes += bytes;
@@ -38,7 +39,9 @@ mod tests {
     /// Returns the estimate for 100 messages after these were taken one by one.
     fn estimate(taken: &[usize], next: usize) -> usize {
         let mut sizes = Sizes::default();
-        taken.iter().for_each(|bytes| sizes.add(1, *bytes));
+        for bytes in taken {
+            sizes.add(1, *bytes);
+        }
         sizes.estimate(100, next)
     }
 

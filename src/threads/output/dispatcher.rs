@@ -139,7 +139,9 @@ impl Dispatcher {
             }
         }
         if let Some(keys) = &change.keys {
-            peers.iter_mut().for_each(|peer| peer.connector.handle_keys(keys, now));
+            for peer in peers.iter_mut() {
+                peer.connector.handle_keys(keys, now);
+            }
         }
         for peer in change.senders.drain(..) {
             peers.add(peer, now);
@@ -174,7 +176,11 @@ impl Dispatcher {
 
     /// Closes all connections, and returns the unacknowledged envelopes.
     pub(super) fn end(&mut self, now: Duration) -> Vec<PeerReport> {
-        self.peers.take_all().map(|peer| peer.end(now, &mut self.events)).collect()
+        let mut reports = Vec::with_capacity(self.peers.len());
+        for peer in self.peers.take_all() {
+            reports.push(peer.end(now, &mut self.events));
+        }
+        reports
     }
 
     /// Returns whether the peer with this index is a receiver, and lacks the needed room.
@@ -321,7 +327,8 @@ impl Dispatcher {
         stream: StreamId,
         now: Duration,
     ) {
-        let (limit, bytes) = (self.max_message, envelope.msg.len());
+        let limit = self.max_message;
+        let bytes = envelope.msg.len();
         let Envelope { to, incarnation, msg_id, ref msg, delivery, role, .. } = *envelope;
         for position in addressee.indices(self.peers.len()) {
             let peer = &mut self.peers[position];
@@ -355,12 +362,12 @@ impl Dispatcher {
     }
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
-        let (peers, rooms) = (&mut self.peers, &self.rooms);
         self.packer.flush(|at, payload| {
             // Uses the room from the start of the batch. An envelope that does not wait must not find
             // room while others have to wait.
-            let bound_to = peers[at].link.peer_process();
-            peers[at].push(payload, stream, bound_to, rooms[at], now);
+            let peer = &mut self.peers[at];
+            let bound_to = peer.link.peer_process();
+            peer.push(payload, stream, bound_to, self.rooms[at], now);
         });
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, never};
 
+use super::channel::try_next;
 use super::dispatcher::Dispatcher;
-use super::outbox::Outbox;
+use super::outbox::{Amount, Outbox};
 use super::packer::MAX_BATCH;
-use super::try_next;
 use crate::event::Event;
 use crate::link::frame::StreamId;
 use crate::message::Envelope;
@@ -80,7 +80,7 @@ impl Intake {
         self.next_outbox = first.wrapping_add(1);
         for position in 0..self.outboxes.len() {
             let at = first.wrapping_add(position) % self.outboxes.len();
-            let (envelopes, bytes) = self.outboxes[at].dispatch(dispatcher, now);
+            let Amount { envelopes, bytes } = self.outboxes[at].dispatch(dispatcher, now);
             if envelopes > 0 {
                 self.taken.envelopes += envelopes;
                 self.taken.bytes += bytes;
@@ -116,7 +116,10 @@ impl Intake {
     /// less, and the two threads do not contend for the channel.
     pub(super) fn let_fill(&self) {
         let is_bulk = self.taken.envelopes >= BULK && self.taken.outboxes == 1;
-        if let Some(outbox) = self.outboxes.get(self.taken.last).filter(|_| is_bulk) {
+        if !is_bulk {
+            return;
+        }
+        if let Some(outbox) = self.outboxes.get(self.taken.last) {
             outbox.let_fill();
         }
     }
@@ -148,7 +151,10 @@ impl Intake {
     pub(super) fn close(&mut self) {
         self.add_new_outboxes();
         self.new_outboxes = never();
-        let discarded: usize = self.outboxes.iter_mut().map(Outbox::close).sum();
+        let mut discarded = 0;
+        for outbox in &mut self.outboxes {
+            discarded += outbox.close();
+        }
         self.counters.update(|stats| stats.discarded += discarded as u64);
     }
 
@@ -159,7 +165,9 @@ impl Intake {
 
     /// Dispatches all deferred envelopes, ignoring backpressure.
     pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        self.outboxes.iter_mut().for_each(|outbox| outbox.force_deferred(dispatcher, now));
+        for outbox in &mut self.outboxes {
+            outbox.force_deferred(dispatcher, now);
+        }
     }
 
     /// Returns whether the peer with this index blocks an outbox.
@@ -180,12 +188,17 @@ impl Intake {
 
     fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         let is_blocked = self.outboxes.iter().any(Outbox::is_blocked);
-        if is_blocked || std::mem::take(&mut self.any_stall) {
-            for peer in 0..dispatcher.peers().len() {
-                let blocks_outbox = is_blocked && self.is_blocked_by(peer, dispatcher, now);
-                self.any_stall |= blocks_outbox;
-                dispatcher.peers_mut()[peer].note_stall(blocks_outbox, now);
+        if !is_blocked {
+            if !self.any_stall {
+                return;
             }
+            // The loop below ends the stalls.
+            self.any_stall = false;
+        }
+        for peer in 0..dispatcher.peers().len() {
+            let blocks_outbox = is_blocked && self.is_blocked_by(peer, dispatcher, now);
+            self.any_stall |= blocks_outbox;
+            dispatcher.peers_mut()[peer].note_stall(blocks_outbox, now);
         }
     }
 
@@ -196,7 +209,8 @@ impl Intake {
         }
         let bytes: usize = self.outboxes.iter().map(Outbox::waiting_bytes).sum();
         let was_large = self.has_backlog;
-        self.has_backlog = bytes > if was_large { LARGE_BACKLOG / 2 } else { LARGE_BACKLOG };
+        let threshold = if was_large { LARGE_BACKLOG / 2 } else { LARGE_BACKLOG };
+        self.has_backlog = bytes > threshold;
         if self.has_backlog && !was_large {
             log!(warn, "server", "the outboxes hold much memory", bytes = bytes);
             dispatcher.events().emit(Event::Backlog { bytes });

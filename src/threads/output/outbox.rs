@@ -34,25 +34,36 @@ pub(crate) struct Outbox {
     has_ended: bool,
 }
 
+/// How much was taken from an outbox.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Amount {
+    pub(super) envelopes: usize,
+    /// The total length of their messages.
+    pub(super) bytes: usize,
+}
+
 impl Outbox {
     pub(crate) fn new(envelopes: Receiver<Envelope>, peer: Option<Pid>, stream: StreamId) -> Self {
-        let (deferred, sizes) = (VecDeque::new(), Sizes::default());
-        Self { envelopes, peer, stream, deferred, waits_for: None, sizes, has_ended: false }
+        Self {
+            envelopes,
+            peer,
+            stream,
+            deferred: VecDeque::new(),
+            waits_for: None,
+            sizes: Sizes::default(),
+            has_ended: false,
+        }
     }
 
-    /// Dispatches up to one frame, unless a receiver has no room. Returns the number of envelopes
-    /// and their bytes.
-    pub(super) fn dispatch(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        now: Duration,
-    ) -> (usize, usize) {
-        let Some(first) = self.next() else { return (0, 0) };
+    /// Dispatches up to one frame, unless a receiver has no room.
+    pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
+        let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
         self.waits_for = None;
         let to = self.peer.map_or(Recipient::Broadcast, Recipient::Peer);
         dispatcher.measure_rooms(to, self.stream, now);
-        let (mut envelopes, mut bytes) = (0, 0);
+        let mut envelopes = 0;
+        let mut bytes = 0;
         while envelopes < MAX_PER_TURN {
             let Some(envelope) = self.next() else { break };
             let dispatched = dispatcher.dispatch(&envelope, self.stream, now);
@@ -71,7 +82,7 @@ impl Outbox {
         }
         dispatcher.flush(self.stream, now);
         self.sizes.add(envelopes, bytes);
-        (envelopes, bytes)
+        Amount { envelopes, bytes }
     }
 
     /// Dispatches all deferred envelopes, ignoring backpressure.
@@ -114,9 +125,9 @@ impl Outbox {
     /// busy sender cannot keep it open. Returns how many envelopes were discarded.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
-        let peer = self.peer;
-        let held = self.envelopes.try_iter().take(limit);
-        self.deferred.extend(held.map(|envelope| addressed(envelope, peer)));
+        for envelope in self.envelopes.try_iter().take(limit) {
+            self.deferred.push_back(addressed(envelope, self.peer));
+        }
         let left = self.envelopes.len();
         self.envelopes = never();
         left
@@ -133,9 +144,9 @@ impl Outbox {
         dispatcher: &Dispatcher,
         now: Duration,
     ) -> bool {
-        self.waits_for.zip(self.deferred.front()).is_some_and(|(needed, first)| {
-            dispatcher.blocks(peer, first.to, needed, self.stream, now)
-        })
+        let Some(needed) = self.waits_for else { return false };
+        let Some(first) = self.deferred.front() else { return false };
+        dispatcher.blocks(peer, first.to, needed, self.stream, now)
     }
 
     /// Returns the channel to wait for, unless envelopes already wait for room.

@@ -182,11 +182,12 @@ mod tests {
 
     /// Packs as many messages of this size as fit, and returns their number.
     fn pack(packer: &mut Packer, bytes: usize, addressee: Addressee) -> usize {
-        let fits = |packer: &mut Packer| {
-            let fits = packer.fit(bytes, addressee) == Fit::Batch;
-            fits.then(|| packer.push(&Envelope::broadcast(vec![0; bytes]), addressee))
-        };
-        std::iter::from_fn(|| fits(packer)).take(100).count()
+        let mut count = 0;
+        while count < 100 && packer.fit(bytes, addressee) == Fit::Batch {
+            packer.push(&Envelope::broadcast(vec![0; bytes]), addressee);
+            count += 1;
+        }
+        count
     }
 
     #[test]
@@ -205,7 +206,8 @@ mod tests {
     #[test]
     fn the_slowest_peer_limits_the_batches_of_broadcasts() {
         let mut packer = packer();
-        assert_eq!((packer.set_limit(0, 500), packer.set_limit(1, 5_000)), (500, 1_000));
+        assert_eq!(packer.set_limit(0, 500), 500);
+        assert_eq!(packer.set_limit(1, 5_000), 1_000);
         packer.share_limits();
         assert_eq!(pack(&mut packer, 96, Addressee::All), 4);
         assert_eq!(pack(&mut packer, 96, Addressee::One(0)), 0);

@@ -36,18 +36,27 @@ impl Stall {
     ) -> Option<Change> {
         if blocks_outbox {
             self.since.get_or_insert(now);
-            let stalled = !self.reported && is_up && self.due().is_some_and(|due| now >= due);
-            self.reported |= stalled;
-            return stalled.then_some(Change::Stalled);
+            if !is_up || self.due().is_none_or(|due| now < due) {
+                return None;
+            }
+            self.reported = true;
+            return Some(Change::Stalled);
         }
         self.before = self.blocked(now);
         self.since = None;
-        std::mem::take(&mut self.reported).then_some(Change::Flowing)
+        if !self.reported {
+            return None;
+        }
+        self.reported = false;
+        Some(Change::Flowing)
     }
 
     /// Returns when to report the peer if nothing changes.
     pub(super) fn due(&self) -> Option<Duration> {
-        self.since.filter(|_| !self.reported).map(|since| since.saturating_add(self.stall_after))
+        if self.reported {
+            return None;
+        }
+        self.since.map(|since| since.saturating_add(self.stall_after))
     }
 
     /// Returns how long the peer has blocked outboxes in total.

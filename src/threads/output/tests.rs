@@ -57,7 +57,9 @@ fn much_memory_in_the_outboxes_is_reported_once() {
 
 /// Sends this many empty messages to a server, and lets the thread take them.
 fn flood(server: &mut Parts, to: Pid, messages: usize) {
-    (0..messages).for_each(|_| server.mailbox.outbox.try_send(Envelope::to(to, "")).unwrap());
+    for _ in 0..messages {
+        server.mailbox.outbox.try_send(Envelope::to(to, "")).unwrap();
+    }
     while server.output.turn(HEARTBEAT) == Next::Again {}
 }
 

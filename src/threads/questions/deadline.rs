@@ -91,7 +91,8 @@ mod tests {
             let sent = QuestionId::new(u32::MAX).within(timeout);
             let arrived = clock.arrived(QuestionId::read(sent.to_msg_id()));
             let read = QuestionId::read(arrived.to_msg_id());
-            assert_eq!((read.number, clock.is_over(read)), (u32::MAX, is_over), "{timeout:?}");
+            assert_eq!(read.number, u32::MAX, "{timeout:?}");
+            assert_eq!(clock.is_over(read), is_over, "{timeout:?}");
         }
     }
 }

@@ -1,24 +1,8 @@
 //! What the simulation inspects.
 
-use super::{Answer, Asked, Questions};
-use crate::event::Reason;
-use crate::id::Pid;
-use crate::message::Envelope;
-
-/// What a thread has reported.
-#[derive(Debug)]
-pub(crate) enum Passed {
-    /// An answer, which may be late.
-    Answer(Envelope),
-    /// A question was returned, and its asker knows.
-    Returned { peer: Pid, id: i64, reason: Reason },
-}
+use super::{Answer, Asked, Passed, Questions};
 
 impl Questions {
-    pub(super) fn note(&self, passed: Passed) {
-        self.state().passed.push(passed);
-    }
-
     /// Returns what the threads have reported since the last call, in order.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)

@@ -36,9 +36,17 @@ struct Bench {
     now: Duration,
 }
 
+/// What happened during a [run](Bench::run).
+struct Run {
+    /// When the connector tried to connect.
+    attempts: Vec<Duration>,
+    events: Vec<ConnectionEvent>,
+}
+
 impl Bench {
     fn new(remote: Remote, seed: u64) -> Self {
-        let (owner, events) = Owner::new(bounded(1).0);
+        let (notify, _) = bounded(1);
+        let (owner, events) = Owner::new(notify);
         let (outlet, departures) = MemoryOutlet::simulated(events);
         let connector = Connector::new(Box::new(outlet), &LIMITS, seed, at(0));
         Self {
@@ -52,9 +60,10 @@ impl Bench {
         }
     }
 
-    /// Runs for this time. Returns when it connected, and what happened to the connections.
-    fn run(&mut self, time: Duration) -> (Vec<Duration>, Vec<ConnectionEvent>) {
-        let (end, mut attempts, mut events) = (self.now + time, Vec::new(), Vec::new());
+    fn run(&mut self, time: Duration) -> Run {
+        let end = self.now + time;
+        let mut attempts = Vec::new();
+        let mut events = Vec::new();
         while self.now < end {
             while let Some(event) = self.connector.poll(self.confirmed_at, self.now) {
                 events.push(event);
@@ -66,14 +75,15 @@ impl Bench {
                 continue;
             }
             let due = self.connector.poll_timeout(self.confirmed_at);
-            let due = due.into_iter().chain(self.deadline).min();
+            let due = [due, self.deadline].into_iter().flatten().min();
             assert!(due.is_none_or(|due| due > self.now), "the connector spins");
             self.now = due.map_or(end, |due| due.min(end));
-            if self.deadline.take_if(|deadline| self.now >= *deadline).is_some() {
+            if self.deadline.is_some_and(|deadline| self.now >= deadline) {
+                self.deadline = None;
                 self.fail(ConnectionFailure::Unanswered);
             }
         }
-        (attempts, events)
+        Run { attempts, events }
     }
 
     fn fail(&self, cause: ConnectionFailure) {
@@ -115,8 +125,12 @@ impl Bench {
         while self.now < end {
             let is_refusal =
                 |event| matches!(event, ConnectionEvent::Failed(cause) if cause.is_refusal());
-            if self.run(at(1)).1.into_iter().any(is_refusal) {
-                refusals.extend(self.connector.refuses_for(self.now));
+            let events = self.run(at(1)).events;
+            if !events.into_iter().any(is_refusal) {
+                continue;
+            }
+            if let Some(time) = self.connector.refuses_for(self.now) {
+                refusals.push(time);
             }
         }
         refusals
@@ -126,7 +140,7 @@ impl Bench {
 #[test]
 fn attempts_begin_quickly_and_end_up_a_second_apart() {
     for remote in [Remote::Closed, Remote::Proxy, Remote::Foreign, Remote::Blackhole] {
-        let (attempts, _) = Bench::new(remote, 7).run(at(60_000));
+        let attempts = Bench::new(remote, 7).run(at(60_000)).attempts;
         let soon = attempts.iter().filter(|at| **at < Duration::from_secs(1)).count();
         let expected = if remote == Remote::Blackhole { 1..2 } else { 6..10 };
         assert!(expected.contains(&soon), "{remote:?}: {soon} within a second");
@@ -138,7 +152,8 @@ fn attempts_begin_quickly_and_end_up_a_second_apart() {
 
 #[test]
 fn servers_with_different_seeds_do_not_connect_at_the_same_time() {
-    let [one, two] = [1, 2].map(|seed| Bench::new(Remote::Closed, seed).run(at(60_000)).0);
+    let one = Bench::new(Remote::Closed, 1).run(at(60_000)).attempts;
+    let two = Bench::new(Remote::Closed, 2).run(at(60_000)).attempts;
     let common = one.iter().filter(|at| two.contains(at)).count();
     assert!(common < 10, "{common} of {} attempts", one.len());
 }
@@ -148,10 +163,12 @@ fn a_peer_that_is_heard_again_is_tried_at_once() {
     let mut bench = Bench::new(Remote::Closed, 7);
     bench.run(at(60_000));
     bench.remote = Remote::Peer;
-    (bench.now, bench.confirmed_at) = (bench.now + at(1), bench.now + at(1));
+    bench.now += at(1);
+    bench.confirmed_at = bench.now;
     let heard = bench.confirmed_at;
-    let (attempts, events) = bench.run(at(1));
-    assert_eq!((attempts, events), (vec![heard], vec![ConnectionEvent::Made]));
+    let Run { attempts, events } = bench.run(at(1));
+    assert_eq!(attempts, [heard]);
+    assert_eq!(events, [ConnectionEvent::Made]);
 }
 
 #[test]
@@ -161,7 +178,7 @@ fn a_lost_connection_is_replaced_at_once() {
     bench.connect();
     bench.lose_peer(Remote::Peer);
     let lost = bench.now;
-    let (attempts, events) = bench.run(at(1_000));
+    let Run { attempts, events } = bench.run(at(1_000));
     assert_eq!(attempts, [lost]);
     assert_eq!(events, [ConnectionEvent::Lost, ConnectionEvent::Made]);
 }
@@ -169,11 +186,11 @@ fn a_lost_connection_is_replaced_at_once() {
 #[test]
 fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
     let mut bench = Bench::new(Remote::Peer, 7);
-    let (attempts, _) = bench.run(at(40_000));
+    let attempts = bench.run(at(40_000)).attempts;
     assert_eq!(attempts, [0, 3_000, 9_000, 21_000, 33_000].map(at));
     // The peer hears this server again, and then falls silent.
     bench.confirmed_at = bench.now;
-    let (attempts, events) = bench.run(at(8_000));
+    let Run { attempts, events } = bench.run(at(8_000));
     assert_eq!(attempts, [43_000, 46_000].map(at));
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
 }
@@ -185,7 +202,7 @@ fn a_distant_peer_gets_time_to_make_its_own_connection() {
     bench.run(at(900));
     bench.remote = Remote::Peer;
     bench.answer();
-    assert_eq!(bench.run(at(5_000)).0, [at(900 + 900 + 3_000)]);
+    assert_eq!(bench.run(at(5_000)).attempts, [at(900 + 900 + 3_000)]);
 }
 
 #[test]
@@ -250,7 +267,8 @@ fn pauses_of_this_process_do_not_count() {
     bench.connect();
     let due = bench.connector.poll_timeout(at(0)).unwrap();
     bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
-    (bench.now, bench.confirmed_at) = (bench.now + at(60_000), bench.confirmed_at + at(60_000));
+    bench.now += at(60_000);
+    bench.confirmed_at += at(60_000);
     assert_eq!(bench.connector.poll_timeout(at(0)), Some(due + at(60_000)));
     bench.lose_peer(Remote::Closed);
     bench.run(at(100));

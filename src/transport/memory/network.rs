@@ -5,6 +5,7 @@
 //! does it in real time, on a thread.
 
 mod line;
+mod route;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,8 +15,8 @@ use std::time::Duration;
 #[cfg(feature = "testing")]
 pub(crate) use self::line::Faults;
 use self::line::Line;
+pub(crate) use self::route::Route;
 use super::{Arrivals, Owner};
-use crate::id::Pid;
 use crate::link::frame::{Frame, Header};
 use crate::link::wire::HEADER_LEN;
 use crate::stats::ConnectionFailure;
@@ -26,9 +27,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Frames that would arrive later than this after [`Network::heal`] are lost.
 const HEALED: Duration = Duration::from_millis(20);
-
-/// The sender and the receiver.
-pub(crate) type Route = (Pid, Pid);
 
 /// The listening servers, their connections, and the frames in flight.
 pub(crate) struct Network {
@@ -116,21 +114,24 @@ impl Network {
     /// is closed first.
     pub(crate) fn connect(&mut self, id: ConnectionId, now: Duration) {
         let Some(Connection { ends, .. }) = self.connections.get(&id) else { return };
-        let (route, listens) = (ends.route, self.listeners.contains_key(&ends.address));
-        let is_cut = self.is_cut(route, now) || self.is_cut((route.1, route.0), now);
+        let route = ends.route;
+        let listens = self.listeners.contains_key(&ends.address);
+        let is_cut = self.is_cut(route, now) || self.is_cut(route.reversed(), now);
         let line = self.line(route);
         line.forget_order();
         let refuses = line.faults.refuses || !listens && !is_cut;
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        (connection.is_open, connection.deadline) = (!refuses && !is_cut, None);
-        let event = match refuses {
-            true => ConnectionEvent::Failed(ConnectionFailure::Refused),
-            false if is_cut => {
-                let deadline = now + CONNECT_TIMEOUT;
-                connection.deadline = Some(deadline);
-                return self.schedule(deadline, Event::Deadline(id));
-            }
-            false => ConnectionEvent::Made,
+        connection.is_open = !refuses && !is_cut;
+        connection.deadline = None;
+        let event = if refuses {
+            ConnectionEvent::Failed(ConnectionFailure::Refused)
+        } else if is_cut {
+            let deadline = now + CONNECT_TIMEOUT;
+            connection.deadline = Some(deadline);
+            self.schedule(deadline, Event::Deadline(id));
+            return;
+        } else {
+            ConnectionEvent::Made
         };
         connection.ends.owner.report(event);
     }
@@ -144,9 +145,11 @@ impl Network {
     pub(crate) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Duration) {
         let Some(connection) = self.connections.get(&id).filter(|it| it.is_open) else { return };
         let address = Arc::clone(&connection.ends.address);
-        let (route, bytes) = (connection.ends.route, HEADER_LEN + frame.payload.len());
+        let route = connection.ends.route;
+        let bytes = HEADER_LEN + frame.payload.len();
         for at in self.line(route).transmit(bytes, now).into_iter().flatten() {
-            let (address, frame) = (Arc::clone(&address), frame.clone());
+            let address = Arc::clone(&address);
+            let frame = frame.clone();
             self.schedule(at, Event::Arrival { address, frame });
         }
     }
@@ -156,21 +159,26 @@ impl Network {
         let line = self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route));
         line.forget_order();
         self.events.retain(|_, event| match event {
-            Event::Arrival { frame, .. } => route_of(&frame.header) != route || !line.happens(loss),
+            Event::Arrival { frame, .. } => {
+                Route::of(&frame.header) != route || !line.happens(loss)
+            }
             Event::Deadline(_) => true,
         });
         self.close(|ends| ends.route == route);
     }
 
     pub(crate) fn heal(&mut self, now: Duration) {
-        self.lines.values_mut().for_each(Line::heal);
+        for line in self.lines.values_mut() {
+            line.heal();
+        }
         let soon = now + HEALED;
         self.events.retain(|(at, _), event| matches!(event, Event::Deadline(_)) || *at < soon);
     }
 
     fn close(&mut self, is_meant: impl Fn(&Ends) -> bool) {
         for connection in self.connections.values_mut().filter(|it| is_meant(&it.ends)) {
-            if std::mem::take(&mut connection.is_open) {
+            if connection.is_open {
+                connection.is_open = false;
                 connection.ends.owner.report(ConnectionEvent::Lost);
             }
         }
@@ -184,15 +192,16 @@ impl Network {
     /// Handles the events up to `now`. Stops after the first frame that arrives, and returns its
     /// header.
     pub(crate) fn deliver(&mut self, now: Duration) -> Option<Header> {
-        while let Some(event) = self.events.first_entry().filter(|event| event.key().0 <= now) {
-            match event.remove_entry() {
-                ((at, _), Event::Deadline(id)) => self.expire(id, at),
-                (_, Event::Arrival { address, frame }) => {
+        while self.poll_timeout().is_some_and(|at| at <= now) {
+            let ((at, _), event) = self.events.pop_first()?;
+            match event {
+                Event::Deadline(id) => self.expire(id, at),
+                Event::Arrival { address, frame } => {
                     let header = frame.header;
-                    let listener = self.listeners.get(&address);
-                    if let Some(listener) =
-                        listener.filter(|_| !self.is_cut(route_of(&header), now))
-                    {
+                    if self.is_cut(Route::of(&header), now) {
+                        continue;
+                    }
+                    if let Some(listener) = self.listeners.get(&address) {
                         listener.put(frame);
                         return Some(header);
                     }
@@ -205,7 +214,8 @@ impl Network {
     /// Reports that an attempt to connect got no answer, unless there was another one since.
     fn expire(&mut self, id: ConnectionId, at: Duration) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if connection.deadline.take_if(|deadline| *deadline == at).is_some() {
+        if connection.deadline == Some(at) {
+            connection.deadline = None;
             let unanswered = ConnectionEvent::Failed(ConnectionFailure::Unanswered);
             connection.ends.owner.report(unanswered);
         }
@@ -224,8 +234,4 @@ impl Network {
         self.last_number += 1;
         self.last_number
     }
-}
-
-fn route_of(header: &Header) -> Route {
-    (header.from, header.to)
 }

@@ -35,7 +35,14 @@ pub(crate) struct Acceptor<Id> {
     pending: BTreeMap<Id, Box<Pending>>,
     established: BTreeMap<Id, Established>,
     actions: VecDeque<Action<Id>>,
-    frames: VecDeque<(PeerIdentity, Received, Option<IpAddr>)>,
+    frames: VecDeque<Decrypted>,
+}
+
+/// A frame that the caller has not taken yet.
+struct Decrypted {
+    peer: PeerIdentity,
+    received: Received,
+    address: Option<IpAddr>,
 }
 
 /// A task for the owner of the socket.
@@ -83,7 +90,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
 
     pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
         let Ok(handshake) = Handshake::new(&self.keys) else {
-            return self.reject(id, Rejection::Handshake, address);
+            self.reject(id, Rejection::Handshake, address);
+            return;
         };
         let deadline = now + HANDSHAKE_TIMEOUT;
         self.pending.insert(id, Box::new(Pending { handshake, address, deadline }));
@@ -100,11 +108,13 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         self.continue_handshake(id, &mut bytes, now);
         let Some(connection) = self.established.get_mut(&id) else { return };
         connection.heard_at = now;
-        let (peer, address) = (connection.peer, connection.address);
+        let peer = connection.peer;
+        let address = connection.address;
         let decrypted = decrypt(&mut connection.tls, bytes, |plaintext| {
             connection.deframer.push(plaintext, |header, body| {
-                let (frame, authenticated) = (wire::decode(header, body), Some(peer.pid));
-                self.frames.push_back((peer, Received { frame, authenticated }, address));
+                let received =
+                    Received { frame: wire::decode(header, body), authenticated: Some(peer.pid) };
+                self.frames.push_back(Decrypted { peer, received, address });
             })
         });
         if decrypted.is_err() {
@@ -114,7 +124,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
 
     /// Uses these keys from now on. Closes the connections of revoked keys, and drops their frames.
     pub(crate) fn handle_keys(&mut self, keys: Arc<Keyring>) {
-        self.frames.retain(|(peer, ..)| peer.is_listed(&keys));
+        self.frames.retain(|frame| frame.peer.is_listed(&keys));
         let revoked = self.established.iter().filter(|(_, it)| !it.peer.is_listed(&keys));
         let revoked: Vec<_> = revoked.map(|(id, it)| (*id, it.address)).collect();
         for (id, address) in revoked {
@@ -143,12 +153,14 @@ impl<Id: Copy + Ord> Acceptor<Id> {
 
     /// Returns the next frame, and the address from which it came.
     pub(crate) fn poll_frame(&mut self) -> Option<(Received, Option<IpAddr>)> {
-        self.frames.pop_front().map(|(_, received, address)| (received, address))
+        let Decrypted { received, address, .. } = self.frames.pop_front()?;
+        Some((received, address))
     }
 
     fn continue_handshake(&mut self, id: Id, bytes: &mut &[u8], now: Instant) {
         let Some(mut pending) = self.pending.remove(&id) else { return };
-        let (address, mut reply) = (pending.address, Vec::new());
+        let address = pending.address;
+        let mut reply = Vec::new();
         let peer = pending.handshake.handle_bytes(bytes, &self.keys, &mut reply);
         if !reply.is_empty() {
             self.actions.push_back(Action::Send(id, reply));

@@ -111,7 +111,7 @@ impl ServerCertVerifier for OnePeer {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let is_peer = owner(&self.keys, key) == Some(self.peer);
-        is_peer.then(ServerCertVerified::assertion).ok_or(UNLISTED_KEY)
+        if is_peer { Ok(ServerCertVerified::assertion()) } else { Err(UNLISTED_KEY) }
     }
 
     verify_ed25519_signatures!();

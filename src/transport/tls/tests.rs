@@ -1,7 +1,6 @@
 //! Clients and an acceptor, without sockets and in virtual time.
 
 use std::io::Write;
-use std::iter;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,7 +53,8 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let (server_key, client_key) = (new_key(), new_key());
+        let server_key = new_key();
+        let client_key = new_key();
         let acceptor = Acceptor::new(keyring(&server_key, CLIENT, &client_key), MAX_BODY);
         Self {
             acceptor,
@@ -111,8 +111,12 @@ impl Bench {
 
     /// Returns the number of new frames.
     fn frames(&mut self) -> usize {
-        let frames = iter::from_fn(|| self.acceptor.poll_frame());
-        frames.inspect(|(frame, _)| assert_eq!(frame.authenticated, Some(CLIENT))).count()
+        let mut count = 0;
+        while let Some((frame, _)) = self.acceptor.poll_frame() {
+            assert_eq!(frame.authenticated, Some(CLIENT));
+            count += 1;
+        }
+        count
     }
 }
 
@@ -142,7 +146,8 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
         assert_eq!(client.handle_bytes(&reply).is_ok(), is_listed);
         assert_eq!(client.is_confirmed(), is_listed);
     }
-    assert_eq!((bench.closed, bench.reasons), (vec![1], vec![Rejection::UnlistedKey]));
+    assert_eq!(bench.closed, [1]);
+    assert_eq!(bench.reasons, [Rejection::UnlistedKey]);
 }
 
 #[test]
@@ -153,7 +158,8 @@ fn a_client_needs_the_secret_of_the_key_that_it_presents() {
         Arc::new(AlwaysResolvesClientRawPublicKeys::new(forged(&bench.client_key)));
     let mut client = bench.begin(0, config);
     bench.send(0, &frame(&mut client, 1));
-    assert_eq!((bench.frames(), bench.reasons), (0, vec![Rejection::UnlistedKey]));
+    assert_eq!(bench.frames(), 0);
+    assert_eq!(bench.reasons, [Rejection::UnlistedKey]);
 }
 
 #[test]
@@ -185,7 +191,8 @@ fn changed_repeated_and_oversized_frames_close_the_connection() {
     for (id, bytes) in [changed, repeated, oversized].iter().enumerate() {
         bench.send(id, bytes);
     }
-    assert_eq!((bench.frames(), bench.closed), (0, vec![0, 1, 2]));
+    assert_eq!(bench.frames(), 0);
+    assert_eq!(bench.closed, [0, 1, 2]);
     assert_eq!(bench.reasons, [Rejection::Malformed; 3]);
 }
 
@@ -198,7 +205,8 @@ fn revoking_a_key_ends_its_connections_handshakes_and_unread_frames() {
     bench.acceptor.handle_keys(keyring(&bench.server_key, CLIENT, &new_key()));
     bench.send(0, &frame(&mut established, 1));
     bench.send(1, &frame(&mut pending, 1));
-    assert_eq!((bench.frames(), bench.closed), (0, vec![0, 1]));
+    assert_eq!(bench.frames(), 0);
+    assert_eq!(bench.closed, [0, 1]);
     assert_eq!(bench.reasons, [Rejection::UnlistedKey; 2]);
 }
 
@@ -227,7 +235,8 @@ fn only_incomplete_handshakes_time_out() {
     assert_eq!(bench.acceptor.poll_action(), None);
     bench.acceptor.handle_timeout(deadline);
     bench.perform_actions();
-    assert_eq!((bench.closed, bench.acceptor.poll_timeout()), (vec![1, 2], None));
+    assert_eq!(bench.closed, [1, 2]);
+    assert_eq!(bench.acceptor.poll_timeout(), None);
 }
 
 #[test]
@@ -251,7 +260,8 @@ fn a_flood_displaces_its_own_oldest_handshakes() {
         bench.acceptor.handle_connected(id, Some(Ipv4Addr::LOCALHOST.into()), bench.now);
     }
     bench.send(0, &frame(&mut client, 1));
-    assert_eq!((bench.frames(), bench.closed), (1, vec![1, 2, 3]));
+    assert_eq!(bench.frames(), 1);
+    assert_eq!(bench.closed, [1, 2, 3]);
 }
 
 #[test]
@@ -260,5 +270,6 @@ fn a_peer_with_too_many_connections_loses_the_one_that_was_idle_longest() {
     let mut clients: Vec<_> = (0..CONNECTIONS_PER_PEER).map(|id| bench.connect(id)).collect();
     bench.send(0, &frame(&mut clients[0], 1));
     bench.connect(CONNECTIONS_PER_PEER);
-    assert_eq!((bench.closed, bench.reasons), (vec![1], vec![]));
+    assert_eq!(bench.closed, [1]);
+    assert_eq!(bench.reasons, []);
 }

@@ -94,7 +94,9 @@ impl Attempt {
                 Ok(connection) => return Ok((connection, candidate)),
                 Err(error) => {
                     self.log_failure(&candidate.url, &error);
-                    failure = if failure.is_refusal() { failure } else { cause(&error) };
+                    if !failure.is_refusal() {
+                        failure = cause(&error);
+                    }
                 }
             }
         }
@@ -103,10 +105,13 @@ impl Attempt {
 
     /// Returns all candidates. Blocks until DNS answers.
     fn resolve(&self) -> Vec<Candidate> {
-        let mut candidates = endpoints(&self.url).unwrap_or_else(|error| {
-            self.log_failure(&self.url, &error);
-            Vec::new()
-        });
+        let mut candidates = match endpoints(&self.url) {
+            Ok(candidates) => candidates,
+            Err(error) => {
+                self.log_failure(&self.url, &error);
+                return Vec::new();
+            }
+        };
         let first = self.skipped % candidates.len().max(1);
         candidates.rotate_left(first);
         candidates

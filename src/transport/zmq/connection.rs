@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use super::held::Held;
-use super::{set_common, shared, whole_millis};
+use super::shared;
+use super::socket::{set_common, whole_millis};
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::wire;

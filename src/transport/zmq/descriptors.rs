@@ -63,7 +63,10 @@ impl Descriptors {
     /// Rejects new connections if the process has no descriptors left.
     pub(super) fn check(&mut self, listener: Option<RawFd>) {
         let now = Instant::now();
-        let Some(listener) = listener.filter(|_| now >= self.next_check) else { return };
+        let Some(listener) = listener else { return };
+        if now < self.next_check {
+            return;
+        }
         self.next_check = now + CHECK_INTERVAL;
         let opened = File::open("/").map_err(|error| Errno::from_io_error(&error));
         let was_exhausted = self.is_exhausted;
@@ -95,8 +98,10 @@ fn servers_at(port: u16) -> &'static AtomicU8 {
 fn hide_epoll_from_programs() {
     for entry in fs::read_dir("/proc/self/fd").into_iter().flatten().flatten() {
         let target = fs::read_link(entry.path()).unwrap_or_default();
-        let number = number(entry.file_name().as_encoded_bytes());
-        if let Some(number) = number.filter(|_| target.as_os_str() == "anon_inode:[eventpoll]") {
+        if target.as_os_str() != "anon_inode:[eventpoll]" {
+            continue;
+        }
+        if let Some(number) = number(entry.file_name().as_encoded_bytes()) {
             let flags = fcntl_getfd(borrow(number)).unwrap_or(FdFlags::empty());
             let _ = fcntl_setfd(borrow(number), flags | FdFlags::CLOEXEC);
         }
@@ -133,8 +138,10 @@ extern "C" fn close_sockets() {
 }
 
 fn tcp_port(descriptor: BorrowedFd<'_>) -> Option<u16> {
-    let is_stream = sockopt::socket_type(descriptor).ok()? == SocketType::STREAM;
-    let address = getsockname(descriptor).ok().filter(|_| is_stream)?;
+    if sockopt::socket_type(descriptor).ok()? != SocketType::STREAM {
+        return None;
+    }
+    let address = getsockname(descriptor).ok()?;
     SocketAddr::try_from(address).ok().map(|address| address.port())
 }
 
@@ -163,15 +170,16 @@ fn reject(listener: RawFd) -> io::Result<()> {
 fn keep_only(descriptor: RawFd) -> io::Result<()> {
     /// Copies the table before anything is closed.
     const UNSHARE: c_uint = 1 << 1;
-    let kept = c_uint::try_from(descriptor).map_err(io::Error::other)?;
-    let below = kept.checked_sub(1).map(|last| (0, last));
-    for (first, last) in below.into_iter().chain([(kept + 1, c_uint::MAX)]) {
+    let close_range = |first: c_uint, last: c_uint| {
         // SAFETY: this closes the descriptors for this thread only, which does not use them.
-        if unsafe { libc::syscall(SYS_close_range, first, last, UNSHARE) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        let result = unsafe { libc::syscall(SYS_close_range, first, last, UNSHARE) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    let kept = c_uint::try_from(descriptor).map_err(io::Error::other)?;
+    if kept > 0 {
+        close_range(0, kept - 1)?;
     }
-    Ok(())
+    close_range(kept + 1, c_uint::MAX)
 }
 
 /// Parses the name of an entry in `/proc/self/fd`.
@@ -202,11 +210,13 @@ mod tests {
             String::from_utf8(list.stdout).unwrap().contains("eventpoll")
         };
         // Other tests may create some at any time.
-        let tries = (0..1_000).take_while(|_| {
+        for _ in 0..1_000 {
             hide_epoll_from_programs();
-            inherited()
-        });
-        assert!(tries.count() < 1_000);
+            if !inherited() {
+                return;
+            }
+        }
+        panic!("programs inherit an epoll instance");
     }
 
     #[test]

@@ -65,8 +65,12 @@ mod tests {
     #[test]
     fn bodies_are_held_up_to_the_limit() {
         let mut held = Held::new(100);
-        let take = |_| held.admits(30).then(|| held.count(30));
-        let counted: Vec<_> = (0..5).filter_map(take).collect();
+        let mut counted = Vec::new();
+        for _ in 0..5 {
+            if held.admits(30) {
+                counted.push(held.count(30));
+            }
+        }
         assert_eq!(counted.len(), 3);
     }
 

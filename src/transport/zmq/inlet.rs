@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::listener::{Listener, peer_address};
+use super::shared;
+use super::socket::next_part;
 use super::waker::ZmqWaker;
-use super::{next_part, shared};
 use crate::link::wire::{self, DecodeError, HEADER_LEN};
 use crate::transport::{Inlet, Received, Rejected};
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use super::descriptors::Descriptors;
 use super::monitor::Monitor;
 use super::path_lock::PathLock;
+use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
-use super::{poll, set_common};
 use crate::event::Rejection;
 use crate::transport::Rejected;
 
@@ -56,7 +56,7 @@ impl Listener {
         waker: &ZmqWaker,
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
-        drop((0..DESCRIPTORS).map(|_| File::open("/")).collect::<io::Result<Vec<_>>>()?);
+        check_free_descriptors()?;
         let endpoint = with_zone_index(endpoint)?;
         let socket = context.socket(kind)?;
         set_common(&socket, &endpoint)?;
@@ -86,8 +86,10 @@ impl Listener {
 
     /// Returns the next connection that libzmq itself has rejected.
     pub(super) fn poll_rejection(&mut self) -> Option<Rejected> {
-        let rejected = Rejected { reason: Rejection::Handshake, address: None };
-        self.monitor.poll_failed_handshake().then_some(rejected)
+        if !self.monitor.poll_failed_handshake() {
+            return None;
+        }
+        Some(Rejected { reason: Rejection::Handshake, address: None })
     }
 
     /// Waits on the file descriptors of the sockets, which takes one system call instead of five. A
@@ -104,12 +106,13 @@ impl Listener {
             self.monitor.poll_item()?,
             zmq::PollItem::from_fd(self.socket.get_fd()?, zmq::POLLIN),
         ];
-        let timeout = timeout.into_iter().chain(self.descriptors.max_wait()).min();
+        let timeout = [timeout, self.descriptors.max_wait()].into_iter().flatten().min();
         poll(&mut items, timeout)?;
-        if items[0].is_readable() {
+        let [waker, monitor, _socket] = items;
+        if waker.is_readable() {
             self.waker.drain();
         }
-        if items[1].is_readable() {
+        if monitor.is_readable() {
             self.monitor.rearm();
         }
         Ok(())
@@ -121,9 +124,10 @@ impl Listener {
 
     /// Closes all connections, and releases the address until the next [`wait`](Self::wait).
     pub(super) fn unbind(&mut self) -> io::Result<()> {
-        if !std::mem::take(&mut self.is_bound) {
+        if !self.is_bound {
             return Ok(());
         }
+        self.is_bound = false;
         // libzmq has changed the name of the endpoint.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
         self.socket.unbind(&name)?;
@@ -139,6 +143,15 @@ impl Drop for Listener {
         let _ = self.unbind();
         Monitor::stop(&self.socket);
     }
+}
+
+/// Fails unless the process can open [`DESCRIPTORS`] more files.
+fn check_free_descriptors() -> io::Result<()> {
+    let mut files = Vec::with_capacity(DESCRIPTORS);
+    for _ in 0..DESCRIPTORS {
+        files.push(File::open("/")?);
+    }
+    Ok(())
 }
 
 /// Returns the address from which a message came, or `None` if it did not come over TCP.
@@ -196,10 +209,12 @@ mod tests {
     #[test]
     fn a_server_that_lost_its_address_listens_again_when_it_can() {
         let folder = tempfile::tempdir().unwrap();
-        let [there, gone] = ["there", "gone"].map(|name| folder.path().join(name));
+        let there = folder.path().join("there");
+        let gone = folder.path().join("gone");
         create_dir(&there).unwrap();
         let url = format!("ipc://{}/one", there.display());
-        let (context, waker) = (Arc::default(), ZmqWaker::new().unwrap());
+        let context = Arc::default();
+        let waker = ZmqWaker::new().unwrap();
         let mut listener = Listener::bind(context, zmq::STREAM, &url, &waker, |_| Ok(())).unwrap();
         listener.unbind().unwrap();
         rename(&there, &gone).unwrap();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use zmq::SocketEvent;
 
-use super::{next_part, poll};
+use super::socket::{next_part, poll};
 
 /// The address of the monitor. A context has one listening socket at most.
 const ENDPOINT: &str = "inproc://monitor";
@@ -75,7 +75,12 @@ impl Monitor {
     }
 
     fn skip_to(&mut self, wanted: SocketEvent) -> bool {
-        std::iter::from_fn(|| self.next_event()).any(|event| event == wanted)
+        while let Some(event) = self.next_event() {
+            if event == wanted {
+                return true;
+            }
+        }
+        false
     }
 
     /// Decodes the next event: two bytes for its kind, and four for its value.

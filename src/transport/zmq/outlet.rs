@@ -82,7 +82,11 @@ impl Outlet for ZmqOutlet {
 
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected)?;
-        connection.send(frame).inspect_err(|_| self.check_at = Duration::ZERO)
+        let sent = connection.send(frame);
+        if sent.is_err() {
+            self.check_at = Duration::ZERO;
+        }
+        sent
     }
 
     fn skip_address(&mut self) {
@@ -171,7 +175,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("tcp://{}", listener.local_addr().unwrap());
         // The first connection only checks that a process listens.
-        let closes = std::thread::spawn(move || listener.incoming().take(2).for_each(drop));
+        let closes = std::thread::spawn(move || {
+            for _ in 0..2 {
+                drop(listener.accept());
+            }
+        });
         assert_eq!(result(&url), failed(ConnectionFailure::Handshake));
         closes.join().unwrap();
     }

@@ -41,7 +41,8 @@ struct Lent {
 /// releases it.
 #[allow(unsafe_code, reason = "only libzmq's C interface accepts shared memory")]
 pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Result<()> {
-    let (data, len) = (body.as_ptr(), body.len());
+    let data = body.as_ptr();
+    let len = body.len();
     let hint = Box::into_raw(Box::new(Lent { _counted: held.count(len), _body: body }));
     let mut message = zmq_sys::zmq_msg_t::default();
     // SAFETY: `data` points to `len` bytes. They neither move nor change while the `Bytes` in

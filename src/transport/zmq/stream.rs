@@ -5,34 +5,7 @@
 
 mod connection;
 mod inlet;
+mod messages;
 
 pub(super) use connection::TlsConnection;
 pub(super) use inlet::TlsInlet;
-
-use std::io;
-
-use super::{next_part, uninterrupted};
-
-/// The id that libzmq gives to a connection: a zero, and a counter of four bytes.
-type RoutingId = [u8; 5];
-
-/// Returns the next message, or `None` if none has arrived.
-fn receive(socket: &zmq::Socket) -> io::Result<Option<(RoutingId, zmq::Message)>> {
-    let id = match uninterrupted(|| socket.recv_msg(zmq::DONTWAIT)) {
-        Err(zmq::Error::EAGAIN) => return Ok(None),
-        id => id?[..].try_into().map_err(io::Error::other)?,
-    };
-    Ok(Some((id, next_part(socket)?)))
-}
-
-/// Sends a copy of these bytes. Fails with `EAGAIN` while libzmq closes the connection, and with
-/// `EHOSTUNREACH` afterwards.
-fn send(socket: &zmq::Socket, id: RoutingId, bytes: &[u8]) -> zmq::Result<()> {
-    send_id(socket, id)?;
-    uninterrupted(|| socket.send(bytes, zmq::DONTWAIT))
-}
-
-/// Sends the first part of a message.
-fn send_id(socket: &zmq::Socket, id: RoutingId) -> zmq::Result<()> {
-    uninterrupted(|| socket.send(&id[..], zmq::DONTWAIT | zmq::SNDMORE))
-}

@@ -59,7 +59,9 @@ mod tests {
         let is_woken = || zmq::poll(&mut [waker.poll_item()], 0).unwrap() > 0;
         assert!(!is_woken());
         for wakes in [1, 64, 65, 100_000] {
-            (0..wakes).for_each(|_| waker.wake());
+            for _ in 0..wakes {
+                waker.wake();
+            }
             assert!(is_woken());
             waker.drain();
             assert!(!is_woken(), "after {wakes}");

@@ -45,7 +45,13 @@ impl Proxy {
     /// connection.
     pub fn cut(&self) -> bool {
         let ends = std::mem::take(&mut *self.connections.lock().unwrap());
-        ends.iter().filter(|end| end.shutdown(Shutdown::Both).is_ok()).count() > 0
+        let mut was_connected = false;
+        for end in ends {
+            if end.shutdown(Shutdown::Both).is_ok() {
+                was_connected = true;
+            }
+        }
+        was_connected
     }
 }
 

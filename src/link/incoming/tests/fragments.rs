@@ -6,15 +6,15 @@ use crate::message::Envelope;
 /// A message of 60 different bytes.
 pub(super) const TEXT: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ12345678";
 
-pub(super) fn frame(position: (u64, u32), payload: Payload) -> Frame {
-    let position = Position { offset: position.1, ..header(position.0).position };
+pub(super) fn frame(sequence: u64, offset: u32, payload: Payload) -> Frame {
+    let position = Position { offset, ..header(sequence).position };
     Frame { header: Header { position, ..header(1) }, payload }
 }
 
 /// A frame with these bytes of a payload, which has this sequence.
 pub(super) fn fragment(sequence: u64, of: &Payload, bytes: std::ops::Range<usize>) -> Frame {
     let offset = u32::try_from(bytes.start).unwrap();
-    frame((sequence, offset), of.slice(bytes.start, bytes.len()))
+    frame(sequence, offset, of.slice(bytes.start, bytes.len()))
 }
 
 fn offset(incoming: &Incoming) -> u32 {
@@ -59,7 +59,7 @@ fn resent_fragments_may_have_other_boundaries() {
     assert_eq!(arrived(&mut incoming), Some(&whole));
     // The whole payload arrives in one frame, after a part of it.
     incoming.receive(fragment(2, &whole, 0..40), 5);
-    incoming.receive(frame((2, 0), whole.clone()), 6);
+    incoming.receive(frame(2, 0, whole.clone()), 6);
     incoming.pop(at(7));
     assert_eq!(arrived(&mut incoming), Some(&whole));
 }
@@ -67,10 +67,12 @@ fn resent_fragments_may_have_other_boundaries() {
 #[test]
 fn payload_that_replaces_another_starts_from_its_beginning() {
     let mut incoming = incoming(10_000);
-    let (one, other) = (single(TEXT), single(&TEXT[..50]));
+    let one = single(TEXT);
+    let other = single(&TEXT[..50]);
     incoming.receive(fragment(1, &one, 0..40), 0);
     assert_eq!(incoming.receive(fragment(1, &other, 20..40), 1), Some(AckTiming::Immediate));
-    assert_eq!((nack(&incoming), offset(&incoming)), (Some(Epoch::FIRST), 0));
+    assert_eq!(nack(&incoming), Some(Epoch::FIRST));
+    assert_eq!(offset(&incoming), 0);
     incoming.receive(fragment(1, &other, 0..20), 2);
     incoming.receive(fragment(1, &other, 20..50), 3);
     assert_eq!(arrived(&mut incoming), Some(&other));
@@ -82,9 +84,9 @@ fn messages_above_the_limit_are_rejected() {
     let too_large = single(&[0; 101]);
     let refused = Err(Rejection::TooLarge(Pid::new(2)));
     assert_eq!(incoming.handle_frame(fragment(1, &too_large, 0..10), at(0)), refused);
-    assert_eq!(incoming.handle_frame(frame((1, 0), too_large), at(1)), refused);
+    assert_eq!(incoming.handle_frame(frame(1, 0, too_large), at(1)), refused);
     let batch = pack(&[Envelope::broadcast("small"), Envelope::broadcast(vec![0; 101])]);
-    assert_eq!(incoming.handle_frame(frame((1, 0), batch.clone()), at(2)), refused);
+    assert_eq!(incoming.handle_frame(frame(1, 0, batch.clone()), at(2)), refused);
     incoming.receive(fragment(1, &batch, 0..60), 3);
     assert_eq!(incoming.handle_frame(fragment(1, &batch, 60..batch.len()), at(4)), refused);
     assert_eq!(arrived(&mut incoming), None);
@@ -99,7 +101,7 @@ fn part_of_batch(whole_len: u32, body: Bytes) -> Payload {
 fn batch_above_the_limit_is_rejected_with_its_first_fragment() {
     let first = |len: u32| {
         let payload = part_of_batch(len, Bytes::from_static(TEXT));
-        incoming(10_000).handle_frame(frame((1, 0), payload), at(0))
+        incoming(10_000).handle_frame(frame(1, 0, payload), at(0))
     };
     assert_eq!(first(1 << 20), Ok(()));
     assert_eq!(first((1 << 20) + 1), Err(Rejection::TooLarge(Pid::new(2))));
@@ -109,8 +111,8 @@ fn batch_above_the_limit_is_rejected_with_its_first_fragment() {
 fn fragments_that_do_not_form_their_payload_are_malformed() {
     let mut incoming = incoming(10_000);
     let of = |range: std::ops::Range<usize>| part_of_batch(60, Bytes::from_static(&TEXT[range]));
-    incoming.receive(frame((1, 0), of(0..30)), 0);
-    let last = frame((1, 30), of(30..60));
+    incoming.receive(frame(1, 0, of(0..30)), 0);
+    let last = frame(1, 30, of(30..60));
     assert_eq!(incoming.handle_frame(last, at(1)), Err(Rejection::Malformed));
     assert_eq!(arrived(&mut incoming), None);
     assert_eq!(offset(&incoming), 0);
@@ -122,7 +124,7 @@ fn first_fragment_is_accepted_only_if_the_whole_payload_has_room() {
     let mut incoming = incoming(5 * cost - 1);
     let whole = single(TEXT);
     for sequence in 1..=4 {
-        incoming.receive(frame((sequence, 0), whole.clone()), 0);
+        incoming.receive(frame(sequence, 0, whole.clone()), 0);
     }
     incoming.receive(fragment(5, &whole, 0..20), 1);
     incoming.pop(at(2));

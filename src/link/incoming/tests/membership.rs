@@ -81,7 +81,8 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     // The peer did not notice its removal, and continues where it was.
     incoming.receive(batch(2), 11);
     assert_eq!(events(&mut incoming), [PeerEvent::Up]);
-    assert_eq!((incoming.next_arrival().unwrap().sequence, incoming.entered()), (base(2), 1));
+    assert_eq!(incoming.next_arrival().unwrap().sequence, base(2));
+    assert_eq!(incoming.entered(), 1);
 }
 
 /// Otherwise, a part of the next arrival would count as entered.
@@ -95,7 +96,8 @@ fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
     let mut next = batch(2);
     next.header.base = base(2);
     incoming.receive(next, 11);
-    assert_eq!((incoming.next_arrival().unwrap().sequence, incoming.entered()), (base(2), 0));
+    assert_eq!(incoming.next_arrival().unwrap().sequence, base(2));
+    assert_eq!(incoming.entered(), 0);
 }
 
 #[test]

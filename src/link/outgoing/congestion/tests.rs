@@ -9,7 +9,7 @@ const FRAMES: FrameSizes = FrameSizes { min: 500, max: 1_000 };
 const MINIMUM: usize = 3 * (500 + FRAME_OVERHEAD);
 const MAXIMUM: usize = 10_000;
 
-const BEGINNING: (StreamId, Position) = (StreamId::MAILBOX, Position::FIRST);
+const BEGINNING: FrameStart = FrameStart { stream: StreamId::MAILBOX, position: Position::FIRST };
 /// Acknowledges the frame at [`BEGINNING`].
 const NEXT: Position = Position { offset: 1, ..Position::FIRST };
 
@@ -51,7 +51,8 @@ fn reported_round_trip_is_smoothed_and_leaves_out_resent_frames() {
     assert_eq!(window.rtt(), Some(at(17)));
     window.on_send(BEGINNING, true, 0, at(100));
     window.on_ack(&ack(NEXT, 1), 0, at(101));
-    assert_eq!((window.rtt(), window.srtt), (Some(at(17)), Some(at(15))));
+    assert_eq!(window.rtt(), Some(at(17)));
+    assert_eq!(window.srtt, Some(at(15)));
     window.restart();
     assert_eq!(window.rtt(), None);
 }
@@ -104,7 +105,7 @@ fn only_acknowledgements_of_measured_frames_change_the_window() {
     let mut window = window();
     let before = window.bytes();
     let sample = Position { sequence: Sequence::FIRST, offset: 7 };
-    window.on_send((StreamId::MAILBOX, sample), false, before, at(0));
+    window.on_send(FrameStart { position: sample, ..BEGINNING }, false, before, at(0));
     window.on_ack(&ack(sample, 1), before, at(1));
     assert_eq!(window.bytes(), before);
     window.discard_samples();
@@ -194,14 +195,16 @@ fn shortest_delay_is_measured_again_with_a_minimal_window() {
 fn fast_links_use_large_frames() {
     let frames = FrameSizes { min: 100, max: 10_000 };
     let mut window = CongestionWindow::new(frames, 100_000);
-    assert_eq!((window.bytes(), window.max_frame()), (684, 171));
+    assert_eq!(window.bytes(), 684);
+    assert_eq!(window.max_frame(), 171);
     while window.bytes() < frames.max {
         assert!(window.max_frame() <= window.bytes() / 4);
         send_and_acknowledge(&mut window, 1);
     }
     assert_eq!(window.max_frame(), frames.max);
     window.restart();
-    assert_eq!((window.bytes(), window.max_frame()), (684, 171));
+    assert_eq!(window.bytes(), 684);
+    assert_eq!(window.max_frame(), 171);
 }
 
 #[test]
@@ -214,7 +217,9 @@ fn shared_connection_has_a_shorter_queue_but_still_fills_a_long_link() {
     window.set_shared(true);
     assert!((35_000..window.bytes).contains(&window.bytes()));
     window.min_rtt = Some(Duration::ZERO);
-    assert_eq!((window.bytes(), window.max_frame(), window.max_batch()), (5_000, 1_250, 2_500));
+    assert_eq!(window.bytes(), 5_000);
+    assert_eq!(window.max_frame(), 1_250);
+    assert_eq!(window.max_batch(), 2_500);
     window.set_shared(false);
     assert!(window.bytes() >= 50_000 && window.max_frame() == frames.max);
 }
@@ -236,10 +241,13 @@ fn large_windows_measure_one_frame_at_a_time() {
     let frames = FrameSizes { min: 100, max: 10_000 };
     let measured = |bytes: usize| {
         let mut window = CongestionWindow { bytes, ..CongestionWindow::new(frames, 100_000) };
-        (0..20).for_each(|_| window.on_send(BEGINNING, false, 0, at(0)));
+        for _ in 0..20 {
+            window.on_send(BEGINNING, false, 0, at(0));
+        }
         window.samples.len()
     };
-    assert_eq!((measured(9_999), measured(10_000)), (MAX_SAMPLES, 1));
+    assert_eq!(measured(9_999), MAX_SAMPLES);
+    assert_eq!(measured(10_000), 1);
 }
 
 #[test]

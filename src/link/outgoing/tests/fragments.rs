@@ -46,14 +46,18 @@ fn partly_sent() -> Outgoing {
 fn large_payload_is_sent_as_the_window_has_room() {
     let mut outgoing = partly_sent();
     let stats = outgoing.stats(at(2));
-    assert_eq!((stats.queued, stats.in_flight, stats.sent), (0, 1, 1));
+    assert_eq!(stats.queued, 0);
+    assert_eq!(stats.in_flight, 1);
+    assert_eq!(stats.sent, 1);
     outgoing.handle_status(&partial_ack(3, 1, 100)).unwrap();
     assert_eq!(sent_fragments(&mut outgoing, 4), [(1, 500, 100), (1, 600, 50)]);
     outgoing.handle_status(&partial_ack(5, 1, 600)).unwrap();
     assert_eq!(outgoing.stats(at(6)).acknowledged, 0);
     outgoing.handle_status(&partial_ack(7, 2, 0)).unwrap();
     let stats = outgoing.stats(at(7));
-    assert_eq!((stats.acknowledged, stats.window_bytes, stats.resent), (1, 0, 0));
+    assert_eq!(stats.acknowledged, 1);
+    assert_eq!(stats.window_bytes, 0);
+    assert_eq!(stats.resent, 0);
 }
 
 #[test]
@@ -96,7 +100,8 @@ fn probes_follow_soon_and_then_at_growing_intervals() {
     for _ in 0..4 {
         let due = outgoing.poll_timeout(at(2)).unwrap();
         let probe = outgoing.poll_transmit(due).unwrap();
-        assert_eq!((&probe.payload, probe.header.wants_ack), (&Payload::HEARTBEAT, true));
+        assert_eq!(&probe.payload, &Payload::HEARTBEAT);
+        assert!(probe.header.wants_ack);
         assert_eq!(probe.header.position.offset, 500);
         probes.push(due);
     }
@@ -112,10 +117,11 @@ fn each_byte_is_acknowledged_once() {
     outgoing.push(single(250), MAILBOX, None, at(0));
     outgoing.push(single(50), MAILBOX, None, at(0));
     sent_fragments(&mut outgoing, 2);
-    let acknowledged = [(1, 100), (1, 200), (2, 0), (3, 0)].map(|(sequence, offset)| {
-        outgoing.streams[MAILBOX]
-            .acknowledge(partial_ack(3, sequence, offset).received_ack.streams[MAILBOX].next)
-    });
+    let mut acknowledged = Vec::new();
+    for (sequence, offset) in [(1, 100), (1, 200), (2, 0), (3, 0)] {
+        let next = partial_ack(3, sequence, offset).received_ack.streams[MAILBOX].next;
+        acknowledged.push(outgoing.streams[MAILBOX].acknowledge(next));
+    }
     assert_eq!(acknowledged, [100, 100, 50 + FRAME_OVERHEAD, 50 + FRAME_OVERHEAD]);
 }
 
@@ -123,5 +129,5 @@ fn each_byte_is_acknowledged_once() {
 fn largest_batch_is_half_of_the_window_once_the_peer_is_up() {
     assert_eq!(outgoing().max_batch(), None);
     let outgoing = with_small_frames();
-    assert_eq!(outgoing.max_batch(), Some(outgoing.congestion.bytes() / 2));
+    assert_eq!(outgoing.max_batch(), Some(outgoing.pacer.congestion().bytes() / 2));
 }

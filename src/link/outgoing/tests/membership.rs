@@ -10,15 +10,18 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     outgoing.push(pair(), MAILBOX, None, at(0));
     let frames = outgoing.retire(at(3));
     let [goodbye, final_frame] = &frames[..] else { panic!("{frames:?}") };
-    assert_eq!((&goodbye.payload, goodbye.header.base.to_wire()), (&Payload::GOODBYE, 3));
+    assert_eq!(&goodbye.payload, &Payload::GOODBYE);
+    assert_eq!(goodbye.header.base.to_wire(), 3);
     assert_eq!(goodbye.header.position.sequence.to_wire(), 3);
     assert_eq!(final_frame.payload, Payload::HEARTBEAT);
     assert_eq!(final_frame.header.acknowledgement.intake, Intake::Ended);
     assert!(final_frame.header.settled, "the peer must not wait for this server");
     assert_eq!(dropped(&mut outgoing), [Reason::Removed; 2]);
     let stats = outgoing.stats(at(4));
-    assert_eq!((stats.accepted, stats.dropped.removed), (4, 4));
-    assert_eq!((stats.queued, stats.in_flight), (0, 0));
+    assert_eq!(stats.accepted, 4);
+    assert_eq!(stats.dropped.removed, 4);
+    assert_eq!(stats.queued, 0);
+    assert_eq!(stats.in_flight, 0);
 }
 
 #[test]
@@ -38,7 +41,7 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     dropped(&mut outgoing);
     outgoing.revive(at(10_000));
     assert_eq!(outgoing.stats(at(10_000)).accepted, 0, "the counters start again");
-    assert!(outgoing.is_reachable(at(14_999)), "the peer timeout starts again");
+    assert!(outgoing.peer.is_reachable(at(14_999)), "the peer timeout starts again");
     let frame = outgoing.poll_transmit(at(10_001)).unwrap();
     assert!(frame.header.resumed && frame.payload == Payload::HEARTBEAT);
     outgoing.push(pair(), MAILBOX, None, at(0));

@@ -62,7 +62,8 @@ fn the_goodbye_follows_all_streams() {
     assert!(!outgoing.is_settled());
     outgoing.handle_status(&ack_of_streams(3, 1, 2)).unwrap();
     let goodbye = outgoing.poll_transmit(at(4)).unwrap();
-    assert_eq!((goodbye.header.stream, goodbye.payload), (MAILBOX, Payload::GOODBYE));
+    assert_eq!(goodbye.header.stream, MAILBOX);
+    assert_eq!(goodbye.payload, Payload::GOODBYE);
     outgoing.handle_status(&ack_of_streams(5, 2, 2)).unwrap();
     assert!(outgoing.is_settled());
 }
@@ -76,7 +77,9 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
     outgoing.handle_status(&ack(0, 1)).unwrap();
     // Sends as much as the window allows, and acknowledges it immediately.
     let flight_at = |outgoing: &mut Outgoing, millis| {
-        (0..1_200).for_each(|_| outgoing.push(single(100), MAILBOX, None, at(0)));
+        for _ in 0..1_200 {
+            outgoing.push(single(100), MAILBOX, None, at(0));
+        }
         while outgoing.poll_transmit(at(millis)).is_some() {}
         let flight = outgoing.streams[MAILBOX].flight();
         let next = outgoing.streams[MAILBOX].end_of_sent().sequence.to_wire();
@@ -85,9 +88,11 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
     };
     // The window adapts to a fast link that is always full.
     for _ in 0..20 {
-        let window = &mut outgoing.congestion;
-        let (used, next) = (window.bytes(), Sequence::from_wire(2).unwrap());
-        window.on_send((MAILBOX, Position::FIRST), false, used, at(0));
+        let window = outgoing.pacer.congestion_mut();
+        let used = window.bytes();
+        let next = Sequence::from_wire(2).unwrap();
+        let start = FrameStart { stream: MAILBOX, position: Position::FIRST };
+        window.on_send(start, false, used, at(0));
         let streams = acked(Position::start_of(next));
         window.on_ack(&Acknowledgement { streams, ..Acknowledgement::NONE }, used, at(1));
     }

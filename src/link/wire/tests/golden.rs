@@ -52,7 +52,8 @@ fn a_header_of_version_3_does_not_change() {
     let bytes = encode_header(&header_of_all_fields(), &Payload::HEARTBEAT);
     assert_eq!(hex(&bytes), HEARTBEAT);
     let frame = decode(&bytes, Bytes::new()).unwrap();
-    assert_eq!((frame.header, frame.payload), (header_of_all_fields(), Payload::HEARTBEAT));
+    assert_eq!(frame.header, header_of_all_fields());
+    assert_eq!(frame.payload, Payload::HEARTBEAT);
 }
 
 #[test]

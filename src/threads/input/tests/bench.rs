@@ -125,7 +125,9 @@ impl Bench {
 
     /// Sends these stages of the shutdown, as the output thread does.
     pub(super) fn reach(&mut self, stages: &[Stage]) {
-        stages.iter().for_each(|stage| self.control.send(*stage).unwrap());
+        for stage in stages {
+            self.control.send(*stage).unwrap();
+        }
     }
 }
 

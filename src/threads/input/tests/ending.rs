@@ -23,7 +23,8 @@ fn shutdown_takes_precedence_over_the_idle_timeout() {
     for millis in [0, 900, 1_800, 2_000] {
         bench.waits(millis);
     }
-    assert_eq!((bench.input.is_inbox_open(), bench.input.ended), (false, Ending::Shutdown));
+    assert!(!bench.input.is_inbox_open());
+    assert_eq!(bench.input.ended, Ending::Shutdown);
 }
 
 /// The thread waits until a peer that has left knows that its goodbye arrived. It waits for one
@@ -40,14 +41,18 @@ fn the_end_waits_briefly_for_parting_peers() {
         bench
     };
     let mut bench = parting();
-    (1..=9).for_each(|tenth| assert_eq!(bench.waits(tenth * 100).timeout, Some(at(100))));
+    for tenth in 1..=9 {
+        assert_eq!(bench.waits(tenth * 100).timeout, Some(at(100)));
+    }
     assert_eq!(bench.waits(999).timeout, Some(at(1)));
     assert_eq!(bench.turn(1_000), Next::End);
 
     let mut bench = parting();
     // The turn was due after 110 ms, and came ten seconds late.
     bench.waits(10_110);
-    (2..=9).for_each(|tenth| assert!(!bench.waits(10_000 + tenth * 100).room));
+    for tenth in 2..=9 {
+        assert!(!bench.waits(10_000 + tenth * 100).room);
+    }
     assert_eq!(bench.waits(10_999).timeout, Some(at(1)));
     assert_eq!(bench.turn(11_000), Next::End);
 
@@ -75,7 +80,8 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
     assert_eq!(bench.waits(11_499).timeout, Some(at(1)));
     assert!(bench.input.is_inbox_open());
     bench.waits(11_500);
-    assert_eq!((bench.input.is_inbox_open(), bench.input.ended), (false, Ending::Idle));
+    assert!(!bench.input.is_inbox_open());
+    assert_eq!(bench.input.ended, Ending::Idle);
 }
 
 #[test]
@@ -110,11 +116,13 @@ fn the_inbox_stays_open_for_an_absent_peer_while_the_server_lingers() {
 
     let mut bench = lingering();
     bench.reach(&[Stage::Settled]);
-    assert_eq!((bench.turn(6_001), bench.input.ended), (Next::End, Ending::PeersLeft));
+    assert_eq!(bench.turn(6_001), Next::End);
+    assert_eq!(bench.input.ended, Ending::PeersLeft);
 
     let mut bench = lingering();
     bench.waits(7_000);
-    assert_eq!((bench.input.is_inbox_open(), bench.input.ended), (false, Ending::Idle));
+    assert!(!bench.input.is_inbox_open());
+    assert_eq!(bench.input.ended, Ending::Idle);
 }
 
 #[test]

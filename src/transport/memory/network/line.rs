@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::Route;
+use super::route::Route;
 
 /// The longest additional delay of a frame that is repeated or overtaken. It is shorter than the peer
 /// timeout: a server that was silent for that long may be replaced by an older process.
@@ -41,7 +41,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub(super) fn new(seed: u64, (from, to): Route) -> Self {
+    pub(super) fn new(seed: u64, Route { from, to }: Route) -> Self {
         let route = u64::from(from.as_u32()) << 32 | u64::from(to.as_u32());
         // `fork` keeps the generators of similar routes from having anything in common.
         let rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ route).fork();
@@ -63,8 +63,10 @@ impl Line {
         if now < self.faults.cut_until || self.happens(self.faults.loss) {
             return [None, None];
         }
-        let repeat =
-            self.happens(self.faults.repeats).then(|| now + DETOUR.mul_f64(self.rng.f64()));
+        let mut repeat = None;
+        if self.happens(self.faults.repeats) {
+            repeat = Some(now + DETOUR.mul_f64(self.rng.f64()));
+        }
         if self.happens(self.faults.detours) {
             return [Some(now + DETOUR.mul_f64(self.rng.f64())), repeat];
         }
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
     use crate::id::Pid;
 
-    const ROUTE: Route = (Pid::new(1), Pid::new(2));
+    const ROUTE: Route = Route { from: Pid::new(1), to: Pid::new(2) };
 
     fn transmit(seed: u64, route: Route) -> Vec<Option<Duration>> {
         let mut line = Line::new(seed, route);
@@ -103,7 +105,7 @@ mod tests {
     fn the_seed_and_the_route_decide_which_frames_are_lost_and_when_others_arrive() {
         assert_eq!(transmit(7, ROUTE), transmit(7, ROUTE));
         assert_ne!(transmit(7, ROUTE), transmit(8, ROUTE));
-        assert_ne!(transmit(7, ROUTE), transmit(7, (ROUTE.1, ROUTE.0)));
+        assert_ne!(transmit(7, ROUTE), transmit(7, ROUTE.reversed()));
     }
 
     #[test]

@@ -4,14 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{RoutingId, receive, send, send_id, uninterrupted};
+use super::messages::{RoutingId, receive, send, send_id};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::transport::tls::Client;
 use crate::transport::zmq::connection::{Connection, HANDSHAKE_TIMEOUT, set_linger};
 use crate::transport::zmq::held::Held;
-use crate::transport::zmq::{poll, set_common, shared};
+use crate::transport::zmq::shared;
+use crate::transport::zmq::socket::{poll, set_common, uninterrupted};
 
 /// How many messages libzmq reads ahead. A peer sends nothing but its handshake.
 const RECEIVE_HWM: i32 = 16;
@@ -108,7 +109,11 @@ impl Connection for TlsConnection {
         if !self.held.admits(frame.payload.len()) {
             return Ok(());
         }
-        self.send_encrypted(frame).inspect_err(|_| self.is_broken = true)
+        let sent = self.send_encrypted(frame);
+        if sent.is_err() {
+            self.is_broken = true;
+        }
+        sent
     }
 
     fn close(self: Box<Self>, linger: Duration) {

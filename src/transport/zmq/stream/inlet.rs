@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{RoutingId, receive, send};
+use super::messages::{RoutingId, receive, send};
 use crate::key::Keyring;
 use crate::transport::tls::{Acceptor, Action};
 use crate::transport::zmq::listener::{Listener, peer_address};
@@ -158,8 +158,10 @@ impl Inlet for TlsInlet {
         let now = Instant::now();
         let work = (!self.is_drained || !self.rejections.is_empty()).then_some(now);
         let check = (self.closing.len() > MAX_LEAKED).then_some(self.check_closing_at);
-        let due = [work, check, self.acceptor.poll_timeout()].into_iter().flatten();
-        self.listener.wait(due.map(|due| due.saturating_duration_since(now)).chain(timeout).min())
+        let due = [work, check, self.acceptor.poll_timeout()].into_iter().flatten().min();
+        let until_due = due.map(|due| due.saturating_duration_since(now));
+        let timeout = [until_due, timeout].into_iter().flatten().min();
+        self.listener.wait(timeout)
     }
 
     fn rearm(&mut self) {
@@ -184,7 +186,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = format!("{}/one", directory.path().display());
         let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: BTreeMap::new() };
-        let (waker, url) = (ZmqWaker::new().unwrap(), format!("ipc://{path}"));
+        let waker = ZmqWaker::new().unwrap();
+        let url = format!("ipc://{path}");
         let mut inlet = TlsInlet::bind(Arc::default(), &url, &waker, 0, &Arc::new(keys)).unwrap();
         // libzmq stops reading these connections before it reaches their end.
         let garbage = vec![1; (RECEIVE_HWM as usize + 1) * 8_192];

@@ -8,12 +8,12 @@ use crossbeam_channel::{Sender, bounded};
 use super::driver::Driver;
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::transport::memory::network::{ConnectionId, Ends};
+use crate::transport::memory::network::{ConnectionId, Ends, Route};
 use crate::transport::memory::{MemoryInlet, MemoryOutlet, Owner, Sent};
 use crate::transport::{Binding, Dialer, Outlet};
 
 /// Listens at a url of the network, as server `own`.
-pub(super) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Binding> {
+pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Binding> {
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let url = Arc::<str>::from(url);
     let address = Arc::clone(&url);
@@ -51,7 +51,7 @@ struct NetworkDialer {
 impl Dialer for NetworkDialer {
     fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
         let (owner, events) = Owner::new(self.notify.clone());
-        let ends = Ends { route: (self.own, peer), address: url.into(), owner };
+        let ends = Ends { route: Route { from: self.own, to: peer }, address: url.into(), owner };
         let id = self.network.with(|network, _| network.add(ends));
         let connection = Connection { network: self.network.clone(), id };
         Box::new(MemoryOutlet::over(move |sent| connection.take(sent), events))

@@ -1,5 +1,6 @@
 //! Runs a network in real time.
 
+use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -12,7 +13,7 @@ use crate::transport::memory::network::Network;
 /// The handle to a network. Threads that use the network also drive it. A timer thread handles
 /// events that are due later, and ends when the last handle is dropped.
 #[derive(Clone)]
-pub(super) struct Driver {
+pub(crate) struct Driver {
     network: Arc<Mutex<Network>>,
     start: Instant,
     wake_timer: Sender<()>,
@@ -20,8 +21,9 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn start(seed: u64) -> Self {
-        let (network, start) = (Arc::new(Mutex::new(Network::new(seed))), Instant::now());
+    pub(crate) fn start(seed: u64) -> Self {
+        let network = Arc::new(Mutex::new(Network::new(seed)));
+        let start = Instant::now();
         let (wake_timer, wake_ups) = bounded(1);
         let shared = Arc::clone(&network);
         let thread = thread::Builder::new().name("network".to_owned());
@@ -30,15 +32,16 @@ impl Driver {
     }
 
     /// Returns an error if the timer thread could not be started.
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         let error = || io::Error::other("the thread of the network could not be started");
-        self.has_timer.then_some(()).ok_or_else(error)
+        if self.has_timer { Ok(()) } else { Err(error()) }
     }
 
     /// Changes the network, and delivers everything that is due.
-    pub(super) fn with<T>(&self, change: impl FnOnce(&mut Network, Duration) -> T) -> T {
+    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Duration) -> T) -> T {
         let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
-        let (before, now) = (network.poll_timeout(), self.start.elapsed());
+        let before = network.poll_timeout();
+        let now = self.start.elapsed();
         let result = change(&mut network, now);
         while network.deliver(now).is_some() {}
         if network.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before)) {
@@ -46,6 +49,12 @@ impl Driver {
             let _ = self.wake_timer.try_send(());
         }
         result
+    }
+}
+
+impl fmt::Debug for Driver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Driver").finish_non_exhaustive()
     }
 }
 

@@ -1,0 +1,30 @@
+//! The error of parsing a key.
+
+use thiserror::Error;
+
+/// Why a text is not a key. The error contains no part of the text, which may be a secret key.
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum KeyError {
+    /// The text does not have the 64 characters of a public key.
+    #[error("a key has 64 characters, not {found}")]
+    WrongLength {
+        /// The number of characters.
+        found: usize,
+    },
+    /// A character of a public key is not a hexadecimal digit.
+    #[error("character {position} is not valid in a key; copy the key as `node keygen` printed it")]
+    NotHex {
+        /// The position of the character, counted from 1.
+        position: usize,
+    },
+    /// The text is not a secret key.
+    #[error(
+        "a secret key must be an unencrypted Ed25519 key in PKCS#8 PEM: create one with `openssl \
+         genpkey -algorithm ed25519`"
+    )]
+    NotPkcs8,
+    /// The library was built without the feature `tls`.
+    #[error("secret keys need the feature `tls`: build this program with it")]
+    NoTls,
+}

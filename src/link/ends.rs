@@ -1,0 +1,15 @@
+//! The two servers of a link.
+
+use crate::id::{IncarnationNumber, Pid};
+use crate::link::frame::ClusterId;
+
+/// The two servers of a link, as this server sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Ends {
+    pub(crate) cluster: ClusterId,
+    /// This server.
+    pub(crate) own: Pid,
+    pub(crate) peer: Pid,
+    /// This process.
+    pub(crate) incarnation: IncarnationNumber,
+}

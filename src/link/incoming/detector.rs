@@ -1,0 +1,241 @@
+//! The failure detector: decides whether a peer is up.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use crate::link::{Limits, Presence};
+
+/// Follows the [`Presence`] of one peer, and keeps the events that the application has to learn of.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct FailureDetector {
+    heartbeat: Duration,
+    peer_timeout: Duration,
+    reconnect_grace: Duration,
+    presence: Presence,
+    /// When the peer was last heard, or since when it is awaited.
+    heard_at: Duration,
+    /// The latest time at which the peer is known to have heard this server.
+    confirmed_at: Duration,
+    /// Whether the application knows that the peer does not hear this server.
+    one_way: bool,
+    /// Whether the application knows that the peer was never heard.
+    absent: bool,
+    events: VecDeque<PeerEvent>,
+}
+
+/// A change of the [`Presence`] that the sending half has to learn of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(super) enum Transition {
+    None,
+    /// The peer has come up.
+    Up,
+    /// The peer is no longer heard, or is heard again after it has left.
+    Other,
+}
+
+/// A change of [`Presence`], or another observation about the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum PeerEvent {
+    Up,
+    Down(DownCause),
+    Restarted,
+    Left,
+    /// The peer was not heard within the first peer timeout.
+    Absent,
+    /// The peer is heard, but has not heard this server for the peer timeout.
+    OneWay,
+}
+
+/// Why a peer counts as down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum DownCause {
+    /// It was silent for the peer timeout.
+    Silent,
+    /// It closed the connection and refuses new ones.
+    Refusing,
+}
+
+impl fmt::Display for DownCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Silent => "it was silent for the peer timeout",
+            Self::Refusing => "it closed the connection and refuses new ones",
+        })
+    }
+}
+
+impl FailureDetector {
+    pub(super) fn new(limits: &Limits, now: Duration) -> Self {
+        Self {
+            heartbeat: limits.heartbeat,
+            peer_timeout: limits.peer_timeout,
+            reconnect_grace: limits.reconnect_grace,
+            presence: Presence::Awaited,
+            heard_at: now,
+            confirmed_at: now,
+            one_way: false,
+            absent: false,
+            events: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn presence(&self) -> Presence {
+        self.presence
+    }
+
+    pub(super) fn heard_at(&self) -> Duration {
+        self.heard_at
+    }
+
+    /// Whether the peer was not heard for the peer timeout.
+    pub(super) fn is_silent(&self, now: Duration) -> bool {
+        now >= self.heard_at + self.peer_timeout
+    }
+
+    /// Whether the peer was not heard within the peer timeout after it was added.
+    pub(super) fn is_absent(&self) -> bool {
+        self.absent && self.presence == Presence::Awaited
+    }
+
+    /// Notes that a frame of the current process has arrived.
+    pub(super) fn handle_frame(&mut self, now: Duration) -> Transition {
+        self.heard_at = now;
+        match self.presence {
+            Presence::Awaited | Presence::Down => self.mark_up(now),
+            Presence::Gone => {
+                self.presence = Presence::Left;
+                Transition::Other
+            }
+            Presence::Up | Presence::Left => Transition::None,
+        }
+    }
+
+    pub(super) fn mark_up(&mut self, now: Duration) -> Transition {
+        self.presence = Presence::Up;
+        self.events.push_back(PeerEvent::Up);
+        self.confirmed_at = now;
+        self.one_way = false;
+        Transition::Up
+    }
+
+    /// Notes that another process has replaced the current one. It comes up with its first frame.
+    pub(super) fn handle_restart(&mut self) {
+        self.presence = Presence::Awaited;
+        self.events.push_back(PeerEvent::Restarted);
+    }
+
+    /// Notes that everything before the peer's goodbye has entered the inbox.
+    pub(super) fn handle_goodbye(&mut self) {
+        if self.presence != Presence::Left {
+            self.presence = Presence::Left;
+            self.events.push_back(PeerEvent::Left);
+        }
+    }
+
+    /// Records that the peer last heard this server `silence` ago.
+    pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) {
+        self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
+        let is_up = self.presence == Presence::Up;
+        if is_up && self.one_way && now < self.confirmed_at + self.peer_timeout {
+            self.one_way = false;
+            self.events.push_back(PeerEvent::Up);
+        }
+    }
+
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.heard_at += pause;
+        self.confirmed_at += pause;
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Duration) -> Transition {
+        let mut transition = Transition::None;
+        if self.down_at().is_some_and(|due| now >= due) {
+            transition = self.mark_down(DownCause::Silent);
+        }
+        if self.absent_at().is_some_and(|due| now >= due) {
+            self.absent = true;
+            self.events.push_back(PeerEvent::Absent);
+        }
+        if self.one_way_at().is_some_and(|due| now >= due) {
+            self.one_way = true;
+            self.events.push_back(PeerEvent::OneWay);
+        }
+        transition
+    }
+
+    /// Marks the peer as down if it has refused connections for the grace period, and was not heard
+    /// meanwhile. Frames that arrived in the first half of the grace period do not count, since
+    /// they may have been in flight.
+    pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
+        let grace = self.reconnect_grace;
+        let silence = now.saturating_sub(self.heard_at);
+        let was_silent = silence.saturating_add(grace / 2) >= refused_for;
+        if self.presence.listens() && refused_for >= grace && was_silent {
+            self.mark_down(DownCause::Refusing)
+        } else {
+            Transition::None
+        }
+    }
+
+    fn mark_down(&mut self, cause: DownCause) -> Transition {
+        if self.presence == Presence::Left {
+            self.presence = Presence::Gone;
+        } else {
+            self.presence = Presence::Down;
+            self.events.push_back(PeerEvent::Down(cause));
+        }
+        Transition::Other
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<PeerEvent> {
+        self.events.pop_front()
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout).
+    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+        let deadlines = [self.down_at(), self.absent_at(), self.one_way_at()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// When the peer counts as down or gone, unless it is heard before.
+    fn down_at(&self) -> Option<Duration> {
+        self.presence.listens().then(|| self.heard_at + self.peer_timeout)
+    }
+
+    /// When to report that the peer was never heard.
+    fn absent_at(&self) -> Option<Duration> {
+        let awaited = self.presence == Presence::Awaited && !self.absent;
+        awaited.then(|| self.heard_at + self.peer_timeout)
+    }
+
+    /// When to report that the peer does not hear this server.
+    fn one_way_at(&self) -> Option<Duration> {
+        let two_way = self.presence == Presence::Up && !self.one_way;
+        // This excludes a link that is cut in both directions. There the peer is silent too.
+        let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
+        (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
+    }
+
+    /// Forgets the presence and the events of a removed peer.
+    pub(super) fn retire(&mut self) {
+        self.presence = Presence::Awaited;
+        self.events.clear();
+    }
+
+    /// Starts all timeouts again.
+    pub(super) fn revive(&mut self, now: Duration) {
+        self.heard_at = now;
+        self.confirmed_at = now;
+        self.one_way = false;
+        self.absent = false;
+    }
+
+    /// Sets all times to `now`, so that the model can compare states.
+    #[cfg(test)]
+    pub(super) fn reset_times(&mut self, now: Duration) {
+        self.heard_at = now;
+        self.confirmed_at = now;
+    }
+}

@@ -1,0 +1,117 @@
+//! Decides when the receiving half reports its status to the sending half.
+
+use std::time::Duration;
+
+use crate::link::AckTiming;
+
+/// How long an acknowledgement may wait for a frame that is sent anyway.
+pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
+
+/// When the next status is due, and how urgent its acknowledgement is.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct StatusSchedule {
+    /// How urgent the next status is, if one is due.
+    pending: Option<AckTiming>,
+    /// When the peer had last been heard, according to the last status.
+    reported_at: Duration,
+    /// Whether the sending half knows that the current process is up.
+    announced: bool,
+    /// The latest time for the next acknowledgement.
+    acknowledge_at: Option<Duration>,
+    /// Bytes that entered the inbox since the last acknowledgement.
+    unacknowledged: usize,
+}
+
+impl StatusSchedule {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            pending: None,
+            reported_at: now,
+            announced: true,
+            acknowledge_at: None,
+            unacknowledged: 0,
+        }
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    pub(super) fn is_announced(&self) -> bool {
+        self.announced
+    }
+
+    pub(super) fn reported_at(&self) -> Duration {
+        self.reported_at
+    }
+
+    /// Makes a status due. It keeps a more urgent timing.
+    pub(super) fn request(&mut self, ack_timing: AckTiming) {
+        self.pending = self.pending.max(Some(ack_timing));
+    }
+
+    /// Makes a status due that announces a process which has come up.
+    pub(super) fn announce(&mut self) {
+        self.announced = false;
+        self.request(AckTiming::Immediate);
+    }
+
+    /// Makes an acknowledgement due within [`MAX_ACK_DELAY`].
+    pub(super) fn acknowledge_soon(&mut self, now: Duration) {
+        let due = now + MAX_ACK_DELAY;
+        self.acknowledge_at = Some(self.acknowledge_at.map_or(due, |earlier| earlier.min(due)));
+    }
+
+    /// Notes that a payload of `bytes` has entered the inbox. Returns how many bytes have entered
+    /// since the last acknowledgement.
+    pub(super) fn count_delivered(&mut self, bytes: usize) -> usize {
+        self.unacknowledged += bytes;
+        self.unacknowledged
+    }
+
+    /// Forgets what was to be acknowledged.
+    pub(super) fn clear_acknowledgement(&mut self) {
+        self.acknowledge_at = None;
+        self.unacknowledged = 0;
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Duration) {
+        if self.acknowledge_at.is_some_and(|due| now >= due) {
+            self.request(AckTiming::Immediate);
+        }
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout).
+    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+        self.acknowledge_at
+    }
+
+    /// Returns the timing of the status that is due, if any. The caller reports this status, which
+    /// says that the peer was last heard at `heard_at`.
+    pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
+        let ack_timing = self.pending.take()?;
+        self.announced = true;
+        self.reported_at = heard_at;
+        if ack_timing == AckTiming::Immediate {
+            self.clear_acknowledgement();
+        }
+        Some(ack_timing)
+    }
+
+    /// Cancels everything that is due for a removed peer.
+    pub(super) fn retire(&mut self) {
+        *self = Self::new(self.reported_at);
+    }
+
+    pub(super) fn revive(&mut self, now: Duration) {
+        self.reported_at = now;
+    }
+
+    /// Sets all times to `now`, so that the model can compare states.
+    #[cfg(test)]
+    pub(super) fn reset_times(&mut self, now: Duration) {
+        self.reported_at = now;
+        self.acknowledge_at = self.acknowledge_at.map(|_| now + MAX_ACK_DELAY);
+        self.unacknowledged = 0;
+    }
+}

@@ -1,0 +1,53 @@
+//! The sizes and times that bound a link.
+
+use std::time::Duration;
+
+/// The bytes that each frame takes of the window in addition to its payload. So small frames are
+/// not free.
+pub(crate) const FRAME_OVERHEAD: usize = 128;
+
+/// The size in bytes above which payloads are sent one at a time: see [`Limits::large_message`]. It
+/// is part of the protocol.
+pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
+
+/// The limits of a link. Both halves use the same ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Limits {
+    /// How many unacknowledged bytes a stream may hold.
+    pub(crate) window: usize,
+    /// How many of these bytes a stream accepts at least while the peer is up.
+    pub(crate) min_backlog: usize,
+    pub(crate) frames: FrameSizes,
+    /// The largest message, in bytes.
+    pub(crate) max_message: u32,
+    /// Payloads above this size, in bytes, are sent one at a time, even on different streams. So
+    /// the peer never has to hold two. Both servers must use the same value.
+    pub(crate) large_message: usize,
+    /// How long a link may be quiet before a heartbeat is sent.
+    pub(crate) heartbeat: Duration,
+    /// How long a peer may be silent before it counts as down.
+    pub(crate) peer_timeout: Duration,
+    /// How long a peer may refuse connections, after it closed one, before it counts as down.
+    pub(crate) reconnect_grace: Duration,
+}
+
+impl Limits {
+    /// How many bytes of frames a transport may hold for one peer: one window of new frames and one
+    /// of resent frames.
+    pub(crate) fn max_held(&self) -> usize {
+        self.window.saturating_mul(2).saturating_add(self.frames.max)
+    }
+}
+
+/// The largest payload of a frame, in bytes: `min` on the slowest links, `max` on the fastest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FrameSizes {
+    pub(crate) min: usize,
+    pub(crate) max: usize,
+}
+
+impl FrameSizes {
+    /// A slow modem sends the smaller one in a few seconds. A fast network sends the larger one in
+    /// a few milliseconds.
+    pub(crate) const DEFAULT: Self = Self { min: 16 << 10, max: 1 << 20 };
+}

@@ -1,0 +1,44 @@
+//! The counters of a stream.
+
+use crate::link::frame::Payload;
+use crate::stats::{Dropped, PeerStats};
+
+/// The counters of a stream. They count envelopes, unless their name says bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Counts {
+    pub(super) accepted: u64,
+    pub(super) queued: u64,
+    pub(super) in_flight: u64,
+    pub(super) window_bytes: usize,
+    pub(super) acknowledged: u64,
+    pub(super) accepted_bytes: u64,
+    pub(super) acknowledged_bytes: u64,
+    pub(super) sent: u64,
+    pub(super) resent: u64,
+    pub(super) dropped: Dropped,
+}
+
+impl Counts {
+    pub(super) fn accept(&mut self, payload: &Payload) {
+        self.accepted += payload.envelopes();
+        self.accepted_bytes += payload.len() as u64;
+    }
+
+    pub(super) fn add_to(&self, stats: &mut PeerStats) {
+        stats.accepted += self.accepted;
+        stats.queued += self.queued;
+        stats.in_flight += self.in_flight;
+        stats.window_bytes = stats.window_bytes.max(self.window_bytes as u64);
+        stats.acknowledged += self.acknowledged;
+        stats.accepted_bytes += self.accepted_bytes;
+        stats.acknowledged_bytes += self.acknowledged_bytes;
+        stats.sent += self.sent;
+        stats.resent += self.resent;
+        stats.dropped.too_large += self.dropped.too_large;
+        stats.dropped.peer_down += self.dropped.peer_down;
+        stats.dropped.window_full += self.dropped.window_full;
+        stats.dropped.restarted += self.dropped.restarted;
+        stats.dropped.inbox_closed += self.dropped.inbox_closed;
+        stats.dropped.removed += self.dropped.removed;
+    }
+}

@@ -1,0 +1,28 @@
+//! How far this server has left a link.
+
+/// The progress of the goodbye, which is the last payload of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Departure {
+    /// This server has not left.
+    Staying,
+    /// This server had removed the peer, and has added it again. The link continues after its
+    /// goodbye.
+    Resumed,
+    /// Nothing more will be pushed. The goodbye follows once all streams are empty.
+    GoodbyeDue,
+    /// The goodbye is queued, or acknowledged.
+    GoodbyeQueued,
+}
+
+impl Departure {
+    pub(super) fn is_leaving(self) -> bool {
+        matches!(self, Self::GoodbyeDue | Self::GoodbyeQueued)
+    }
+
+    /// Makes a queued goodbye due again, since it was dropped or went to a previous process.
+    pub(super) fn repeat_goodbye(&mut self) {
+        if *self == Self::GoodbyeQueued {
+            *self = Self::GoodbyeDue;
+        }
+    }
+}

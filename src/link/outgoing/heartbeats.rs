@@ -1,0 +1,72 @@
+//! Decides when frames without a payload are sent.
+
+use std::time::Duration;
+
+use super::probe::Probe;
+use super::streams::Streams;
+use crate::link::frame::{STREAMS, StreamId};
+
+/// The timers of heartbeats and probes, and the requests for acknowledgements that they cause.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Heartbeats {
+    /// How long the link may be quiet. A probe waits at most as long.
+    interval: Duration,
+    /// When the last frame of any kind was sent.
+    last_sent: Option<Duration>,
+    probe: Probe,
+    /// The streams for which to request an acknowledgement.
+    ack_requests: [bool; STREAMS],
+}
+
+impl Heartbeats {
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval, last_sent: None, probe: Probe::default(), ack_requests: [false; STREAMS] }
+    }
+
+    /// When to send a heartbeat, unless another frame is sent before.
+    pub(super) fn due(&self) -> Duration {
+        self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
+    }
+
+    /// When to send the next probe. `timeout` is the wait for the first one.
+    pub(super) fn probe_due(&self, timeout: Duration) -> Duration {
+        self.probe.due(timeout, self.interval)
+    }
+
+    pub(super) fn handle_sent(&mut self, now: Duration) {
+        self.last_sent = Some(now);
+    }
+
+    /// Restarts the probe timer.
+    pub(super) fn handle_progress(&mut self, now: Duration) {
+        self.probe.handle_progress(now);
+    }
+
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.probe.handle_pause(pause);
+    }
+
+    /// Requests acknowledgements because they are overdue, and doubles the wait for the next probe.
+    pub(super) fn probe(&mut self, streams: &Streams, now: Duration) {
+        self.probe.handle_probe(now);
+        self.request_acks(streams);
+    }
+
+    /// Requests an acknowledgement for each stream with something in flight.
+    pub(super) fn request_acks(&mut self, streams: &Streams) {
+        for stream in StreamId::all() {
+            self.ack_requests[stream] = streams[stream].is_in_flight();
+        }
+    }
+
+    /// Returns the next stream for which to request an acknowledgement.
+    pub(super) fn poll_ack_request(&mut self) -> Option<StreamId> {
+        let stream = StreamId::all().find(|stream| self.ack_requests[*stream])?;
+        self.ack_requests[stream] = false;
+        Some(stream)
+    }
+
+    pub(super) fn cancel_ack_requests(&mut self) {
+        self.ack_requests = [false; STREAMS];
+    }
+}

@@ -1,0 +1,131 @@
+//! Decides when payloads are sent.
+
+use std::time::Duration;
+
+use super::congestion::{CongestionWindow, FrameStart};
+use super::send_queue::Piece;
+use super::streams::Streams;
+use crate::link::frame::{Acknowledgement, Kind, StreamId};
+use crate::link::{FRAME_OVERHEAD, Limits};
+
+/// How long the connection counts as shared after a payload on a stream with little traffic.
+const SHARED_FOR: Duration = Duration::from_millis(20);
+
+/// Takes payloads from the streams while the congestion window has room, and decides which frames
+/// request an acknowledgement.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Pacer {
+    congestion: CongestionWindow,
+    /// Until when a stream with little traffic shares the connection with a busy one. Fewer bytes
+    /// are in flight then, because a new payload cannot overtake them.
+    shared_until: Duration,
+    /// Bytes sent since the last frame that requested an acknowledgement.
+    bytes_since_ack_request: usize,
+    /// When that frame was sent.
+    ack_requested_at: Duration,
+}
+
+/// The next frame with a payload, without the rest of its header.
+pub(super) struct Transmission {
+    pub(super) start: FrameStart,
+    pub(super) piece: Piece,
+    pub(super) wants_ack: bool,
+    /// Whether nothing was in flight before this frame.
+    pub(super) is_first: bool,
+}
+
+impl Pacer {
+    pub(super) fn new(limits: &Limits, now: Duration) -> Self {
+        Self {
+            congestion: CongestionWindow::new(limits.frames, limits.window),
+            shared_until: Duration::ZERO,
+            bytes_since_ack_request: 0,
+            ack_requested_at: now,
+        }
+    }
+
+    pub(super) fn congestion(&self) -> &CongestionWindow {
+        &self.congestion
+    }
+
+    /// Takes the next queued payload, or a fragment of it, if the congestion window has room. One
+    /// frame may always be in flight.
+    pub(super) fn poll(
+        &mut self,
+        streams: &mut Streams,
+        limits: &Limits,
+        now: Duration,
+    ) -> Option<Transmission> {
+        let stream = streams.next_ready(limits)?;
+        self.congestion.set_shared(now < self.shared_until);
+        let max_frame = self.congestion.max_frame();
+        let is_first = streams.flight() == 0;
+        if !is_first && !self.has_room_for(streams, stream, max_frame) {
+            return None;
+        }
+
+        streams.end_turn(stream);
+        let start = FrameStart { stream, position: streams[stream].next() };
+        let is_resend = start.position < streams[stream].end_of_sent();
+        let piece = streams[stream].take_next(max_frame)?;
+        if is_first {
+            self.congestion.on_idle_end(now);
+        }
+
+        self.bytes_since_ack_request += piece.payload.len() + FRAME_OVERHEAD;
+        let is_blocked = |next| !self.has_room_for(streams, next, max_frame);
+        let wants_ack = piece.payload.kind == Kind::Goodbye
+            || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
+            || streams.next_ready(limits).is_some_and(is_blocked)
+            // Measures the round trip even if little is sent.
+            || now >= self.ack_requested_at.saturating_add(limits.heartbeat);
+        if wants_ack {
+            self.bytes_since_ack_request = 0;
+            self.ack_requested_at = now;
+            self.congestion.on_send(start, is_resend, streams.flight(), now);
+        }
+        Some(Transmission { start, piece, wants_ack, is_first })
+    }
+
+    /// Whether the congestion window has room for the next frame of a stream.
+    fn has_room_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
+        streams.flight() + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
+    }
+
+    /// Notes that a stream with little traffic has a payload while another stream is busy.
+    pub(super) fn handle_sharing(&mut self, now: Duration) {
+        self.shared_until = now + SHARED_FOR;
+    }
+
+    /// Handles an acknowledgement of `bytes` more bytes.
+    pub(super) fn handle_ack(&mut self, ack: &Acknowledgement, bytes: usize, now: Duration) {
+        self.congestion.on_ack(ack, bytes, now);
+    }
+
+    /// Notes that a stream goes back to resend.
+    pub(super) fn handle_resend(&mut self) {
+        self.congestion.discard_samples();
+        self.bytes_since_ack_request = 0;
+    }
+
+    pub(super) fn handle_pause(&mut self) {
+        self.congestion.discard_samples();
+    }
+
+    /// Starts again with the initial window, since the path may have changed.
+    pub(super) fn restart(&mut self) {
+        self.congestion.restart();
+    }
+}
+
+#[cfg(test)]
+impl Pacer {
+    pub(super) fn congestion_mut(&mut self) -> &mut CongestionWindow {
+        &mut self.congestion
+    }
+
+    /// Forgets all measurements, so that the model can compare states.
+    pub(super) fn reset_times(&mut self, limits: &Limits, now: Duration) {
+        *self = Self { shared_until: self.shared_until, ..Self::new(limits, now) };
+    }
+}

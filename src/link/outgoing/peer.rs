@@ -1,0 +1,171 @@
+//! What the sending half knows about the peer.
+
+use std::time::Duration;
+
+use crate::id::IncarnationNumber;
+use crate::link::frame::{Acknowledgement, Intake, Silence};
+use crate::link::{AckTiming, Limits, PeerStatus, Presence};
+use crate::stats::PeerState;
+
+/// The state of the peer, as the receiving half has reported it, and whether the peer hears this
+/// server.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct PeerView {
+    /// This process.
+    own: IncarnationNumber,
+    heartbeat: Duration,
+    peer_timeout: Duration,
+    /// The last status from the receiving half.
+    status: PeerStatus,
+    /// The latest time at which the peer is known to have heard this server.
+    confirmed: Duration,
+    /// When the peer came up.
+    up_since: Duration,
+}
+
+/// How a status differs from the previous one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerChange {
+    /// Whether another process runs as the peer, or the first one.
+    pub(super) restarted: bool,
+    /// Whether the peer is heard again, or has resumed the link after its goodbye.
+    pub(super) returned: bool,
+    /// Whether the peer has lowered its limit for the size of a message.
+    pub(super) accepts_less: bool,
+}
+
+impl PeerView {
+    pub(super) fn new(own: IncarnationNumber, limits: &Limits, now: Duration) -> Self {
+        Self {
+            own,
+            heartbeat: limits.heartbeat,
+            peer_timeout: limits.peer_timeout,
+            status: PeerStatus::awaited(now),
+            confirmed: now,
+            up_since: now,
+        }
+    }
+
+    pub(super) fn status(&self) -> &PeerStatus {
+        &self.status
+    }
+
+    pub(super) fn handle_status(&mut self, status: &PeerStatus) -> PeerChange {
+        let before = &self.status;
+        let is_heard_again = !before.presence.listens() && status.presence.listens();
+        let has_resumed = before.presence == Presence::Left && status.presence == Presence::Up;
+        let change = PeerChange {
+            restarted: before.incarnation != status.incarnation,
+            returned: is_heard_again || has_resumed,
+            accepts_less: status.max_message < before.max_message,
+        };
+        // An urgent acknowledgement stays urgent until a frame has carried it.
+        let ack_timing = before.ack_timing.max(status.ack_timing);
+        self.status = PeerStatus { ack_timing, ..*status };
+        if change.restarted || change.returned {
+            self.up_since = status.heard_at;
+        }
+        change
+    }
+
+    /// Records when the peer last heard this server. Its acknowledgement arrived at `received_at`.
+    pub(super) fn note_confirmation(&mut self, silence: Silence, received_at: Duration) {
+        if let Some(silence) = silence.duration() {
+            self.confirmed = self.confirmed.max(received_at.saturating_sub(silence));
+        }
+    }
+
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.confirmed += pause;
+        self.up_since += pause;
+    }
+
+    /// The latest time at which the connection to the peer was known to work.
+    pub(super) fn confirmed_at(&self) -> Duration {
+        self.confirmed.max(self.up_since)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.status.presence == Presence::Up
+    }
+
+    /// Whether payloads are worth sending.
+    pub(super) fn listens(&self) -> bool {
+        self.status.presence.listens()
+    }
+
+    /// Whether the peer has heard this server within the peer timeout.
+    pub(super) fn is_reachable(&self, now: Duration) -> bool {
+        now < self.unreachable_at()
+    }
+
+    pub(super) fn unreachable_at(&self) -> Duration {
+        self.confirmed + self.peer_timeout
+    }
+
+    /// Whether both servers hear each other.
+    pub(super) fn is_alive(&self, now: Duration) -> bool {
+        self.is_up() && self.is_reachable(now)
+    }
+
+    /// Whether the peer accepts envelopes. The last frame of a process that never heard this one is
+    /// ignored. It was for the previous process of this server, and can be old. If both servers
+    /// obeyed such frames, they would be silent for ever.
+    pub(super) fn intake(&self) -> Intake {
+        let ack = &self.status.received_ack;
+        match ack.intake {
+            Intake::Ended if ack.of != Some(self.own) => Intake::Open,
+            intake => intake,
+        }
+    }
+
+    /// Whether the peer has shut down, or has removed this server.
+    pub(super) fn has_ended(&self) -> bool {
+        self.intake() == Intake::Ended
+    }
+
+    pub(super) fn state(&self, now: Duration) -> PeerState {
+        match self.status.presence {
+            Presence::Awaited => PeerState::Awaited,
+            Presence::Up if !self.is_reachable(now) && self.is_one_way() => PeerState::OneWay,
+            Presence::Up => PeerState::Up,
+            Presence::Down => PeerState::Down,
+            Presence::Left | Presence::Gone => PeerState::Left,
+        }
+    }
+
+    /// Whether the peer was still heard some time after it last heard this server. This excludes a
+    /// link that is cut in both directions.
+    fn is_one_way(&self) -> bool {
+        self.status.heard_at >= self.confirmed + self.heartbeat * 2
+    }
+
+    /// The acknowledgement for a frame that is sent now.
+    pub(super) fn ack_to_send(&self, now: Duration) -> Acknowledgement {
+        let silence = match self.status.ack_to_send.of {
+            Some(_) => Silence::new(now.saturating_sub(self.status.heard_at)),
+            None => Silence::NEVER_HEARD,
+        };
+        Acknowledgement { silence, ..self.status.ack_to_send }
+    }
+
+    pub(super) fn set_ack_timing(&mut self, ack_timing: AckTiming) {
+        self.status.ack_timing = ack_timing;
+    }
+
+    /// Makes the next acknowledgement say that this server accepts no more envelopes.
+    pub(super) fn announce_end(&mut self) {
+        self.status.ack_to_send.intake = Intake::Ended;
+    }
+
+    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model can compare
+    /// states.
+    #[cfg(test)]
+    pub(super) fn reset_times(&mut self, now: Duration) {
+        self.status.received_ack =
+            Acknowledgement { of: Some(self.own), intake: self.intake(), ..Acknowledgement::NONE };
+        self.status.heard_at = now;
+        self.confirmed = now;
+        self.up_since = now;
+    }
+}

@@ -1,0 +1,213 @@
+//! The streams of a link, and their turns.
+
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use super::counts::Counts;
+use super::send_queue::{Returned, SendQueue, Undelivered};
+use crate::event::Reason;
+use crate::id::IncarnationNumber;
+use crate::link::Limits;
+use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
+use crate::stats::PeerStats;
+
+/// The queues of all streams to one peer. Streams with unsent payloads take turns, one frame each.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Streams {
+    queues: [SendQueue; STREAMS],
+    /// The stream whose turn it is to send.
+    turn: StreamId,
+}
+
+impl Streams {
+    pub(super) fn new() -> Self {
+        Self { queues: Default::default(), turn: StreamId::MAILBOX }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.iter().all(SendQueue::is_empty)
+    }
+
+    /// Whether the streams are empty, except for a goodbye.
+    pub(super) fn hold_only_goodbye(&self) -> bool {
+        self.queues.iter().all(SendQueue::holds_only_goodbye)
+    }
+
+    /// Whether any stream has something to send.
+    pub(super) fn have_unsent(&self) -> bool {
+        self.queues.iter().any(SendQueue::has_unsent)
+    }
+
+    /// How many bytes are in flight.
+    pub(super) fn flight(&self) -> usize {
+        self.queues.iter().map(SendQueue::flight).sum()
+    }
+
+    /// The stream that sends next.
+    pub(super) fn next_ready(&self, limits: &Limits) -> Option<StreamId> {
+        let is_ready = |stream: &StreamId| {
+            self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
+        };
+        self.turn.onwards().find(is_ready)
+    }
+
+    /// Whether a payload of more than `large` bytes has to wait because another stream is sending
+    /// one. So the peer never holds more than one.
+    fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
+        let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
+        self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
+    }
+
+    /// Passes the turn from this stream to the next one.
+    pub(super) fn end_turn(&mut self, stream: StreamId) {
+        self.turn = stream.next();
+    }
+
+    /// Queues a marker in each stream whose dropped envelopes the peer does not know of.
+    pub(super) fn queue_markers(&mut self, window: usize) {
+        for queue in &mut self.queues {
+            if queue.has_missed() && queue.fits(0, window) {
+                queue.push(Payload::MARKER, None, Duration::ZERO);
+            }
+        }
+    }
+
+    /// Whether the peer acknowledges something that was never sent.
+    pub(super) fn is_false(&self, ack: &Acknowledgement) -> bool {
+        let mut streams = self.queues.iter().zip(&ack.streams);
+        streams.any(|(queue, progress)| progress.next > queue.end_of_sent())
+    }
+
+    /// Removes what the peer has acknowledged. Returns how many window bytes became free.
+    pub(super) fn acknowledge(&mut self, ack: &Acknowledgement) -> usize {
+        let mut bytes = 0;
+        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+            bytes += queue.acknowledge(progress.next);
+        }
+        bytes
+    }
+
+    /// Goes back in each stream in which the peer reports a gap. Returns whether there was any.
+    pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
+        let mut any = false;
+        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+            if progress.nack == Some(queue.epoch) {
+                queue.lose_partial(progress.next);
+                queue.go_back();
+                any = true;
+            }
+        }
+        any
+    }
+
+    /// Goes back in all streams, to resend everything that is not acknowledged.
+    pub(super) fn go_back(&mut self) {
+        for queue in &mut self.queues {
+            queue.go_back();
+        }
+    }
+
+    /// Forgets the fragments that the peer has acknowledged of incomplete payloads.
+    pub(super) fn forget_partial(&mut self) {
+        for queue in &mut self.queues {
+            queue.forget_partial();
+        }
+    }
+
+    /// Drops everything that the peer has not acknowledged.
+    pub(super) fn drop_all(&mut self, reason: Reason) {
+        for queue in &mut self.queues {
+            queue.drop_all(reason);
+        }
+    }
+
+    /// Drops every envelope that is for another process than `process`. Returns whether there was
+    /// any.
+    pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
+        let mut any = false;
+        for queue in &mut self.queues {
+            any |= queue.drop_bound_to_others(process);
+        }
+        any
+    }
+
+    /// Drops every envelope with a message above `max_message` bytes. Returns whether there was any.
+    pub(super) fn drop_too_large(&mut self, max_message: u32) -> bool {
+        let mut any = false;
+        for queue in &mut self.queues {
+            any |= queue.drop_too_large(max_message);
+        }
+        any
+    }
+
+    /// Empties the streams and resets their counters. Each stream keeps its next sequence.
+    pub(super) fn revive(&mut self) {
+        self.turn = StreamId::MAILBOX;
+        for queue in &mut self.queues {
+            queue.drop_all(Reason::Removed);
+            queue.counts = Counts::default();
+            #[cfg(test)]
+            drop(queue.take_acknowledged());
+        }
+    }
+
+    pub(super) fn poll_receipt(&mut self) -> Option<Payload> {
+        self.queues.iter_mut().find_map(SendQueue::poll_receipt)
+    }
+
+    pub(super) fn poll_dropped(&mut self) -> Option<Returned> {
+        self.queues.iter_mut().find_map(SendQueue::poll_dropped)
+    }
+
+    /// Returns how many queued envelopes were dropped since the last call.
+    pub(super) fn take_withdrawn(&mut self) -> u64 {
+        let mut withdrawn = 0;
+        for queue in &mut self.queues {
+            withdrawn += std::mem::take(&mut queue.withdrawn);
+        }
+        withdrawn
+    }
+
+    /// When the oldest unacknowledged envelope was pushed.
+    pub(super) fn oldest(&self) -> Option<Duration> {
+        self.queues.iter().filter_map(SendQueue::oldest).min()
+    }
+
+    /// How many envelopes were resent in total.
+    pub(super) fn resent(&self) -> u64 {
+        self.queues.iter().map(|queue| queue.counts.resent).sum()
+    }
+
+    pub(super) fn add_counts_to(&self, stats: &mut PeerStats) {
+        for queue in &self.queues {
+            queue.counts.add_to(stats);
+        }
+    }
+
+    pub(super) fn into_undelivered(self) -> impl Iterator<Item = Undelivered> {
+        self.queues.into_iter().flat_map(SendQueue::into_undelivered)
+    }
+
+    /// Forgets times and counts, so that the model can compare states. The model uses the mailbox's
+    /// stream only.
+    #[cfg(test)]
+    pub(super) fn reset_times(&mut self, now: Duration) {
+        self.turn = StreamId::MAILBOX;
+        self.queues[StreamId::MAILBOX].forget_history(now);
+        self.queues[1..].fill(SendQueue::default());
+    }
+}
+
+impl Index<StreamId> for Streams {
+    type Output = SendQueue;
+
+    fn index(&self, stream: StreamId) -> &SendQueue {
+        &self.queues[stream]
+    }
+}
+
+impl IndexMut<StreamId> for Streams {
+    fn index_mut(&mut self, stream: StreamId) -> &mut SendQueue {
+        &mut self.queues[stream]
+    }
+}

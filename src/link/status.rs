@@ -1,0 +1,78 @@
+//! What the receiving half of a link reports to the sending half.
+
+use std::time::Duration;
+
+use crate::id::IncarnationNumber;
+use crate::link::frame::Acknowledgement;
+
+/// The state of a peer, as the input thread reports it to the sending half of the link to this
+/// peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PeerStatus {
+    /// The peer's current process, if the peer was ever heard.
+    pub(crate) incarnation: Option<IncarnationNumber>,
+    pub(crate) presence: Presence,
+    /// When the peer was last heard.
+    pub(crate) heard_at: Duration,
+    /// The last acknowledgement from the peer.
+    pub(crate) received_ack: Acknowledgement,
+    /// The acknowledgement to send to the peer. The sending half fills in the silence.
+    pub(crate) ack_to_send: Acknowledgement,
+    pub(crate) ack_timing: AckTiming,
+    /// The largest message that the peer accepts, in bytes.
+    pub(crate) max_message: u32,
+    /// Whether this server has acknowledged everything from the peer, including its goodbye.
+    pub(crate) settled: bool,
+}
+
+impl PeerStatus {
+    /// The status before any frame from the peer has arrived.
+    pub(crate) fn awaited(now: Duration) -> Self {
+        Self {
+            incarnation: None,
+            presence: Presence::Awaited,
+            heard_at: now,
+            received_ack: Acknowledgement::NONE,
+            ack_to_send: Acknowledgement::NONE,
+            ack_timing: AckTiming::Immediate,
+            max_message: u32::MAX,
+            settled: false,
+        }
+    }
+}
+
+/// Whether the peer is up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Presence {
+    #[default]
+    Awaited,
+    Up,
+    Down,
+    Left,
+    /// The peer has left and is no longer heard. The application only learns that it has left.
+    Gone,
+}
+
+impl Presence {
+    /// Whether payloads are worth sending. A peer that is not heard gets only heartbeats.
+    pub(crate) fn listens(self) -> bool {
+        matches!(self, Self::Up | Self::Left)
+    }
+
+    pub(crate) fn is_down(self) -> bool {
+        matches!(self, Self::Down | Self::Gone)
+    }
+
+    pub(crate) fn has_left(self) -> bool {
+        matches!(self, Self::Left | Self::Gone)
+    }
+}
+
+/// When to send an acknowledgement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum AckTiming {
+    /// With the next frame, whatever it carries.
+    #[default]
+    Delayed,
+    Immediate,
+}

@@ -1,0 +1,82 @@
+//! The scope of a search: its two servers, its bounds and its times.
+
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use crate::id::Pid;
+use crate::link::Limits;
+
+pub(super) const NOW: Duration = Duration::from_secs(100);
+pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
+pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
+
+/// When a connection is replaced because the peer confirms nothing.
+pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The scope of a search.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scope {
+    /// How many envelopes each process of the sender accepts.
+    pub(super) envelopes: u64,
+    /// How many frames the network holds: first those of the sender, then those of the receiver.
+    pub(super) frames: [usize; 2],
+    /// The highest retransmission epoch.
+    pub(super) epochs: u32,
+    /// The largest frame, in bytes.
+    pub(super) max_frame: usize,
+    /// How many statuses can wait for the output thread.
+    pub(super) feedback: usize,
+    pub(super) linger: Duration,
+    /// Whether the receiver's application reads at once. Otherwise it reads at any time.
+    pub(super) reads_at_once: bool,
+    pub(super) faults: Faults,
+}
+
+/// The faults and changes that happen to the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Faults {
+    /// Each server restarts at most once.
+    Restarts,
+    /// Each server hears nothing for the peer timeout or has its connection replaced, at most once.
+    Partitions,
+    /// The sender leaves or is shut down. The receiver restarts at most once.
+    Leaving,
+    /// The sender restarts at most once. At most one frame reaches the receiver later than the peer
+    /// timeout.
+    LateFrame,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Side {
+    Sender,
+    Receiver,
+}
+
+impl Side {
+    pub(super) const BOTH: [Self; 2] = [Self::Sender, Self::Receiver];
+
+    pub(super) fn other(self) -> Self {
+        match self {
+            Self::Sender => Self::Receiver,
+            Self::Receiver => Self::Sender,
+        }
+    }
+
+    pub(super) fn pid(self) -> Pid {
+        Pid::new(self as u32 + 1)
+    }
+}
+
+impl<T> Index<Side> for [T] {
+    type Output = T;
+
+    fn index(&self, side: Side) -> &T {
+        &self[side as usize]
+    }
+}
+
+impl<T> IndexMut<Side> for [T] {
+    fn index_mut(&mut self, side: Side) -> &mut T {
+        &mut self[side as usize]
+    }
+}

@@ -1,0 +1,57 @@
+//! Options and calls that all sockets share.
+
+use std::io;
+use std::time::Duration;
+
+/// The longest time for the handshake of a connection, in milliseconds.
+const HANDSHAKE_MS: i32 = 5_000;
+
+/// The silence after which the kernel probes a connection, in seconds. After a partition, the far
+/// side does not close it.
+const KEEPALIVE_IDLE_S: i32 = 30;
+
+/// The time between two probes, in seconds.
+const KEEPALIVE_INTERVAL_S: i32 = 10;
+
+/// How many unanswered probes end the connection.
+const KEEPALIVE_PROBES: i32 = 3;
+
+/// Sets the options that the sockets of both directions share.
+pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
+    socket.set_linger(0)?;
+    socket.set_ipv6(url.starts_with("tcp://["))?;
+    socket.set_handshake_ivl(HANDSHAKE_MS)?;
+    socket.set_tcp_keepalive(1)?;
+    socket.set_tcp_keepalive_idle(KEEPALIVE_IDLE_S)?;
+    socket.set_tcp_keepalive_intvl(KEEPALIVE_INTERVAL_S)?;
+    socket.set_tcp_keepalive_cnt(KEEPALIVE_PROBES)?;
+    Ok(())
+}
+
+/// Blocks until an item is ready, the timeout is over, or a signal arrives.
+pub(super) fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -> io::Result<()> {
+    match zmq::poll(items, timeout.map_or(-1, whole_millis)) {
+        Ok(_) | Err(zmq::Error::EINTR) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Receives a further part of a message. This never blocks, since messages arrive as a whole.
+pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
+    uninterrupted(|| socket.recv_msg(0))
+}
+
+/// Repeats a call that a signal has interrupted.
+pub(super) fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
+    loop {
+        match call() {
+            Err(zmq::Error::EINTR) => {}
+            result => return result,
+        }
+    }
+}
+
+/// Returns `timeout` in milliseconds, rounded up, so that no wait ends early.
+pub(super) fn whole_millis(timeout: Duration) -> i64 {
+    i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
+}
