@@ -63,11 +63,13 @@ pub(crate) enum Task<'a> {
 
 impl Keygen {
     pub(crate) fn task(&self) -> Task<'_> {
-        match (&self.which.out, self.pid.map(Pid::new)) {
-            (Some(path), _) => Task::One(path),
-            (None, None) => Task::All,
-            (None, Some(pid)) if self.which.retire => Task::Retire(pid),
-            (None, Some(pid)) => Task::Replace(pid),
+        if let Some(path) = &self.which.out {
+            return Task::One(path);
+        }
+        match self.pid.map(Pid::new) {
+            None => Task::All,
+            Some(pid) if self.which.retire => Task::Retire(pid),
+            Some(pid) => Task::Replace(pid),
         }
     }
 }

@@ -1,99 +1,141 @@
-//! Changes the keys in the text of a configuration, and no other byte.
+//! Changes servers in the text of a configuration, and keeps all other bytes.
 //!
-//! Each function returns `None` if the text is not a configuration with these servers. Keys have no characters that
-//! JSON escapes.
+//! Each function returns `None` if the text is not a configuration with these servers. Keys and the names of fields have
+//! no characters that JSON escapes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use raft_cluster::{Pid, PublicKey};
 use serde_json::value::RawValue;
 
-use super::file::Keys;
+/// Returns the JSON of a server's field.
+pub(super) fn field_of<'a>(text: &'a str, pid: Pid, name: &str) -> Option<&'a str> {
+    let document = Document::parse(text)?;
+    field(&document.server(pid)?.fields, name)
+}
 
-/// Adds a `public_key` at the end of each server.
-pub(super) fn with_keys(text: &str, keys: &Keys) -> Option<String> {
-    let servers = servers(text)?;
-    let mut edited = String::with_capacity(text.len() + 80 * servers.len());
-    let mut copied = 0;
-    for server in servers {
-        let place = offset(server.json, text) + server.json.strip_suffix('}')?.trim_end().len();
-        edited.push_str(&text[copied..place]);
-        let space = space_before_fields(server.json);
-        let key = keys.get(&server.pid)?.first()?;
-        edited.push_str(&format!(",{space}\"public_key\": \"{key}\""));
-        copied = place;
+/// Gives a server's field this JSON. A new field becomes the last one.
+pub(super) fn with_field(text: &str, pid: Pid, name: &str, json: &str) -> Option<String> {
+    let document = Document::parse(text)?;
+    let server = document.server(pid)?;
+    if let Some(old) = field(&server.fields, name) {
+        return Some(replaced(text, range(old, text), json));
     }
-    edited.push_str(&text[copied..]);
-    Some(edited)
+    let without_brace = server.json.strip_suffix('}')?;
+    let end = range(without_brace.trim_end(), text).end;
+    let space = separator(without_brace.strip_prefix('{')?);
+    Some(replaced(text, end..end, &format!(",{space}\"{name}\": {json}")))
+}
+
+/// Adds a server that has only its pid, after the others.
+pub(super) fn with_server(text: &str, pid: Pid) -> Option<String> {
+    let document = Document::parse(text)?;
+    let end = range(document.servers.last()?.json, text).end;
+    let space = separator(document.list.strip_prefix('[')?);
+    let longer = replaced(text, end..end, &format!(",{space}{{\"mypid\": {pid}}}"));
+    with_true_total(&longer)
+}
+
+/// Removes a server, unless it is the only one.
+pub(super) fn without_server(text: &str, pid: Pid) -> Option<String> {
+    let servers = Document::parse(text)?.servers;
+    let position = servers.iter().position(|server| server.pid == pid)?;
+    let own = range(servers[position].json, text);
+    let with_comma = match position.checked_sub(1) {
+        Some(previous) => range(servers[previous].json, text).end..own.end,
+        None => own.start..range(servers.get(1)?.json, text).start,
+    };
+    with_true_total(&replaced(text, with_comma, ""))
 }
 
 /// Adds a second key for a server, after the old one.
 pub(super) fn with_new_key(text: &str, pid: Pid, new: &PublicKey) -> Option<String> {
-    let old = keys_of(text, pid)?;
-    let Ok(list) = serde_json::from_str::<Vec<&RawValue>>(old) else {
-        return Some(replaced(text, old, &format!("[{old}, \"{new}\"]")));
+    let keys = field_of(text, pid, "public_key")?;
+    let Ok(list) = serde_json::from_str::<Vec<&RawValue>>(keys) else {
+        return Some(replaced(text, range(keys, text), &format!("[{keys}, \"{new}\"]")));
     };
     let [old] = list[..] else { return None };
-    Some(replaced(text, old.get(), &format!("{}, \"{new}\"", old.get())))
+    let end = range(old.get(), text).end;
+    Some(replaced(text, end..end, &format!(", \"{new}\"")))
 }
 
 /// Removes the first of a server's two keys.
 pub(super) fn without_old_key(text: &str, pid: Pid) -> Option<String> {
-    let keys = keys_of(text, pid)?;
+    let keys = field_of(text, pid, "public_key")?;
     let list: Vec<&RawValue> = serde_json::from_str(keys).ok()?;
     let [_, new] = list[..] else { return None };
-    Some(replaced(text, keys, new.get()))
+    Some(replaced(text, range(keys, text), new.get()))
 }
 
-/// An entry of the list of servers. All its parts are slices of the text.
-struct Entry<'a> {
+fn with_true_total(text: &str) -> Option<String> {
+    let document = Document::parse(text)?;
+    let total = field(&document.object, "total")?;
+    let count = document.servers.len();
+    Some(replaced(text, range(total, text), &count.to_string()))
+}
+
+/// The parts of a configuration. All of them are slices of its text.
+struct Document<'a> {
+    object: Object<'a>,
+    list: &'a str,
+    servers: Vec<Server<'a>>,
+}
+
+struct Server<'a> {
     pid: Pid,
     json: &'a str,
     fields: Object<'a>,
 }
 
-/// A JSON object whose values are slices of the text.
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-fn servers(text: &str) -> Option<Vec<Entry<'_>>> {
-    let json = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let file: Object = serde_json::from_str(json).ok()?;
-    let object: Object = serde_json::from_str(field(&file, "object")?.get()).ok()?;
-    let servers: Vec<&RawValue> = serde_json::from_str(field(&object, "Servers")?.get()).ok()?;
-    servers.into_iter().map(entry).collect()
+impl<'a> Document<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let json = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let file: Object = serde_json::from_str(json).ok()?;
+        let object: Object = serde_json::from_str(field(&file, "object")?).ok()?;
+        let list = field(&object, "Servers")?;
+        let entries: Vec<&RawValue> = serde_json::from_str(list).ok()?;
+        let servers = entries.into_iter().map(Server::parse).collect::<Option<_>>()?;
+        Some(Self { object, list, servers })
+    }
+
+    fn server(&self, pid: Pid) -> Option<&Server<'a>> {
+        self.servers.iter().find(|server| server.pid == pid)
+    }
 }
 
-fn entry(server: &RawValue) -> Option<Entry<'_>> {
-    let json = server.get();
-    let fields: Object = serde_json::from_str(json).ok()?;
-    let pid = serde_json::from_str(field(&fields, "mypid")?.get()).ok()?;
-    Some(Entry { pid, json, fields })
+impl<'a> Server<'a> {
+    fn parse(entry: &'a RawValue) -> Option<Self> {
+        let json = entry.get();
+        let fields: Object = serde_json::from_str(json).ok()?;
+        let pid = serde_json::from_str(field(&fields, "mypid")?).ok()?;
+        Some(Self { pid, json, fields })
+    }
 }
 
-fn field<'a>(object: &Object<'a>, name: &str) -> Option<&'a RawValue> {
-    let mut fields = object.iter();
-    fields.find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
+fn field<'a>(object: &Object<'a>, name: &str) -> Option<&'a str> {
+    let (_, &value) = object.iter().find(|(field, _)| field.eq_ignore_ascii_case(name))?;
+    Some(value.get())
 }
 
-/// Returns the value of a server's `public_key`.
-fn keys_of(text: &str, pid: Pid) -> Option<&str> {
-    let server = servers(text)?.into_iter().find(|server| server.pid == pid)?;
-    field(&server.fields, "public_key").map(RawValue::get)
+/// Returns where a slice of the text lies in it.
+fn range(part: &str, text: &str) -> Range<usize> {
+    let start = part.as_ptr().addr() - text.as_ptr().addr();
+    start..start + part.len()
 }
 
-fn replaced(text: &str, part: &str, by: &str) -> String {
-    let start = offset(part, text);
-    [&text[..start], by, &text[start + part.len()..]].concat()
+fn replaced(text: &str, range: Range<usize>, by: &str) -> String {
+    let mut text = text.to_owned();
+    text.replace_range(range, by);
+    text
 }
 
-fn offset(part: &str, text: &str) -> usize {
-    part.as_ptr().addr() - text.as_ptr().addr()
-}
-
-/// Returns the space before a field: a line break and an indentation, if the first field has them.
-fn space_before_fields(server: &str) -> &str {
-    let inside = server.trim_start_matches('{');
-    let space = &inside[..inside.len() - inside.trim_start().len()];
+/// Returns the space before a further element: a line break and an indentation, if the first element has them.
+fn separator(elements: &str) -> &str {
+    let length = elements.len() - elements.trim_start().len();
+    let space = &elements[..length];
     if space.contains('\n') { space } else { " " }
 }
 
@@ -103,9 +145,8 @@ mod tests {
 
     const NEW: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
 
-    fn with_all(text: &str) -> Option<String> {
-        let keys = [1, 2].map(|pid| (Pid::new(pid), vec![NEW.parse().unwrap()]));
-        with_keys(text, &keys.into())
+    fn with_first(text: &str) -> Option<String> {
+        with_field(text, Pid::new(2), "public_key", &format!("\"{NEW}\""))
     }
 
     fn with_new(text: &str) -> Option<String> {
@@ -132,16 +173,15 @@ mod tests {
         let text = "\u{feff}{\"Object\": {\"total\": 2,\t\"servers\": [\r\n\
                     {\"mypid\":1,\"url\":\"a:1\"},{ \"MyPid\": 2, \"url\": \"ü:2\" }]}}\n";
         let key = format!(r#", "public_key": "{NEW}""#);
-        let expected = text.replace("\"a:1\"", &format!("\"a:1\"{key}"));
-        let expected = expected.replace("\"ü:2\"", &format!("\"ü:2\"{key}"));
-        assert_eq!(with_all(text), Some(expected));
+        let expected = text.replace("\"ü:2\"", &format!("\"ü:2\"{key}"));
+        assert_eq!(with_first(text), Some(expected));
     }
 
     #[test]
     fn a_server_on_many_lines_gets_a_line_more() {
         let text = "{\"object\": {\"Servers\": [{\n    \"url\": \"a:1\",\n    \"mypid\": 2\n  }]}}";
         let line = format!("2,\n    \"public_key\": \"{NEW}\"\n  }}");
-        assert_eq!(with_all(text), Some(text.replace("2\n  }", &line)));
+        assert_eq!(with_first(text), Some(text.replace("2\n  }", &line)));
     }
 
     #[test]
@@ -169,13 +209,35 @@ mod tests {
     }
 
     #[test]
+    fn a_field_is_replaced_in_any_case_but_not_within_info() {
+        assert_eq!(with_first(&text("[\"OLD\"]")), Some(text("\"NEW\"")));
+    }
+
+    /// Returns a configuration with one server on each line.
+    fn listing(pids: &[u32]) -> String {
+        let servers: Vec<_> = pids.iter().map(|pid| format!("\n  {{\"mypid\": {pid}}}")).collect();
+        let servers = servers.join(",");
+        format!("{{\"object\": {{\"Servers\": [{servers}\n], \"Total\": {}}}}}", pids.len())
+    }
+
+    #[test]
+    fn servers_come_and_go_with_their_lines_and_the_total() {
+        assert_eq!(with_server(&listing(&[1, 3]), Pid::new(2)), Some(listing(&[1, 3, 2])));
+        for (pid, rest) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
+            assert_eq!(without_server(&listing(&[1, 2, 3]), Pid::new(pid)), Some(listing(&rest)));
+        }
+        assert_eq!(without_server(&listing(&[1]), Pid::new(1)), None);
+    }
+
+    #[test]
     fn a_text_without_these_servers_is_refused() {
         let keyless = r#"{"object": {"Servers": [{"mypid": 2}]}}"#;
         for text in ["", "{}", r#"{"object": {"Servers": [{"mypid": 3}]}}"#] {
-            assert_eq!(with_all(text), None, "{text}");
+            assert_eq!(with_first(text), None, "{text}");
         }
         for text in ["", "{}", r#"{"object": {"Servers": [{"mypid": 3}]}}"#, keyless] {
-            assert_eq!((with_new(text), without_old(text)), (None, None), "{text}");
+            assert_eq!(with_new(text), None, "{text}");
+            assert_eq!(without_old(text), None, "{text}");
         }
     }
 }

@@ -1,7 +1,6 @@
-//! A configuration file whose keys change.
+//! A configuration file whose servers change.
 
-use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
@@ -10,71 +9,119 @@ use anyhow::{Context, Result, ensure};
 use raft_cluster::{Config, Pid, PublicKey};
 use tempfile::NamedTempFile;
 
-/// The public keys of each server.
-pub(super) type Keys = BTreeMap<Pid, Vec<PublicKey>>;
+use crate::edit;
 
-/// A valid configuration and its text.
-pub(super) struct ConfigFile<'a> {
+/// A configuration file, with edits that reach the disk at [`save`](Self::save). They keep all other bytes.
+#[derive(Debug)]
+pub struct ConfigFile<'a> {
     path: &'a Path,
     config: Config,
+    original: String,
     text: String,
 }
 
+#[expect(clippy::missing_errors_doc, reason = "the first sentences say when a method fails")]
 impl<'a> ConfigFile<'a> {
-    pub(super) fn read(path: &'a Path) -> Result<Self> {
-        let config = Config::load(path)?;
-        let text =
-            fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self { path, config, text })
+    /// Reads a file, which must be a valid configuration.
+    pub fn read(path: &'a Path) -> Result<Self> {
+        // The errors of `load` name the file. The configuration must come from the text, since the file may change.
+        Config::load(path)?;
+        let text = read_text(path)?;
+        let config = text.parse()?;
+        Ok(Self { path, config, original: text.clone(), text })
     }
 
-    pub(super) fn pids(&self) -> &[Pid] {
-        self.config.pids()
+    /// Returns the configuration without the edits.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
-    pub(super) fn text(&self) -> &str {
+    /// Returns the text with the edits.
+    pub fn text(&self) -> &str {
         &self.text
     }
 
-    pub(super) fn keys(&self) -> Keys {
-        all_keys(&self.config)
+    /// Returns the JSON of a server's field, as the text has it.
+    pub fn field(&self, pid: Pid, name: &str) -> Option<&str> {
+        edit::field_of(&self.text, pid, name)
+    }
+
+    /// Gives the field of a server this JSON. The server must be listed.
+    pub fn set_field(&mut self, pid: Pid, name: &str, json: &str) -> Result<()> {
+        self.edit(pid, |text| edit::with_field(text, pid, name, json))
+    }
+
+    /// Adds a server that has only its pid. The earlier edits must have left valid JSON.
+    pub fn add_server(&mut self, pid: Pid) -> Result<()> {
+        self.edit(pid, |text| edit::with_server(text, pid))
+    }
+
+    /// Removes a server. It must be listed, and must not be the only one.
+    pub fn remove_server(&mut self, pid: Pid) -> Result<()> {
+        self.edit(pid, |text| edit::without_server(text, pid))
+    }
+
+    /// Returns the configuration with the edits, if it is valid.
+    pub fn edited_config(&self) -> Result<Config> {
+        let config = self.text.parse();
+        config.with_context(|| format!("{} would be invalid", self.path.display()))
+    }
+
+    /// Replaces the file atomically, if the result is valid and the file has not changed since it was read.
+    pub fn save(self) -> Result<()> {
+        self.edited_config()?;
+        if self.text == self.original {
+            return Ok(());
+        }
+        let name = self.path.display();
+        let is_unchanged = read_text(self.path)? == self.original;
+        ensure!(is_unchanged, "{name} was changed in the meantime; try again");
+        replace(self.path, &self.text).with_context(|| format!("cannot replace {name}"))
     }
 
     /// Returns the one or two keys of a server.
     pub(super) fn keys_of(&self, pid: Pid) -> Result<&[PublicKey]> {
-        let (path, pids) = (self.path.display(), self.pids());
-        let listed = pids.iter().map(Pid::to_string).collect::<Vec<_>>().join(", ");
-        ensure!(pids.contains(&pid), "server {pid} is not listed in {path}, which lists {listed}");
+        let name = self.path.display();
+        let pids = self.config.pids();
+        let listed: Vec<String> = pids.iter().map(Pid::to_string).collect();
+        let listed = listed.join(", ");
+        ensure!(pids.contains(&pid), "server {pid} is not listed in {name}, which lists {listed}");
         let keys = self.config.public_keys(pid);
-        ensure!(!keys.is_empty(), "{path} has no keys; `keygen --all` gives every server one");
+        ensure!(!keys.is_empty(), "{name} has no keys; `keygen --all` gives every server one");
         Ok(keys)
     }
 
-    /// Replaces the file with an edited text, if that is a configuration with these keys.
-    pub(super) fn replace(&self, edited: Option<String>, keys: &Keys) -> Result<()> {
-        let path = self.path.display();
-        let edited = edited
-            .filter(|text| text.parse().is_ok_and(|config| all_keys(&config) == *keys))
-            .with_context(|| format!("{path} was changed in the meantime; try again"))?;
-        replace(self.path, &edited).with_context(|| format!("cannot replace {path}"))
+    pub(super) fn edit(
+        &mut self,
+        pid: Pid,
+        edit: impl FnOnce(&str) -> Option<String>,
+    ) -> Result<()> {
+        let name = self.path.display();
+        let edited = edit(&self.text);
+        self.text = edited.with_context(|| format!("cannot change server {pid} in {name}"))?;
+        Ok(())
     }
 }
 
-fn all_keys(config: &Config) -> Keys {
-    config.pids().iter().map(|&pid| (pid, config.public_keys(pid).to_vec())).collect()
+fn read_text(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Replaces a file atomically, and keeps its owner, group and permissions. Follows links.
 fn replace(path: &Path, text: &str) -> Result<()> {
     let path = fs::canonicalize(path)?;
-    let (name, directory) = path.file_name().zip(path.parent()).context("it is not a file")?;
-    let (mut file, temporary) = NamedTempFile::with_prefix_in(name, directory)?.into_parts();
-    let (old, new) = (fs::metadata(&path)?, file.metadata()?);
-    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
+    let name = path.file_name().context("it is not a file")?;
+    let directory = path.parent().context("it is not a file")?;
+    let mut file = NamedTempFile::with_prefix_in(name, directory)?;
+    let old = fs::metadata(&path)?;
+    let new = file.as_file().metadata()?;
+    if old.uid() != new.uid() || old.gid() != new.gid() {
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
     }
-    file.set_permissions(old.permissions())?;
+    file.as_file().set_permissions(old.permissions())?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    Ok(temporary.persist(&path)?)
+    file.as_file().sync_all()?;
+    file.persist(&path)?;
+    File::open(directory)?.sync_all()?;
+    Ok(())
 }

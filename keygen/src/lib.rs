@@ -6,6 +6,8 @@
 //!            --replace                    --retire
 //!  "OLD"  ──────────────►  ["OLD", "NEW"]  ───────►  "NEW"
 //! ```
+//!
+//! [`ConfigFile`] makes these edits, and those of `raftctl member`.
 
 mod args;
 mod edit;
@@ -15,13 +17,13 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use raft_cluster::{KeyFileError, Pid, PublicKey, SecretKey};
 use thiserror::Error;
 
 pub use self::args::Keygen;
 use self::args::Task;
-use self::file::ConfigFile;
+pub use self::file::ConfigFile;
 
 /// The step of a key rotation that comes next. Each program tells its user how to take it.
 #[derive(Debug)]
@@ -52,7 +54,6 @@ pub struct OutputError(io::Error);
 /// behind, unless the configuration lists it.
 pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
     let Keygen { config, out_dir, .. } = keygen;
-    let next = |step| format!("{}\nnext: {}", config.display(), advice(step));
     let mut unlisted = NewKeys::default();
     let output = match keygen.task() {
         Task::One(path) => unlisted.generate(path.to_owned())?.to_string(),
@@ -60,12 +61,14 @@ pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
         Task::Replace(pid) => {
             let new = out_dir.join(format!("server-{pid}.new.key"));
             add_second_key(config, pid, &new)?;
-            let step = NextStep::Switch { pid, new: new.clone(), old: key_path(out_dir, pid) };
-            format!("{}\n{}", new.display(), next(step))
+            let old = key_path(out_dir, pid);
+            let next = advice(NextStep::Switch { pid, new: new.clone(), old });
+            format!("{}\n{}\nnext: {next}", new.display(), config.display())
         }
         Task::Retire(pid) => {
             retire_old_key(config, pid)?;
-            next(NextStep::Revoke)
+            let next = advice(NextStep::Revoke);
+            format!("{}\nnext: {next}", config.display())
         }
     };
     io::stdout().write_all(format!("{output}\n").as_bytes()).map_err(OutputError)?;
@@ -79,10 +82,7 @@ pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
 ///
 /// If the file is unreadable, or has no key.
 pub fn load(path: &Path, pid: Pid) -> Result<SecretKey, KeyFileError> {
-    match path.is_dir() {
-        true => SecretKey::load(key_path(path, pid)),
-        false => SecretKey::load(path),
-    }
+    if path.is_dir() { SecretKey::load(key_path(path, pid)) } else { SecretKey::load(path) }
 }
 
 fn key_path(directory: &Path, pid: Pid) -> PathBuf {
@@ -91,44 +91,47 @@ fn key_path(directory: &Path, pid: Pid) -> PathBuf {
 
 /// Generates a key for every server. Returns the paths of the written files, one per line.
 fn generate_all(config: &Path, directory: &Path) -> Result<String> {
-    let (file, name) = (ConfigFile::read(config)?, config.display());
-    let mut keys = file.keys();
-    ensure!(keys.values().all(Vec::is_empty), "{name} has keys already; remove them first");
+    let mut file = ConfigFile::read(config)?;
+    let pids = file.config().pids().to_vec();
+    let has_keys = pids.iter().any(|&pid| file.config().public_key(pid).is_some());
+    ensure!(!has_keys, "{} has keys already; remove them first", config.display());
     let mut new_keys = NewKeys::default();
-    for &pid in file.pids() {
-        keys.insert(pid, vec![new_keys.generate(key_path(directory, pid))?]);
+    for pid in pids {
+        let key = new_keys.generate(key_path(directory, pid))?;
+        file.set_field(pid, "public_key", &format!("\"{key}\""))?;
     }
-    file.replace(edit::with_keys(file.text(), &keys), &keys)?;
-    let lines = new_keys.keep().into_iter().map(|path| format!("{}\n", path.display()));
-    Ok(lines.chain([name.to_string()]).collect())
+    file.save()?;
+    let mut written = new_keys.keep();
+    written.push(config.to_owned());
+    let lines: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
+    Ok(lines.join("\n"))
 }
 
 fn add_second_key(config: &Path, pid: Pid, key_file: &Path) -> Result<()> {
-    let file = ConfigFile::read(config)?;
-    let &[old] = file.keys_of(pid)? else {
-        bail!(
-            "server {pid} has an old and a new key in {} already; once it uses the new key, run \
-             `keygen --pid {pid} --retire`",
-            config.display()
-        );
-    };
+    let mut file = ConfigFile::read(config)?;
+    ensure!(
+        file.keys_of(pid)?.len() == 1,
+        "server {pid} has an old and a new key in {} already; once it uses the new key, run \
+         `keygen --pid {pid} --retire`",
+        config.display()
+    );
     let mut new_keys = NewKeys::default();
     let new = new_keys.generate(key_file.to_owned())?;
-    let mut keys = file.keys();
-    keys.insert(pid, vec![old, new]);
-    file.replace(edit::with_new_key(file.text(), pid, &new), &keys)?;
+    file.edit(pid, |text| edit::with_new_key(text, pid, &new))?;
+    file.save()?;
     new_keys.keep();
     Ok(())
 }
 
 fn retire_old_key(config: &Path, pid: Pid) -> Result<()> {
-    let file = ConfigFile::read(config)?;
-    let &[_, new] = file.keys_of(pid)? else {
-        bail!("server {pid} has one key in {}, and no old key to retire", config.display());
-    };
-    let mut keys = file.keys();
-    keys.insert(pid, vec![new]);
-    file.replace(edit::without_old_key(file.text(), pid), &keys)
+    let mut file = ConfigFile::read(config)?;
+    ensure!(
+        file.keys_of(pid)?.len() == 2,
+        "server {pid} has one key in {}, and no old key to retire",
+        config.display()
+    );
+    file.edit(pid, |text| edit::without_old_key(text, pid))?;
+    file.save()
 }
 
 /// Files with new secret keys. Dropping this removes them, unless [`keep`](Self::keep) was called.

@@ -1,14 +1,15 @@
 //! The arguments of the program.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, Subcommand, ValueHint};
+use clap::{ArgGroup, CommandFactory, Parser, Subcommand, ValueHint};
 use clap_complete::Shell;
 use raft_keygen::Keygen;
-use raft_replica::Pid;
 use raft_replica::admin::Client;
+use raft_replica::{Pid, PublicKey};
 
 /// Operates any service that is built on raft-replica.
 ///
@@ -20,7 +21,7 @@ use raft_replica::admin::Client;
 Examples:
   raftctl -d data/1 status
   raftctl -d data/1 can-stop && systemctl restart raft-kv
-  raftctl -d data/1 reconfigure config.json --dry-run
+  raftctl -d data/1 member add 4 10.0.0.4:4001 --config config.json
   raftctl -d data/1 backup monday.backup
 
 Exit status: 0 for success or \"yes\", 1 for a failure or \"no\", 2 for wrong use."
@@ -63,8 +64,28 @@ pub enum Command {
     },
     /// Make this server write a snapshot, which shortens its next start
     Snapshot,
+    /// Add, remove, promote or update one server
+    ///
+    /// The change starts from the cluster's own list, and fails if another change comes first. The command waits until
+    /// all members are as listed. You can repeat it, for example after a timeout.
+    #[command(after_help = "\
+Examples:
+  raftctl -d data/1 member add 4 10.0.0.4:4001 --learner --config config.json
+  raftctl -d data/1 member promote 4 --config config.json
+  raftctl -d data/1 member remove 2 --config config.json")]
+    Member(Member),
+    /// Print the cluster's list of servers as a configuration file
+    ///
+    /// This needs a leader. The log has neither `info` nor `listen`, so these fields come from --config.
+    #[command(after_help = "Example:\n  raftctl -d data/1 config --config old.json >new.json")]
+    Config {
+        /// Take `info` and `listen` from this file, which stays unchanged
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
     /// Change the members, their roles, urls and keys to those in a file
     ///
+    /// The command shows the plan. If that removes or demotes a voter, it asks at a terminal, and otherwise needs --yes.
     /// The cluster continues the change if you interrupt this command. To undo it, reconfigure with the old file.
     #[command(after_help = "Example:\n  raftctl -d data/1 reconfigure five.json --dry-run")]
     Reconfigure {
@@ -73,15 +94,26 @@ pub enum Command {
         /// Show the steps, and change nothing
         #[arg(long)]
         dry_run: bool,
+        /// Remove or demote voters without asking
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Write a backup of a running or stopped server
     ///
     /// A running server needs a leader, and gives every answered command. A stopped or damaged one gives all that is
-    /// readable. The file appears, or replaces an earlier backup, only when it is complete and verified.
-    #[command(after_help = "Example:\n  raftctl -d data/1 backup monday.backup")]
+    /// readable. The file appears only when it is complete and verified. A backup on standard output is not verified,
+    /// so check the exit status, and `inspect` it where it arrives.
+    #[command(after_help = "\
+Examples:
+  raftctl -d data/1 backup monday.backup
+  raftctl -d data/1 backup - | gzip >monday.backup.gz")]
     Backup {
-        /// The file to write
-        file: PathBuf,
+        /// The file to write, or - for standard output
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: Location,
+        /// Replace the file if it exists
+        #[arg(long)]
+        force: bool,
     },
     /// Fill an empty data directory for the first server of a new cluster
     ///
@@ -90,8 +122,9 @@ pub enum Command {
         after_help = "Example:\n  raftctl -d data/1 restore monday.backup --config config.json --pid 1"
     )]
     Restore {
-        /// The backup
-        file: PathBuf,
+        /// The backup, or - for standard input
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: Location,
         /// The configuration of the new cluster
         #[arg(long)]
         config: PathBuf,
@@ -106,8 +139,9 @@ pub enum Command {
         after_help = "Examples:\n  raftctl inspect monday.backup\n  raftctl -d data/1 inspect"
     )]
     Inspect {
-        /// The backup [default: the data directory]
-        file: Option<PathBuf>,
+        /// The backup, or - for standard input [default: the data directory]
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: Option<Location>,
     },
     /// Create, rotate and retire keys
     #[command(after_help = "\
@@ -124,6 +158,80 @@ Examples:
     },
 }
 
+#[derive(Debug, clap::Args)]
+pub struct Member {
+    #[command(subcommand)]
+    pub change: Change,
+    /// Also edit this server in a configuration file, and keep all other fields
+    #[arg(long, global = true, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Return when the cluster has the new list. It then completes the change by itself
+    #[arg(long, global = true)]
+    pub no_wait: bool,
+    /// Edit only the file of --config. This needs no server
+    #[arg(long, global = true, conflicts_with = "no_wait")]
+    pub file_only: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Change {
+    /// Add a server
+    ///
+    /// The file of --config is edited as soon as the cluster lists the server. Start the server with that file and an
+    /// empty directory, as join-only. The command waits for that, unless you give --no-wait.
+    Add {
+        /// The new server
+        pid: Pid,
+        /// Where its peers find it: host:port or ipc:///path
+        url: String,
+        /// Let it count for no majority, until `member promote`
+        #[arg(long)]
+        learner: bool,
+        /// Its public key, if the cluster has keys
+        #[arg(long)]
+        key: Option<PublicKey>,
+        /// Its `info` in the file of --config
+        #[arg(long, value_name = "JSON", value_parser = json)]
+        info: Option<String>,
+    },
+    /// Remove a server, and revoke its keys
+    Remove {
+        /// The server
+        pid: Pid,
+    },
+    /// Make a learner a voter
+    Promote {
+        /// The learner
+        pid: Pid,
+    },
+    /// Give a server another url, key or info
+    #[command(group = ArgGroup::new("fields").required(true).multiple(true))]
+    Update {
+        /// The server
+        pid: Pid,
+        /// Its new url
+        #[arg(long, group = "fields")]
+        url: Option<String>,
+        /// Accept this public key too. This begins a rotation
+        #[arg(long, group = "fields", value_name = "KEY", conflicts_with = "key")]
+        add_key: Option<PublicKey>,
+        /// Accept only this public key, and revoke the other one for good
+        #[arg(long, group = "fields")]
+        key: Option<PublicKey>,
+        /// Its new `info` in the file of --config
+        #[arg(long, group = "fields", value_name = "JSON", value_parser = json)]
+        info: Option<String>,
+    },
+}
+
+/// Where a backup is read or written.
+#[derive(Clone, Debug)]
+pub enum Location {
+    /// Standard input or output.
+    Standard,
+    File(PathBuf),
+}
+
 impl Args {
     pub fn directory(&self) -> Result<&Path, clap::Error> {
         let missing = || wrong_use("this command needs the data directory of a server: -d <DIR>");
@@ -132,15 +240,32 @@ impl Args {
 
     /// Returns a client for operations that need only a few messages.
     pub fn client(&self) -> Result<Client, clap::Error> {
-        Ok(Client::new(self.directory()?).timeout(self.timeout.unwrap_or(Duration::from_secs(10))))
+        self.client_with_default(Duration::from_secs(10))
     }
 
     /// Returns a client for operations that wait for a copy of the whole state.
     pub fn slow_client(&self) -> Result<Client, clap::Error> {
-        Ok(self.client()?.timeout(self.timeout.unwrap_or(Duration::from_secs(600))))
+        self.client_with_default(Duration::from_secs(600))
+    }
+
+    fn client_with_default(&self, timeout: Duration) -> Result<Client, clap::Error> {
+        let client = Client::new(self.directory()?);
+        Ok(client.timeout(self.timeout.unwrap_or(timeout)))
+    }
+}
+
+impl From<OsString> for Location {
+    fn from(argument: OsString) -> Self {
+        if argument == "-" { Self::Standard } else { Self::File(argument.into()) }
     }
 }
 
 pub fn wrong_use(message: &str) -> clap::Error {
     Args::command().error(ErrorKind::InvalidValue, message)
+}
+
+/// Checks that a text is JSON. It stays a text, so that the file gets its numbers and its order unchanged.
+fn json(text: &str) -> Result<String, serde_json::Error> {
+    serde_json::from_str::<serde_json::Value>(text)?;
+    Ok(text.trim().to_owned())
 }

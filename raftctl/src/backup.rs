@@ -1,41 +1,61 @@
 //! `backup`, `restore` and `inspect`.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::path::{self, Path};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Seek, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use raft_replica::admin::{AdminError, Client};
 use raft_replica::{BackupInfo, Config, Pid, backup};
-use tempfile::NamedTempFile;
 
+use crate::args::Location;
+use crate::new_file::{Existing, NewFile};
 use crate::output::{Outcome, byte_bar, cell, note, spinner, table};
 
 /// How many bytes of a backup may wait for the disk. A larger sync would delay the log of a server on the same disk.
 const SYNC_BYTES: usize = 8 << 20;
 
-/// Writes a temporary file, reads it again, and only then gives it its name.
-pub fn write(client: &Client, path: &Path) -> Result<Outcome> {
+/// The beginning of the year 10000, in seconds since 1970. RFC 3339 ends there.
+const END_OF_RFC_3339: u64 = 253_402_300_800;
+
+pub fn write(client: &Client, to: &Location, existing: Existing) -> Result<Outcome> {
+    match to {
+        Location::Standard => write_stdout(client),
+        Location::File(path) => write_file(client, path, existing),
+    }
+}
+
+fn write_stdout(client: &Client) -> Result<Outcome> {
+    let stdout = duplicate(io::stdout()).context("cannot write to stdout")?;
+    ensure!(!stdout.is_terminal(), "stdout is a terminal; redirect it, or name a file");
+    let info = if stdout.metadata()?.is_file() {
+        copy(client, SyncingWriter::new(&stdout))?
+    } else {
+        copy(client, &stdout)?
+    };
+    describe(&info, "The backup is written. `raftctl inspect` verifies it where it arrives.")
+}
+
+/// Writes a file, reads it again, and only then gives it its name.
+fn write_file(client: &Client, path: &Path, existing: Existing) -> Result<Outcome> {
     let cannot_write = || format!("cannot write {}", path.display());
-    let is_special = fs::symlink_metadata(path).is_ok_and(|existing| !existing.is_file());
-    ensure!(!is_special, "{} exists, and is not a regular file", path.display());
-    let absolute = path::absolute(path)?;
-    let parent = absolute.parent().with_context(cannot_write)?;
-    let file =
-        NamedTempFile::with_prefix_in("unfinished-backup-", parent).with_context(cannot_write)?;
-    copy(client, file.as_file())?;
-    file.as_file().sync_all().with_context(cannot_write)?;
-    let info = backup::verify(open(file.path(), "verifying")?)
-        .context("the written file fails its verification")?;
-    file.persist(path).map_err(io::Error::from).with_context(cannot_write)?;
-    File::open(parent).and_then(|parent| parent.sync_all()).with_context(cannot_write)?;
+    let new = NewFile::create(path, existing).with_context(cannot_write)?;
+    let mut file = new.file();
+    copy(client, SyncingWriter::new(file))?;
+    file.sync_all().with_context(cannot_write)?;
+    file.rewind()?;
+    let reader = with_progress(file.try_clone()?, "verifying")?;
+    let info = backup::verify(reader).context("the written file fails its verification")?;
+    new.publish().with_context(cannot_write)?;
     describe(&info, &format!("{} is written and verified.", path.display()))
 }
 
-fn copy(client: &Client, file: &File) -> Result<BackupInfo> {
+fn copy(client: &Client, to: impl Write) -> Result<BackupInfo> {
     let progress = byte_bar("writing", None);
-    let mut writer = progress.wrap_write(SyncingWriter { file, unsynced_bytes: 0 });
+    let mut writer = progress.wrap_write(to);
     match client.backup(&mut writer) {
         Err(AdminError::NotRunning(directory)) => {
             let info = backup::from_directory(&directory, writer)?;
@@ -50,17 +70,20 @@ fn copy(client: &Client, file: &File) -> Result<BackupInfo> {
     }
 }
 
-pub fn restore(file: &Path, directory: &Path, config: &Path, pid: Pid) -> Result<Outcome> {
+pub fn restore(from: &Location, directory: &Path, config: &Path, pid: Pid) -> Result<Outcome> {
     let config = Config::load(config)?;
-    let info = backup::restore(open(file, "restoring")?, directory, &config, pid)?;
+    let reader = open(from, "restoring")?;
+    let info = backup::restore(reader, directory, &config, pid)?;
     let directory = directory.display();
     let advice =
         format!("Start server {pid} in {directory}, and the others with empty directories");
     describe(&info, &format!("Restored. {advice}."))
 }
 
-pub fn inspect_file(file: &Path) -> Result<Outcome> {
-    describe(&backup::verify(open(file, "verifying")?)?, "The backup is intact.")
+pub fn inspect_file(from: &Location) -> Result<Outcome> {
+    let reader = open(from, "verifying")?;
+    let info = backup::verify(reader)?;
+    describe(&info, "The backup is intact.")
 }
 
 pub fn inspect_directory(directory: &Path) -> Result<Outcome> {
@@ -72,37 +95,68 @@ pub fn inspect_directory(directory: &Path) -> Result<Outcome> {
     }
 }
 
-/// Opens a file, and shows how much of it is read.
-fn open(path: &Path, message: &'static str) -> Result<impl Read> {
-    let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+fn open(from: &Location, message: &'static str) -> Result<impl Read> {
+    let file = match from {
+        Location::Standard => duplicate(io::stdin()).context("cannot read stdin")?,
+        Location::File(path) => {
+            File::open(path).with_context(|| format!("cannot read {}", path.display()))?
+        }
+    };
+    ensure!(!file.is_terminal(), "the input is a terminal; redirect it, or name a file");
+    with_progress(file, message)
+}
+
+/// Returns a standard stream as a file, which has no buffer for lines.
+fn duplicate(stream: impl AsFd) -> io::Result<File> {
+    let descriptor = stream.as_fd().try_clone_to_owned()?;
+    Ok(File::from(descriptor))
+}
+
+/// Shows how much of a file is read.
+fn with_progress(file: File, message: &'static str) -> Result<impl Read> {
     let metadata = file.metadata()?;
-    Ok(byte_bar(message, metadata.is_file().then_some(metadata.len())).wrap_read(file))
+    let total = metadata.is_file().then_some(metadata.len());
+    Ok(byte_bar(message, total).wrap_read(file))
 }
 
 fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
-    let time = humantime::format_rfc3339_seconds(info.time).to_string();
+    let time = format_time(info.time);
+    let snapshot = match info.snapshot {
+        0 => "-".to_owned(),
+        index => format!("up to index {index}"),
+    };
     let damage = match &info.damage {
         Some(damage) => format!("{damage}; entries after {} may be missing", info.index),
         None => "none".to_owned(),
     };
-    let facts = [
-        ("server", format!("{}, with the member id {}", cell(info.pid), info.member_id)),
-        ("cluster", cell(info.cluster_id.as_ref())),
-        ("version", info.version.to_string()),
-        ("snapshot", cell((info.snapshot > 0).then(|| format!("up to index {}", info.snapshot)))),
-        ("last entry", format!("term {}, index {}, at {time}", info.term, info.index)),
-        ("size", HumanBytes(info.size).to_string()),
-        ("damage", damage),
+    let row = |name: &str, value: String| [name.to_owned(), value];
+    let mut rows = vec![
+        row("server", format!("{}, with the member id {}", cell(info.pid), info.member_id)),
+        row("cluster", cell(info.cluster_id.as_ref())),
+        row("version", info.version.to_string()),
+        row("snapshot", snapshot),
+        row("last entry", format!("term {}, index {}, at {time}", info.term, info.index)),
+        row("size", HumanBytes(info.size).to_string()),
+        row("damage", damage),
     ];
-    let members = info.members.iter().map(|member| {
+    for member in &info.members {
         let role = if member.voter { "voter" } else { "learner" };
-        (role, format!("{} at {}", member.pid, member.url))
-    });
-    let rows: Vec<_> =
-        facts.into_iter().chain(members).map(|(name, value)| [name.to_owned(), value]).collect();
+        rows.push(row(role, format!("{} at {}", member.pid, member.url)));
+    }
     let mut json = serde_json::to_value(info)?;
     json["time"] = time.into();
     Ok(Outcome::new(format!("{}\n\n{conclusion}", table(&rows)), json))
+}
+
+/// Formats any time. `humantime` alone panics outside the years 1970 to 9999.
+fn format_time(time: SystemTime) -> String {
+    let Ok(since_epoch) = time.duration_since(UNIX_EPOCH) else {
+        return "a time before 1970".to_owned();
+    };
+    if since_epoch.as_secs() >= END_OF_RFC_3339 {
+        return "a time after the year 9999".to_owned();
+    }
+    humantime::format_rfc3339_seconds(time).to_string()
 }
 
 struct SyncingWriter<'a> {
@@ -110,16 +164,40 @@ struct SyncingWriter<'a> {
     unsynced_bytes: usize,
 }
 
+impl<'a> SyncingWriter<'a> {
+    fn new(file: &'a File) -> Self {
+        Self { file, unsynced_bytes: 0 }
+    }
+}
+
 impl Write for SyncingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.flush()?;
         }
-        self.file.write(bytes).inspect(|count| self.unsynced_bytes += count)
+        let count = self.file.write(bytes)?;
+        self.unsynced_bytes += count;
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.unsynced_bytes = 0;
         self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn any_time_is_formatted() {
+        let second = Duration::from_secs(1);
+        let end = UNIX_EPOCH + Duration::from_secs(END_OF_RFC_3339);
+        assert_eq!(format_time(UNIX_EPOCH - second), "a time before 1970");
+        assert_eq!(format_time(end - second), "9999-12-31T23:59:59Z");
+        assert_eq!(format_time(end), "a time after the year 9999");
     }
 }

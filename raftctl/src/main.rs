@@ -1,9 +1,14 @@
 //! Operates any service that is built on `raft-replica`.
 //!
-//! Each command returns an `Outcome`, which `main` prints on stdout. Progress and errors go to stderr.
+//! Each command returns an `Outcome`, which `main` prints on stdout. Progress and errors go to stderr. So does
+//! the text of a command that streams a backup.
 
 mod args;
 mod backup;
+mod change;
+mod config;
+mod member;
+mod new_file;
 mod output;
 mod reconfigure;
 mod status;
@@ -11,7 +16,7 @@ mod status;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::{CommandFactory, Parser};
 use console::style;
 use raft_keygen::NextStep;
@@ -19,35 +24,49 @@ use raft_replica::Pid;
 use raft_replica::admin::{AdminError, Client};
 use serde_json::json;
 
-use crate::args::{Args, Command, wrong_use};
+use crate::args::{Args, Command, Location, wrong_use};
+use crate::new_file::Existing;
 use crate::output::{Outcome, note, spinner};
+use crate::reconfigure::Consent;
 
 fn main() -> ExitCode {
-    run(&Args::parse()).unwrap_or_else(|error| match error.downcast::<clap::Error>() {
-        Ok(wrong_use) => wrong_use.exit(),
+    let args = Args::parse();
+    match run(&args) {
+        Ok(status) => status,
         Err(error) => {
-            note(format_args!("{} {error:#}", style("error:").for_stderr().red().bold()));
+            if let Some(wrong_use) = error.downcast_ref::<clap::Error>() {
+                wrong_use.exit();
+            }
+            let label = style("error:").for_stderr().red().bold();
+            note(format_args!("{label} {error:#}"));
             ExitCode::FAILURE
         }
-    })
+    }
 }
 
 fn run(args: &Args) -> Result<ExitCode> {
     let outcome = match &args.command {
         Command::Status => status::describe(&args.client()?.cluster_status()?),
         Command::Ready => check("ready", args.client()?.ready(), "this server is ready")?,
-        Command::CanStop => check(
-            "can_stop",
-            args.client()?.can_stop(),
-            "the others keep a majority without this server",
-        )?,
+        Command::CanStop => {
+            let result = args.client()?.can_stop();
+            check("can_stop", result, "the others keep a majority without this server")?
+        }
         Command::TransferLeader { pid } => transfer_leader(&args.client()?, *pid)?,
         Command::Snapshot => snapshot(&args.slow_client()?)?,
-        Command::Reconfigure { config, dry_run: true } => {
+        Command::Member(member) => member::run(args, member)?,
+        Command::Config { config } => config::print(&args.client()?, config.as_deref())?,
+        Command::Reconfigure { config, dry_run: true, .. } => {
             reconfigure::dry_run(&args.client()?, config)?
         }
-        Command::Reconfigure { config, dry_run: false } => reconfigure::run(args, config)?,
-        Command::Backup { file } => backup::write(&args.client()?, file)?,
+        Command::Reconfigure { config, yes, .. } => {
+            let consent = if *yes { Consent::Given } else { Consent::Ask };
+            reconfigure::run(args, config, consent)?
+        }
+        Command::Backup { file, force } => {
+            let existing = if *force { Existing::Replace } else { Existing::Keep };
+            backup::write(&args.client()?, file, existing)?
+        }
         Command::Restore { file, config, pid } => {
             backup::restore(file, args.directory()?, config, *pid)?
         }
@@ -66,20 +85,34 @@ fn run(args: &Args) -> Result<ExitCode> {
             Outcome::new(String::from_utf8(script)?, json!(null))
         }
     };
-    let text = if args.json { format!("{:#}", outcome.json) } else { outcome.text };
+    print(args, &outcome)?;
+    Ok(outcome.status)
+}
+
+fn print(args: &Args, outcome: &Outcome) -> Result<()> {
+    let text = if args.json { format!("{:#}", outcome.json) } else { outcome.text.clone() };
+    let is_for_stderr = match &args.command {
+        Command::Backup { file: Location::Standard, .. } => true,
+        Command::Restore { file: Location::Standard, .. }
+        | Command::Inspect { file: Some(Location::Standard) } => !args.json,
+        _ => false,
+    };
+    if is_for_stderr {
+        note(text);
+        return Ok(());
+    }
     match writeln!(io::stdout(), "{text}") {
         // A reader such as `head` may have seen enough.
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(anyhow!("cannot write to stdout: {error}"))
-        }
-        _ => Ok(outcome.status),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result.context("cannot write to stdout"),
     }
 }
 
 fn check(field: &str, result: Result<(), AdminError>, yes: &str) -> Result<Outcome> {
     match result {
         Ok(()) => {
-            Ok(Outcome::new(format!("{} {yes}", style("yes:").green()), json!({field: true})))
+            let text = format!("{} {yes}", style("yes:").green());
+            Ok(Outcome::new(text, json!({field: true})))
         }
         Err(AdminError::Failed(reason)) => {
             let text = format!("{} {reason}", style("no:").red());
@@ -93,10 +126,11 @@ fn transfer_leader(client: &Client, pid: Pid) -> Result<Outcome> {
     let _progress = spinner("transferring the leadership");
     // A transfer that cannot succeed would pause the commands. A server that is behind may not know the voters.
     let cluster = client.cluster_status()?;
-    if cluster.servers.iter().any(|server| server.pid == cluster.pid && server.healthy) {
+    let knows_voters =
+        cluster.servers.iter().any(|server| server.pid == cluster.pid && server.healthy);
+    if knows_voters {
         let voter = cluster.servers.iter().find(|server| server.pid == pid && server.voter);
-        let voter =
-            voter.ok_or_else(|| anyhow!("server {pid} is not a voter, so it cannot lead"))?;
+        let Some(voter) = voter else { bail!("server {pid} is not a voter, so it cannot lead") };
         ensure!(voter.report.is_some(), "server {pid} does not answer; see `raftctl status`");
     }
     client.transfer_leadership(pid).map_err(|error| status::explain(error, client))?;

@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use console::{Alignment, measure_text_width, pad_str};
+use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{ProgressBar, ProgressStyle};
+use raft_replica::Pid;
 use serde_json::Value;
 
 /// The result of a command, for people and for programs.
@@ -32,17 +33,36 @@ pub fn note(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
+/// Prints a warning on stderr.
+pub fn warn(warning: impl Display) {
+    let label = style("warning:").for_stderr().yellow().bold();
+    note(format_args!("{label} {warning}"));
+}
+
 /// Aligns the cells in columns.
 pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width =
-        |column: usize| rows.iter().map(|row| measure_text_width(&row[column])).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths);
-        let padded = cells.map(|(cell, width)| pad_str(cell, width + 2, Alignment::Left, None));
-        padded.collect::<String>().trim_end().to_owned()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    let mut widths = [0; N];
+    for row in rows {
+        for (cell, width) in row.iter().zip(&mut widths) {
+            *width = measure_text_width(cell).max(*width);
+        }
+    }
+    let mut lines = Vec::new();
+    for row in rows {
+        let mut line = String::new();
+        for (cell, width) in row.iter().zip(widths) {
+            line.push_str(&pad_str(cell, width + 2, Alignment::Left, None));
+        }
+        lines.push(line.trim_end().to_owned());
+    }
+    lines.join("\n")
+}
+
+/// Returns a text such as "server 1" or "servers 1, 2".
+pub fn servers(pids: &[Pid]) -> String {
+    let noun = if pids.len() == 1 { "server" } else { "servers" };
+    let numbers: Vec<String> = pids.iter().map(Pid::to_string).collect();
+    format!("{noun} {}", numbers.join(", "))
 }
 
 /// Returns the text of a value, or a dash if it is unknown.

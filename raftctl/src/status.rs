@@ -1,4 +1,4 @@
-//! `status`: the table of the servers, and the problems in words.
+//! `status`: the table of the servers, and the problems and warnings in words.
 
 use std::time::Duration;
 
@@ -8,28 +8,52 @@ use raft_replica::admin::{AdminError, Client};
 use raft_replica::{ClusterStatus, Pid, Role, ServerStatus, Status, Warning};
 use serde_json::{Value, json};
 
-use crate::output::{Outcome, cell, table};
+use crate::output::{Outcome, cell, servers, table};
 
 const HEADER: [&str; 9] =
     ["PID", "ROLE", "HEALTH", "URL", "VERSION", "TERM", "APPLIED", "LAG", "LAST CONTACT"];
 
+/// A text, and the servers that report it.
+struct Finding {
+    text: String,
+    servers: Vec<Pid>,
+}
+
+/// Has each text once, in the order of the first reports.
+#[derive(Default)]
+struct Findings(Vec<Finding>);
+
 pub fn describe(cluster: &ClusterStatus) -> Outcome {
     let mut rows = vec![HEADER.map(|title| style(title).bold().to_string())];
-    rows.extend(cluster.servers.iter().map(|server| row(server, cluster.pid)));
+    for server in &cluster.servers {
+        rows.push(row(server, cluster.pid));
+    }
     let mut lines = vec![table(&rows), String::new(), summary(cluster)];
-    lines.extend(waiting(cluster).map(|waiting| format!("The membership change {waiting}.")));
-    for (text, servers) in findings(cluster) {
-        lines.push(format!("{} {text}", style(format!("On {}:", list(&servers))).yellow()));
+    if let Some(waiting) = waiting(cluster) {
+        lines.push(format!("The membership change {waiting}."));
+    }
+    for finding in problems(cluster).0 {
+        let label = format!("On {}:", servers(&finding.servers));
+        lines.push(format!("{} {}", style(label).red(), finding.text));
+    }
+    // A server with a warning is healthy in the table. So each warning gets a paragraph, where the output ends.
+    for finding in warnings(cluster).0 {
+        let label = format!("WARNING on {}:", servers(&finding.servers));
+        lines.push(String::new());
+        lines.push(format!("{} {}", style(label).yellow().bold(), finding.text));
     }
     Outcome::new(lines.join("\n"), to_json(cluster))
 }
 
 /// Adds to an error what the server waits for, if it can still say that.
 pub fn explain(error: AdminError, client: &Client) -> anyhow::Error {
-    match matches!(error, AdminError::Failed(_)).then(|| client.status()) {
-        Some(Ok(Status { role: Role::Stopped, .. })) => error.into(),
-        Some(Ok(Status { problem: Some(problem), .. })) => anyhow!("{error}; {problem}"),
-        Some(Ok(Status { waiting: Some(waiting), .. })) => {
+    if !matches!(error, AdminError::Failed(_)) {
+        return error.into();
+    }
+    match client.status() {
+        Ok(Status { role: Role::Stopped, .. }) => error.into(),
+        Ok(Status { problem: Some(problem), .. }) => anyhow!("{error}; {problem}"),
+        Ok(Status { waiting: Some(waiting), .. }) => {
             anyhow!("{error}; a membership change continues, and {waiting}")
         }
         _ => error.into(),
@@ -38,15 +62,19 @@ pub fn explain(error: AdminError, client: &Client) -> anyhow::Error {
 
 fn row(server: &ServerStatus, asked: Pid) -> [String; HEADER.len()] {
     let report = server.report.as_ref();
-    let (role, health) = match report {
-        Some(report) if server.healthy => (report.role.to_string(), style("healthy").green()),
-        Some(report) if report.problem.is_some() => {
-            (report.role.to_string(), style("blocked").red())
-        }
-        Some(report) => (report.role.to_string(), style("behind").yellow()),
-        None if server.voter => ("voter".to_owned(), style("no answer").red()),
-        None if server.member => ("learner".to_owned(), style("no answer").red()),
-        None => ("listed".to_owned(), style("unknown").yellow()),
+    let role = match report {
+        Some(report) => report.role.to_string(),
+        None if server.voter => "voter".to_owned(),
+        None if server.member => "learner".to_owned(),
+        None => "listed".to_owned(),
+    };
+    let health = match report {
+        Some(report) if server.healthy && report.warnings.is_empty() => style("healthy").green(),
+        Some(_) if server.healthy => style("healthy (warning)").yellow(),
+        Some(report) if report.problem.is_some() => style("blocked").red(),
+        Some(_) => style("behind").yellow(),
+        None if server.voter || server.member => style("no answer").red(),
+        None => style("unknown").yellow(),
     };
     let contact = match report {
         _ if server.pid == asked => "this server".to_owned(),
@@ -91,49 +119,56 @@ pub fn waiting(cluster: &ClusterStatus) -> Option<String> {
     of_leader.or_else(|| cluster.local.waiting.as_ref().map(ToString::to_string))
 }
 
-/// Returns each problem once, with the servers that report it.
-fn findings(cluster: &ClusterStatus) -> Vec<(String, Vec<Pid>)> {
-    let mut findings: Vec<(String, Vec<Pid>)> = Vec::new();
-    let mut add = |pid, text| match findings.iter_mut().find(|(known, _)| *known == text) {
-        Some((_, servers)) => servers.push(pid),
-        None => findings.push((text, vec![pid])),
-    };
+fn problems(cluster: &ClusterStatus) -> Findings {
+    let mut findings = Findings::default();
     for server in &cluster.servers {
         let Some(report) = &server.report else { continue };
         if let Some(problem) = &report.problem {
-            add(server.pid, problem.clone());
-        }
-        for warning in &report.warnings {
-            add(server.pid, format!("warning: {warning}"));
+            findings.add(server.pid, problem);
         }
         for fault in &report.faults {
-            add(server.pid, fault.clone());
+            findings.add(server.pid, fault);
         }
     }
     let Status { diverged, config_mismatches, .. } = &cluster.local;
     if !diverged.is_empty() {
-        let servers = list(diverged);
-        add(cluster.pid, format!("`apply` is not deterministic: other responses at {servers}"));
+        let text =
+            format!("`apply` is not deterministic: other responses at {}", servers(diverged));
+        findings.add(cluster.pid, &text);
     }
     if !config_mismatches.is_empty() {
-        let servers = list(config_mismatches);
-        add(
-            cluster.pid,
-            format!(
-                "the process started with a configuration that differs from the cluster's for {servers}"
-            ),
+        let text = format!(
+            "the process started with a configuration that differs from the cluster's for {}",
+            servers(config_mismatches)
         );
+        findings.add(cluster.pid, &text);
     }
     findings
 }
 
-fn list(pids: &[Pid]) -> String {
-    let numbers: Vec<String> = pids.iter().map(Pid::to_string).collect();
-    format!("{} {}", if pids.len() == 1 { "server" } else { "servers" }, numbers.join(", "))
+fn warnings(cluster: &ClusterStatus) -> Findings {
+    let mut findings = Findings::default();
+    for server in &cluster.servers {
+        let Some(report) = &server.report else { continue };
+        for warning in &report.warnings {
+            findings.add(server.pid, warning);
+        }
+    }
+    findings
+}
+
+impl Findings {
+    fn add(&mut self, pid: Pid, text: &str) {
+        match self.0.iter_mut().find(|finding| finding.text == text) {
+            Some(finding) => finding.servers.push(pid),
+            None => self.0.push(Finding { text: text.to_owned(), servers: vec![pid] }),
+        }
+    }
 }
 
 fn to_json(cluster: &ClusterStatus) -> Value {
-    let (local, servers) = (&cluster.local, cluster.servers.iter());
+    let local = &cluster.local;
+    let members = cluster.servers.iter().filter(|server| server.member);
     json!({
         "pid": cluster.pid,
         "role": local.role.to_string(),
@@ -144,7 +179,7 @@ fn to_json(cluster: &ClusterStatus) -> Value {
         "snapshot": local.snapshot,
         "healthy_majority": cluster.failure_tolerance.is_some(),
         "failure_tolerance": cluster.failure_tolerance.unwrap_or(0),
-        "members": servers.filter(|server| server.member).map(member_to_json).collect::<Value>(),
+        "members": members.map(member_to_json).collect::<Value>(),
         "target": local.target,
         "waiting": waiting(cluster),
         "problem": local.problem.as_ref().map(ToString::to_string),

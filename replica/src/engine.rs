@@ -33,6 +33,7 @@ use raft_cluster::Pid;
 
 use self::apply_queue::ApplyQueue;
 use self::calls::Calls;
+pub use self::calls::Until;
 pub(crate) use self::calls::{Call, CallError, CallId};
 use self::clock::Clock;
 use self::context::Context;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
 
 use super::context::Context;
 use super::membership::{handle_set_target, target};
@@ -15,9 +16,24 @@ use crate::status::ReconfigureError;
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Reconfigure(Servers),
+    /// Sets the target to `servers` only if it is `base`, or if it is `servers` already.
+    ReconfigureFrom {
+        base: Servers,
+        servers: Servers,
+        until: Until,
+    },
     TransferLeadership(Pid),
     /// Waits until this server has committed every answered command. A read would also wait for the state machine.
     Barrier,
+}
+
+/// When a membership change returns. The cluster completes it in both cases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Until {
+    /// The new list is committed.
+    Listed,
+    /// The members are as listed.
+    Complete,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +107,18 @@ impl OpenCall {
             (_, Call::Barrier) => Some(Ok(())),
             (_, Call::TransferLeadership(to)) => self.transfer_leadership(*to, cx),
             (_, Call::Reconfigure(servers)) => self.reconfigure(servers.clone(), cx),
+            (_, Call::ReconfigureFrom { base, servers, until }) => {
+                let target = &cx.raft.committed_membership().target;
+                if target == servers && *until == Until::Listed {
+                    return Some(Ok(()));
+                }
+                // Only the first request needs this check. `reconfigure` gives up if the target changes after that.
+                let is_first = matches!(self.stage, Stage::CatchingUp(_));
+                if is_first && target != base && target != servers {
+                    return Some(Err(CallError::ListChanged));
+                }
+                self.reconfigure(servers.clone(), cx)
+            }
         }
     }
 

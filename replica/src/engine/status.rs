@@ -46,6 +46,11 @@ impl Engine {
         self.inquiries.begin(question, timeout)
     }
 
+    /// Returns the committed target.
+    pub(crate) fn target(&self) -> Servers {
+        self.raft().committed_membership().target.clone()
+    }
+
     /// Returns the steps towards a target, without taking any.
     pub(crate) fn plan(
         &self,

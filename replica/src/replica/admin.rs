@@ -13,9 +13,12 @@
 
 mod client;
 mod handler;
+mod list;
 mod listener;
 mod protocol;
 mod socket;
 
 pub use self::client::{AdminError, Client};
+pub use self::list::{ListedServer, ServerList};
 pub(super) use self::listener::serve;
+pub use crate::engine::Until;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use raft_cluster::{Config, Pid};
 
-use super::TransferError;
-use crate::engine::{Call, Question};
+use super::{ReadError, TransferError};
+use crate::engine::{Call, Question, Until};
 use crate::membership::{Servers, servers_of};
 use crate::runtime::Shared;
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError};
@@ -37,6 +37,24 @@ impl Operator<'_> {
     pub(super) fn reconfigure(self, config: &Config) -> Result<(), ReconfigureError> {
         let result = self.shared.call(Call::Reconfigure(self.target(config)?), self.timeout);
         result.ok_or(ReconfigureError::Stopped)?
+    }
+
+    pub(super) fn reconfigure_from(
+        self,
+        base: Servers,
+        config: &Config,
+        until: Until,
+    ) -> Result<(), ReconfigureError> {
+        let servers = self.target(config)?;
+        let call = Call::ReconfigureFrom { base, servers, until };
+        self.shared.call(call, self.timeout).ok_or(ReconfigureError::Stopped)?
+    }
+
+    /// Returns the cluster's list, with every change that was committed before this call.
+    pub(super) fn servers(self) -> Result<Servers, ReadError> {
+        let barrier = self.shared.call(Call::Barrier, self.timeout).ok_or(ReadError::Stopped)?;
+        barrier.map_err(|_| ReadError::TimedOut)?;
+        self.shared.target().ok_or(ReadError::Stopped)
     }
 
     pub(super) fn plan(self, config: &Config) -> Result<Plan, ReconfigureError> {

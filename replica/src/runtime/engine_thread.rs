@@ -139,6 +139,7 @@ impl EngineThread {
             Some(Request::Plan(target, status, reply)) => {
                 deliver(&reply, engine.plan(target, &status));
             }
+            Some(Request::Target(reply)) => deliver(&reply, engine.target()),
             Some(Request::Shutdown) => engine.shutdown(),
             None => {}
         }

@@ -59,6 +59,7 @@ pub(super) enum Request {
     Status(Sender<Status>),
     Inquire(Question, Duration, Sender<Answer>),
     Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
+    Target(Sender<Servers>),
     Snapshot(SnapshotReply),
     Excerpt(u64, Sender<Excerpt>),
     Shutdown,
@@ -142,6 +143,11 @@ impl Shared {
         status: ClusterStatus,
     ) -> Option<Result<Plan, ReconfigureError>> {
         self.request(|reply| Request::Plan(target, status, reply))
+    }
+
+    /// Returns the committed target, or `None` if the server has stopped.
+    pub(crate) fn target(&self) -> Option<Servers> {
+        self.request(Request::Target)
     }
 
     /// Returns a socket that becomes readable at the next [`stop`](Self::stop), for a thread that waits in `poll`.

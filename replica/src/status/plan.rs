@@ -15,6 +15,9 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// What the change would wait for after these steps, or `None` if they complete it.
     pub waiting: Option<Waiting>,
+    /// The voters that the change removes or demotes, in order, even if it waits before these steps. A listed voter
+    /// counts also while it joins or rejoins.
+    pub dropped_voters: Vec<Pid>,
 }
 
 /// One step of a membership change.
@@ -48,6 +51,10 @@ pub enum ReconfigureError {
     /// Another call, on any server, has replaced this one. Some of its steps may have happened.
     #[error("another change of the members has replaced this one")]
     Superseded,
+    /// The cluster's list differs from the one that the change is
+    /// [based on](crate::admin::Client::reconfigure_from). Nothing was changed.
+    #[error("another change of the members came first; check the members, and try again")]
+    ListChanged,
     /// None of the members is in the new configuration. Keep at least one of them, and replace it later.
     #[error(
         "the new configuration has none of the members; keep one of them, and replace it later"

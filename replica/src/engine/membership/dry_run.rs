@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raft_cluster::Pid;
+
 use super::plan::{Survey, next_step};
 use super::target;
 use crate::engine::context::Context;
 use crate::id::MemberId;
-use crate::membership::{Membership, Servers};
+use crate::membership::{Membership, Servers, listed_voters};
 use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 
 /// Returns the steps towards a target, if all new servers start and the members stay as healthy as they are.
@@ -18,6 +20,7 @@ pub(in crate::engine) fn dry_run(
     let committed = cx.raft.committed_membership();
     target::check(committed, cx.applying.sessions(), &servers)?;
     let mut steps = address_steps(committed, &servers);
+    let dropped_voters = dropped_voters(committed, &servers);
     let mut current = target::with_target(committed, servers);
     let survey = survey(&current, status, cx.raft.leader().unwrap_or(cx.raft.id()));
     loop {
@@ -26,7 +29,7 @@ pub(in crate::engine) fn dry_run(
                 steps.extend(member_step(&current, &next));
                 current = next;
             }
-            end => return Ok(Plan { steps, waiting: end.err() }),
+            end => return Ok(Plan { steps, waiting: end.err(), dropped_voters }),
         }
     }
 }
@@ -53,6 +56,13 @@ fn survey(current: &Membership, status: &ClusterStatus, leader: MemberId) -> Sur
         survey.capabilities.insert(id, Capability::Serve);
     }
     survey
+}
+
+fn dropped_voters(current: &Membership, servers: &Servers) -> Vec<Pid> {
+    let mut voters: BTreeSet<Pid> = listed_voters(&current.target).collect();
+    voters.extend(current.pids(current.voters()));
+    let staying: BTreeSet<Pid> = listed_voters(servers).collect();
+    voters.difference(&staying).copied().collect()
 }
 
 fn address_steps(current: &Membership, servers: &Servers) -> Vec<Step> {

@@ -7,9 +7,11 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 
+use super::list::ServerList;
 use super::protocol::{Frame, Operation, Request, send};
 use super::socket::connect;
 use crate::backup::BackupInfo;
+use crate::engine::Until;
 use crate::status::{ClusterStatus, Plan, Status};
 
 /// How much longer the client waits than the server, whose error says more.
@@ -96,6 +98,26 @@ impl Client {
     /// Makes the cluster consist of the servers in this text of a configuration file.
     pub fn reconfigure(&self, config: &str) -> Result<(), AdminError> {
         self.call(Operation::Reconfigure(config.to_owned()), io::sink())
+    }
+
+    /// Returns the servers that the cluster lists, with every change that was committed before this call.
+    pub fn server_list(&self) -> Result<ServerList, AdminError> {
+        self.call(Operation::ServerList, io::sink())
+    }
+
+    /// Works like [`reconfigure`](Self::reconfigure), but only if the cluster still lists the servers of `base`.
+    ///
+    /// This is a compare-and-swap, so it never undoes a change that came after [`server_list`](Self::server_list).
+    /// It also succeeds if the cluster has the new list already, so you can repeat it after a timeout.
+    pub fn reconfigure_from(
+        &self,
+        base: &ServerList,
+        config: &str,
+        until: Until,
+    ) -> Result<(), AdminError> {
+        let operation =
+            Operation::ReconfigureFrom { base: base.clone(), config: config.to_owned(), until };
+        self.call(operation, io::sink())
     }
 
     /// Makes the server write a snapshot. Returns the index of its last entry.

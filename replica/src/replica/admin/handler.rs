@@ -8,6 +8,7 @@ use std::time::Duration;
 use raft_cluster::Config;
 use serde::Serialize;
 
+use super::list::ServerList;
 use super::protocol::{Frame, Operation, Request, send};
 use crate::engine::Question;
 use crate::replica::operator::Operator;
@@ -54,6 +55,14 @@ fn run(
         Operation::TransferLeadership(to) => respond(client, operator.transfer_leadership(to)),
         Operation::Plan(config) => respond(client, operator.plan(&config.parse()?)),
         Operation::Reconfigure(config) => respond(client, operator.reconfigure(&config.parse()?)),
+        Operation::ReconfigureFrom { base, config, until } => {
+            let config = config.parse()?;
+            respond(client, operator.reconfigure_from(base.into_target(), &config, until))
+        }
+        Operation::ServerList => {
+            let list = ServerList::new(operator.config.cluster(), operator.servers()?);
+            Ok(send(client, &Frame::Done(list))?)
+        }
         Operation::Snapshot => respond(client, shared.snapshot(timeout)),
         Operation::Backup => respond(client, shared.backup(DataFrames(client), timeout)),
     }

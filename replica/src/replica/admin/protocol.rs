@@ -6,6 +6,9 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
+use super::list::ServerList;
+use crate::engine::Until;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
     pub operation: Operation,
@@ -23,6 +26,8 @@ pub(super) enum Operation {
     TransferLeadership(Pid),
     Plan(String),
     Reconfigure(String),
+    ReconfigureFrom { base: ServerList, config: String, until: Until },
+    ServerList,
     Snapshot,
     Backup,
 }

@@ -184,6 +184,15 @@ fn a_follower_knows_what_the_leader_waits_for_and_is_not_ready_before_its_remova
 }
 
 #[test]
+fn a_dry_run_counts_a_listed_voter_that_has_no_vote_at_present() {
+    let mut cluster = Scenario::new(3);
+    cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
+    cluster.run(seconds(1));
+    let plan = cluster.plan(roles(&[ONE, TWO], &[THREE])).unwrap();
+    assert_eq!(plan.dropped_voters, [THREE, FOUR]);
+}
+
+#[test]
 fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
     use Step::{Add, Demote, Promote, Remove, SetUrl};
     let mut cluster = Scenario::new(3);
@@ -196,7 +205,8 @@ fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
     cluster.kill(THREE);
     let steps = cluster.plan(replacement()).unwrap().steps;
     assert_eq!(steps, [Remove(THREE), Add(FOUR), Promote(FOUR)]);
-    let blocked = Plan { steps: Vec::new(), waiting: Some(Waiting::ForQuorum(vec![THREE])) };
+    let waiting = Some(Waiting::ForQuorum(vec![THREE]));
+    let blocked = Plan { steps: Vec::new(), waiting, dropped_voters: vec![TWO] };
     assert_eq!(cluster.plan(file([ONE, THREE])), Ok(blocked));
     assert_eq!(cluster.plan(file([FOUR])), Err(CallError::NoMemberStays));
     assert_eq!(cluster.committed(ONE), committed);

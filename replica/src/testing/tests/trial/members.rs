@@ -29,6 +29,8 @@ pub(super) struct Members {
 struct Change {
     ticket: CallTicket,
     servers: Servers,
+    /// The only target that the call may replace, if it names one.
+    base: Option<Servers>,
     /// How many memberships were committed before the call.
     begun: usize,
     is_checked: bool,
@@ -56,8 +58,13 @@ impl Members {
         self.forgotten.insert(member, self.promised[&member]);
     }
 
-    pub(super) fn handle_call(&mut self, ticket: CallTicket, servers: Servers) {
-        self.changes.push(Change { ticket, servers, begun: self.checked, is_checked: false });
+    pub(super) fn handle_call(
+        &mut self,
+        ticket: CallTicket,
+        base: Option<Servers>,
+        servers: Servers,
+    ) {
+        self.changes.push(Change { ticket, servers, base, begun: self.checked, is_checked: false });
     }
 
     /// Drops the packets with which a member would break a promise that a rollback has made it forget.
@@ -154,7 +161,10 @@ impl Members {
         };
         for (before, after) in committed.iter().zip(committed.iter().skip(1)) {
             let has_call = self.changes.iter().filter(is_accepted).any(|change| {
-                change.servers == after.target && change.begun as u64 <= after.version
+                let may_replace = change.base.as_ref().is_none_or(|base| *base == before.target);
+                may_replace
+                    && change.servers == after.target
+                    && change.begun as u64 <= after.version
             });
             let is_legal = has_call || !needs_call(&before.target, &after.target);
             assert!(is_legal, "a refused change took effect: {after:?}");

@@ -34,6 +34,7 @@ enum Action {
     RollBack,
     FailDisk,
     PromoteOrDemote,
+    PromoteOrDemoteFromOldList,
     BackUp,
 }
 
@@ -52,7 +53,7 @@ const GROUPS: [&[Action]; 14] = {
         &[Damage, Damage],
         &[RollBack, RollBack],
         &[FailDisk, FailDisk],
-        &[PromoteOrDemote, PromoteOrDemote],
+        &[PromoteOrDemote, PromoteOrDemote, PromoteOrDemoteFromOldList],
         &[Add, PromoteOrDemote, BackUp],
         &[BackUp],
     ]
@@ -120,6 +121,9 @@ impl Operator {
             Action::Wipe | Action::Damage => {}
             Action::RollBack => self.roll_back(site, pid),
             Action::PromoteOrDemote => self.reconfigure(site, with_other_role(target, pid)),
+            Action::PromoteOrDemoteFromOldList => {
+                site.reconfigure_from(pid, old_file.clone(), with_other_role(old_file, pid));
+            }
             Action::BackUp => self.backups.extend(backups::take(site, pid)),
             Action::FailDisk => self.fail_disk(site.cluster.disk(pid)),
         }

@@ -11,8 +11,8 @@ use super::protocol::Protocol;
 use super::safety::Safety;
 use super::storm::Interceptor;
 use super::*;
-use crate::engine::Call;
 use crate::engine::packet::{Packet, PeerIdentity};
+use crate::engine::{Call, Until};
 use crate::id::MemberId;
 use crate::membership::{Address, Membership, Servers};
 use crate::storage::SimulatedDisk;
@@ -114,8 +114,20 @@ impl Site {
     ) -> CallTicket {
         trace(&self.cluster, format_args!("operator: asks {server} for {file:?}"));
         let ticket = self.cluster.call(server, Call::Reconfigure(file.clone()), timeout);
-        self.checks.borrow_mut().members.handle_call(ticket, file);
+        self.checks.borrow_mut().members.handle_call(ticket, None, file);
         ticket
+    }
+
+    /// Changes a list that the operator has read, perhaps long ago.
+    pub(super) fn reconfigure_from(&mut self, server: Pid, base: Servers, file: Servers) {
+        trace(&self.cluster, format_args!("operator: asks {server} for {file:?} from {base:?}"));
+        let call = Call::ReconfigureFrom {
+            base: base.clone(),
+            servers: file.clone(),
+            until: Until::Complete,
+        };
+        let ticket = self.cluster.call(server, call, Duration::from_secs(5));
+        self.checks.borrow_mut().members.handle_call(ticket, Some(base), file);
     }
 
     /// Returns the url and the key that a server really has.

@@ -1,0 +1,109 @@
+//! The steps of a membership change, and their progress. `member` and `reconfigure` share these.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use console::style;
+use raft_replica::admin::{Client, ServerList, Until};
+use raft_replica::{Plan, Status, Step};
+use serde_json::Value;
+
+use crate::args::Args;
+use crate::output::{note, servers, spinner};
+use crate::status::{explain, waiting};
+
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+
+pub fn server_list(client: &Client) -> Result<ServerList> {
+    let _progress = spinner("reading the list of servers");
+    let list = client.server_list().map_err(|error| explain(error, client));
+    list.context("cannot read the cluster's list of servers")
+}
+
+pub fn plan(client: &Client, config: &str) -> Result<Plan> {
+    let _progress = spinner("planning the steps");
+    let plan = client.plan(config).map_err(|error| explain(error, client));
+    plan.context("the change has not begun")
+}
+
+pub fn describe(plan: &Plan) -> String {
+    let mut lines = Vec::new();
+    for (number, step) in (1..).zip(&plan.steps) {
+        lines.push(format!("{number}. {step}"));
+    }
+    if let Some(waiting) = &plan.waiting {
+        lines.push(format!("The change cannot complete at present: it {waiting}."));
+    }
+    if !plan.dropped_voters.is_empty() {
+        lines.push(format!("The change takes the vote from {}.", servers(&plan.dropped_voters)));
+    }
+    if lines.is_empty() { "No step is needed.".to_owned() } else { lines.join("\n") }
+}
+
+pub fn steps_to_json(plan: &Plan) -> Value {
+    plan.steps.iter().map(ToString::to_string).collect()
+}
+
+/// Gives the cluster a new list, if it still has `base`. Does not wait for the steps.
+pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
+    let _progress = spinner("changing the list of servers");
+    client.reconfigure_from(base, config, Until::Listed).map_err(|error| explain(error, client))
+}
+
+/// Works like [`begin`], but waits until the members are as listed. Shows each step when it is done.
+pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Result<()> {
+    let client = args.client()?;
+    let slow_client = args.slow_client()?;
+    let mut open = plan.steps.clone();
+    let result = thread::scope(|scope| {
+        let (_running, ended) = sync_channel(0);
+        scope.spawn(|| show_progress(&client, &mut open, ended));
+        slow_client.reconfigure_from(base, config, Until::Complete)
+    });
+    result.map_err(|error| explain(error, &client))?;
+    for step in &open {
+        show_done(step);
+    }
+    Ok(())
+}
+
+/// Prints and removes the steps that are done, until the channel disconnects.
+#[expect(clippy::needless_pass_by_value, reason = "a thread must own its receiver")]
+fn show_progress(client: &Client, open: &mut Vec<Step>, ended: Receiver<()>) {
+    let progress = spinner("changing the members");
+    let mut shown = None;
+    while ended.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        // If the server is gone, the change itself reports that.
+        let Ok(cluster) = client.cluster_status() else { continue };
+        for step in std::mem::take(open) {
+            if is_done(&step, &cluster.local) {
+                progress.suspend(|| show_done(&step));
+            } else {
+                open.push(step);
+            }
+        }
+        let Some(waiting) = waiting(&cluster) else { continue };
+        if shown.as_ref() != Some(&waiting) {
+            progress.suspend(|| note(format_args!("the change {waiting}")));
+            shown = Some(waiting);
+        }
+    }
+}
+
+/// Returns whether the members show a step. The other steps count as done when the whole change is.
+fn is_done(step: &Step, status: &Status) -> bool {
+    let member = |pid| status.members.iter().find(|member| member.pid == pid);
+    match *step {
+        Step::Add(pid) => member(pid).is_some(),
+        Step::Promote(pid) => member(pid).is_some_and(|member| member.voter),
+        Step::Demote(pid) => member(pid).is_some_and(|member| !member.voter),
+        Step::Remove(pid) => member(pid).is_none(),
+        _ => false,
+    }
+}
+
+fn show_done(step: &Step) {
+    note(format_args!("{} {step}", style("done:").for_stderr().green()));
+}

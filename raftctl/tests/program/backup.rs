@@ -1,0 +1,133 @@
+//! `backup`, `inspect` and `restore`.
+
+use std::fs::{self, File};
+
+use crate::site::Site;
+
+#[test]
+fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
+    let site = Site::new(&[1]);
+    let server = site.start(1);
+    server.propose(1).unwrap();
+    site.expect("-d 1 snapshot", 0, "the snapshot has all entries");
+    server.propose(2).unwrap();
+    site.expect("-d 1 backup online", 0, "written and verified");
+    server.propose(4).unwrap();
+    drop(server);
+    site.expect("-d 1 backup offline", 0, "The server does not run");
+    site.expect("-d 1 inspect", 0, "intact");
+    site.expect("-d 1 restore online --config config.json --pid 1", 1, "not empty");
+    for (file, sum) in [("online", 3), ("offline", 7)] {
+        fs::remove_dir_all(site.path("1")).unwrap();
+        site.expect(&format!("inspect {file} --json"), 0, r#""damage": null"#);
+        site.expect(&format!("-d 1 restore {file} --config config.json --pid 1"), 0, "Restored");
+        assert_eq!(site.start(1).propose(0).unwrap(), sum);
+    }
+}
+
+#[test]
+fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
+    let site = Site::new(&[1]);
+    let server = site.start(1);
+    server.propose(5).unwrap();
+    for (backup, consumer, conclusion) in [
+        ("-d 1 backup - --json", "inspect -", "intact"),
+        ("-d 1 backup -", "-d restored restore - --config config.json --pid 1", "Restored"),
+    ] {
+        let mut producer = site.command(backup).spawn().unwrap();
+        let pipe = producer.stdout.take().unwrap();
+        let consumed = site.command(consumer).stdin(pipe).output().unwrap();
+        assert!(producer.wait().unwrap().success());
+        assert!(consumed.status.success(), "{consumed:?}");
+        assert!(consumed.stdout.is_empty(), "{consumed:?}");
+        assert!(String::from_utf8(consumed.stderr).unwrap().contains(conclusion));
+    }
+    assert!(!site.path("-").exists());
+
+    let file = File::create(site.path("redirected")).unwrap();
+    let output = site.command("-d 1 backup -").stdout(file).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    site.expect("inspect redirected", 0, "intact");
+
+    drop(server);
+    fs::remove_dir_all(site.path("1")).unwrap();
+    fs::rename(site.path("restored"), site.path("1")).unwrap();
+    assert_eq!(site.start(1).propose(0).unwrap(), 5);
+}
+
+#[test]
+fn only_force_replaces_a_file_and_only_a_regular_one() {
+    let site = Site::new(&[1]);
+    let _servers = site.start_all();
+    site.write("file", "earlier");
+    site.expect("-d 1 backup file", 1, "--force");
+    assert_eq!(site.read("file"), "earlier");
+    site.expect("-d 1 backup file --force", 0, "written and verified");
+    site.expect("inspect file", 0, "intact");
+
+    std::os::unix::fs::symlink("/dev/stdout", site.path("link")).unwrap();
+    for special in [".", "link"] {
+        site.expect(&format!("-d 1 backup {special} --force"), 1, "not a regular file");
+    }
+}
+
+#[test]
+fn a_failed_backup_leaves_only_the_earlier_file() {
+    let site = Site::new(&[1, 2]);
+    let _leaderless = site.start(1);
+    fs::create_dir(site.path("backups")).unwrap();
+    site.write("backups/file", "earlier");
+    site.expect("-d 1 backup backups/file --force --timeout 10ms", 1, "no leader");
+    assert_eq!(site.read("backups/file"), "earlier");
+    assert_eq!(fs::read_dir(site.path("backups")).unwrap().count(), 1);
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::process::Child;
+
+    use super::*;
+    use crate::site::{expect_end, wait_until};
+
+    /// Starts a backup that waits for a leader, and returns when it has opened its file.
+    fn begin_backup(site: &Site) -> Child {
+        fs::create_dir(site.path("backups")).unwrap();
+        let directory = fs::canonicalize(site.path("backups")).unwrap();
+        let backup = site.command("-d 1 backup backups/file --timeout 60s").spawn().unwrap();
+        wait_until(|| {
+            let descriptors = fs::read_dir(format!("/proc/{}/fd", backup.id())).unwrap();
+            // A descriptor may be closed meanwhile.
+            let mut paths = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+            paths.any(|path| path.starts_with(&directory))
+        });
+        backup
+    }
+
+    #[test]
+    fn sigkill_leaves_no_file() {
+        let site = Site::new(&[1, 2]);
+        let _leaderless = site.start(1);
+        let mut backup = begin_backup(&site);
+        backup.kill().unwrap();
+        backup.wait().unwrap();
+        assert_eq!(fs::read_dir(site.path("backups")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_file_that_appears_during_the_backup_stays() {
+        let site = Site::new(&[1, 2]);
+        let _one = site.start(1);
+        let backup = begin_backup(&site);
+        site.write("backups/file", "newer");
+        let _two = site.start(2);
+        expect_end(backup, 1, "exists already");
+        assert_eq!(site.read("backups/file"), "newer");
+    }
+
+    #[test]
+    fn a_terminal_neither_gets_nor_gives_a_backup() {
+        let site = Site::new(&[1]);
+        site.at_terminal("-d 1 backup -").expect_end(1, "is a terminal");
+        site.at_terminal("inspect -").expect_end(1, "is a terminal");
+    }
+}

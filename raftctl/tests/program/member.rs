@@ -1,0 +1,182 @@
+//! `member` and `config`.
+
+use raft_replica::{Config, Pid};
+use serde_json::json;
+
+use crate::site::{Site, expect_end, wait_until};
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+const THREE: Pid = Pid::new(3);
+
+#[test]
+fn a_server_is_added_promoted_and_removed_and_each_command_can_be_repeated() {
+    let site = Site::new(&[1]);
+    let one = site.start(1);
+    let original = site.read("config.json");
+    let url = site.url(2);
+    let add = format!(r#"-d 1 member add 2 {url} --learner --info {{"a":1}} --config config.json"#);
+    let adding = site.command(&add).spawn().unwrap();
+    // The new server gets its file while the command waits for it.
+    wait_until(|| site.config().pids() == [ONE, TWO]);
+    let _two = site.start(2);
+    expect_end(adding, 0, "lists server 2 as a learner");
+    site.expect(&add, 0, "No step is needed");
+    assert!(!one.status().members[1].voter);
+    assert!(!site.config().is_voter(TWO));
+    assert_eq!(site.config().info(TWO), Some(&json!({"a": 1})));
+
+    for _ in 0..2 {
+        site.expect("-d 1 member promote 2 --config config.json", 0, "server 2 as a voter");
+        assert!(one.status().members[1].voter);
+        assert!(site.config().is_voter(TWO));
+    }
+    for _ in 0..2 {
+        site.expect("-d 1 member remove 2 --config config.json", 0, "does not list server 2");
+        assert_eq!(one.status().members.len(), 1);
+        assert_eq!(site.read("config.json"), original);
+    }
+}
+
+#[test]
+fn an_addition_that_has_timed_out_completes_when_it_is_repeated() {
+    let site = Site::new(&[1]);
+    let one = site.start(1);
+    let add = format!("-d 1 member add 2 {} --config config.json", site.url(2));
+    site.until(&format!("{add} --timeout 500ms"), 1, "waits for server 2 to start");
+    let _two = site.start(2);
+    site.expect(&add, 0, "server 2 as a voter");
+    assert!(one.status().members[1].voter);
+}
+
+#[test]
+fn a_leader_removes_itself() {
+    let site = Site::new(&[1, 2]);
+    let _servers = site.start_all();
+    site.until("-d 1 transfer-leader 1", 0, "server 1 leads");
+    site.expect("-d 1 member remove 1 --config config.json", 0, "does not list server 1");
+    assert_eq!(site.config().pids(), [TWO]);
+}
+
+#[test]
+fn an_outdated_file_drops_no_server() {
+    let site = Site::new(&[1, 2]);
+    let servers = site.start_all();
+    site.list(&[1]);
+    let add = format!("-d 1 member add 3 {} --no-wait --config config.json", site.url(3));
+    site.expect(&add, 0, "warning: config.json differs from the cluster's list");
+    assert_eq!(servers[0].status().target, [ONE, TWO, THREE]);
+    assert_eq!(site.config().pids(), [ONE, THREE]);
+}
+
+#[test]
+fn simultaneous_commands_never_undo_each_other() {
+    let site = Site::new(&[1]);
+    let servers = site.start_all();
+    let mut commands = Vec::new();
+    for pid in 2..8 {
+        let add = format!("-d 1 member add {pid} {} --learner --no-wait", site.url(pid));
+        commands.push((pid, site.command(&add).spawn().unwrap()));
+    }
+    let mut expected = vec![ONE];
+    for (pid, command) in commands {
+        if command.wait_with_output().unwrap().status.success() {
+            expected.push(Pid::new(pid));
+        }
+    }
+    let target = servers[0].status().target;
+    assert!(expected.len() > 1);
+    assert!(expected.iter().all(|pid| target.contains(pid)), "{expected:?} {target:?}");
+}
+
+#[test]
+fn a_refused_change_leaves_the_cluster_and_the_file_alone() {
+    let site = Site::new(&[1]);
+    let servers = site.start_all();
+    let original = site.read("config.json");
+    let own_url = site.url(1);
+    for (change, reason) in [
+        ("add 1 other:1".to_owned(), "listed already"),
+        (format!("add 1 {own_url} --learner"), "listed already"),
+        (format!("add 2 {own_url}"), "would be invalid"),
+        ("promote 2".to_owned(), "not listed"),
+        ("remove 1".to_owned(), "the only one"),
+    ] {
+        site.expect(&format!("-d 1 member {change} --config config.json"), 1, reason);
+    }
+    assert_eq!(site.read("config.json"), original);
+
+    site.expect("-d 1 member add 2 b:2 --config missing.json", 1, "missing.json");
+    site.list(&[1, 3]);
+    let add = format!("-d 1 member add 2 {} --config config.json", site.url(3));
+    site.expect(&add, 1, "config.json would be invalid");
+    assert_eq!(servers[0].status().target, [ONE]);
+}
+
+#[test]
+fn file_only_needs_no_server_and_keeps_all_other_bytes() {
+    let site = Site::new(&[1]);
+    let before = r#"{"object": {"total": 1, "cluster": "c", "Servers": [
+        {"mypid": 1, "URL": "a:1", "listen": "0.0.0.0:1", "info": {"z": 1.50, "a": 2}}]}}"#;
+    let after = r#"{"object": {"total": 2, "cluster": "c", "Servers": [
+        {"mypid": 1, "URL": "x:1", "listen": "0.0.0.0:1", "info": {"z": 1.50, "a": 2}},
+        {"mypid": 2, "url": "b:2", "info": [2]}]}}"#;
+    site.write("config.json", before);
+    site.stdout("member update 1 --url x:1 --file-only --config config.json");
+    site.stdout("member add 2 b:2 --info [1] --file-only --config config.json");
+    site.stdout("member update 2 --info [2] --file-only --config config.json");
+    assert_eq!(site.read("config.json"), after);
+}
+
+#[test]
+fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
+    let site = Site::new(&[1]);
+    let named = site.read("config.json").replace(r#""total""#, r#""cluster":"c","total""#);
+    site.write("config.json", &named);
+    let _servers = site.start_all();
+    site.stdout(&format!("-d 1 member add 2 {} --learner --no-wait", site.url(2)));
+    let old = r#"{"object": {"total": 2, "Servers": [
+        {"mypid": 1, "url": "old:1", "Listen": "0.0.0.0:1", "info": 7}, {"mypid": 3, "url": "c:3"}]}}"#;
+    site.write("old.json", old);
+
+    let config: Config = site.stdout("-d 1 config --config old.json").parse().unwrap();
+    assert_eq!(config.cluster(), Some("c"));
+    assert_eq!(config.pids(), [ONE, TWO]);
+    assert_eq!(config.url(ONE), Some(site.url(1).as_str()));
+    assert!(!config.is_voter(TWO));
+    assert_eq!(config.listen(ONE), Some("0.0.0.0:1".parse().unwrap()));
+    assert_eq!(config.info(ONE), Some(&json!(7)));
+    assert_eq!(site.read("old.json"), old);
+
+    site.write("new.json", &site.stdout("-d 1 config"));
+    site.expect("-d 1 member remove 2 --config new.json", 0, "does not list server 2");
+    assert_eq!(Config::load(site.path("new.json")).unwrap(), site.config());
+}
+
+#[test]
+#[cfg(feature = "tls")]
+fn member_update_rotates_a_key_and_member_add_needs_one() {
+    let site = Site::new(&[1]);
+    site.stdout("keygen --all");
+    let servers = site.start_all();
+    let old = site.config().public_key(ONE).unwrap();
+    let new = site.stdout("keygen --out new.key").trim().parse().unwrap();
+    let update = "-d 1 member update 1 --config config.json";
+    site.expect(&format!("{update} --add-key {new}"), 0, "done: accept the key");
+    site.expect(&format!("{update} --key {new}"), 1, "drops the key that server 1 uses");
+    assert_eq!(site.config().public_keys(ONE), [old, new]);
+
+    drop(servers);
+    std::fs::rename(site.path("new.key"), site.path("server-1.key")).unwrap();
+    let _servers = site.start_all();
+    site.expect(&format!("{update} --key {new}"), 0, "done: revoke the key");
+    assert_eq!(site.config().public_keys(ONE), [new]);
+
+    let add = format!("-d 1 member add 2 {} --config config.json --no-wait", site.url(2));
+    site.expect(&add, 1, "public_key");
+    site.expect(&format!("{add} --key {old}"), 1, "was revoked");
+    let key = site.stdout("keygen --out server-2.key");
+    site.stdout(&format!("{add} --key {}", key.trim()));
+    let _two = site.start(2);
+    site.until("-d 2 ready", 0, "yes");
+}

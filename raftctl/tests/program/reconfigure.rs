@@ -1,0 +1,95 @@
+//! `reconfigure`.
+
+use raft_replica::Pid;
+
+use crate::site::Site;
+
+#[test]
+fn reconfigure_shows_its_steps_and_what_it_waits_for() {
+    let site = Site::new(&[1]);
+    let one = site.start(1);
+    site.list(&[1, 2]);
+    let steps = "1. add server 2 as a learner\n2. promote";
+    site.until("-d 1 reconfigure config.json --dry-run", 0, steps);
+    assert_eq!(one.status().target, [Pid::new(1)]);
+    site.until("-d 1 reconfigure config.json --timeout 500ms", 1, "waits for server 2 to start");
+    let _two = site.start(2);
+    site.expect("-d 1 reconfigure config.json", 0, "The members are as listed");
+    // The plan has the step only if server 2 is healthy.
+    site.until("-d 2 ready", 0, "yes");
+    site.list(&[1]);
+    site.expect("-d 1 reconfigure config.json --yes", 0, "done: remove server 2");
+}
+
+#[test]
+fn without_a_terminal_only_the_loss_of_a_vote_needs_yes() {
+    let site = Site::new(&[1, 2]);
+    let servers = site.start_all();
+    let demoting = site.read("config.json").replace(r#""mypid":2"#, r#""mypid":2,"voter":false"#);
+    site.write("demoting.json", &demoting);
+    site.list(&[1]);
+    site.expect("-d 1 reconfigure config.json", 1, "needs --yes");
+    site.expect("-d 1 reconfigure demoting.json", 1, "needs --yes");
+    assert!(servers[0].status().members[1].voter);
+
+    site.expect("-d 1 reconfigure demoting.json --yes", 0, "The members are as listed");
+    site.expect("-d 1 reconfigure config.json", 0, "The members are as listed");
+}
+
+#[test]
+fn a_voter_counts_although_the_plan_waits_before_its_removal() {
+    let site = Site::new(&[1, 2, 3]);
+    let mut servers = site.start_all();
+    site.until("-d 1 transfer-leader 1", 0, "server 1 leads");
+    drop(servers.pop());
+    site.list(&[1, 3]);
+    let plan = site.until("-d 1 reconfigure config.json", 1, "needs --yes");
+    assert!(plan.contains("takes the vote from server 2"), "{plan}");
+    assert!(!plan.contains("remove server 2"), "{plan}");
+    assert_eq!(servers[0].status().target.len(), 3);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn at_a_terminal_the_answer_holds_only_for_the_list_of_the_plan() {
+    let site = Site::new(&[1, 2]);
+    let servers = site.start_all();
+    site.list(&[1]);
+    let ask = || {
+        let mut terminal = site.at_terminal("-d 1 reconfigure config.json");
+        terminal.expect("Continue?");
+        terminal
+    };
+
+    let mut terminal = ask();
+    terminal.answer("");
+    terminal.expect_end(1, "cancelled");
+
+    let mut terminal = ask();
+    site.stdout(&format!("-d 2 member add 3 {} --no-wait", site.url(3)));
+    terminal.answer("y");
+    terminal.expect_end(1, "another change of the members came first");
+    assert_eq!(servers[0].status().target.len(), 3);
+
+    let mut terminal = ask();
+    terminal.answer("y");
+    terminal.expect_end(0, "The members are as listed");
+    assert_eq!(servers[0].status().target, [Pid::new(1)]);
+}
+
+#[test]
+#[cfg(feature = "tls")]
+fn keygen_and_reconfigure_rotate_a_key() {
+    let site = Site::new(&[1]);
+    site.expect("keygen --all", 0, "server-1.key");
+    let server = site.start(1);
+    site.expect("keygen --pid 1 --replace", 0, "next: `raftctl reconfigure`");
+    site.expect("-d 1 reconfigure config.json", 0, "done: accept the key");
+    site.expect("keygen --pid 1 --retire", 0, "revokes the old key");
+    site.expect("-d 1 reconfigure config.json --dry-run", 1, "drops the key that server 1 uses");
+    drop(server);
+    std::fs::rename(site.path("server-1.new.key"), site.path("server-1.key")).unwrap();
+    let _server = site.start(1);
+    site.until("-d 1 ready", 0, "yes");
+    site.expect("-d 1 reconfigure config.json", 0, "done: revoke the key");
+}

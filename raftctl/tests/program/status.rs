@@ -1,0 +1,44 @@
+//! `status`, `ready`, `can-stop` and `transfer-leader`.
+
+use serde_json::Value;
+
+use crate::site::Site;
+
+#[test]
+fn the_status_and_the_checks_follow_a_cluster_that_loses_its_servers() {
+    let site = Site::new(&[0, 1, 2]);
+    let zero = site.start(0);
+    let _one = site.start(1);
+    let two = site.start(2);
+    site.until("-d 1 ready", 0, "yes");
+    site.until("-d 1 can-stop", 0, "yes");
+    let status = site.until("-d 1 status --json", 0, r#""failure_tolerance": 1"#);
+    let status: Value = status.parse().unwrap();
+    for field in ["leader", "term", "applied"] {
+        assert!(status[field].is_u64(), "{status}");
+    }
+    assert_eq!(status["pid"], 1);
+    assert_eq!(status["members"][2]["pid"], 2);
+    assert_eq!(status["members"][2]["voter"], true);
+    site.until("-d 1 transfer-leader 2", 0, "server 2 leads");
+
+    drop(zero);
+    site.expect("-d 1 can-stop", 1, "no: ");
+    site.until("-d 1 status", 0, "On servers 1, 2: server 0 ");
+
+    drop(two);
+    site.expect("-d 1 ready --json", 1, r#""ready": false"#);
+    let table = site.until("-d 1 status", 0, "no connection with server 0, server 2");
+    let first_row = table.lines().nth(1).unwrap();
+    assert_eq!(table.find("URL"), first_row.find("ipc://"), "{table}");
+    site.expect("-d 1 reconfigure config.json --timeout 10ms", 1, "no leader");
+}
+
+#[test]
+fn a_warning_shows_in_the_table_and_in_a_paragraph_of_its_own() {
+    let site = Site::new(&[1]);
+    let _servers = site.start_all();
+    site.stdout(&format!("-d 1 member add 2 {} --no-wait", site.url(2)));
+    let status = site.until("-d 1 status", 0, "healthy (warning)");
+    assert!(status.contains("\n\nWARNING on server 1: fewer voters than listed"), "{status}");
+}
