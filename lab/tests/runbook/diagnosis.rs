@@ -32,9 +32,10 @@ fn status_names_a_rejected_key() {
     Site::with(|site| {
         site.follow("First start");
         site.follow("Keys");
-        // The operator replaces a key, and forgets `reconfigure`.
+        // The operator replaces a key only in the files.
         site.run(
-            r#"edit_servers ".[2].public_key = \"$(new_key 3)\""
+            r#"./raftctl member update 3 --key $(new_key 3) --config config.json --file-only
+            copy_config
             ssh kv-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
         );
         await_diagnosis(site, "the key of a peer is rejected");
