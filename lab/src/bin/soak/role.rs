@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{messages, replica};
+use crate::messages::server::Setup as MessagesSetup;
+use crate::replica::server::Setup as ReplicaSetup;
 
 #[derive(Serialize, Deserialize)]
 pub enum Role {
-    Messages(messages::server::Setup),
-    Replica(replica::server::Setup),
+    Messages(MessagesSetup),
+    Replica(ReplicaSetup),
 }
