@@ -51,16 +51,32 @@ use crate::storage::{Directory, Owner};
 ///
 /// # Errors
 ///
-/// If the directory is in use or has nothing readable, or if a write fails. Discard the output then.
+/// If the directory is in use, has nothing readable or is [no longer a member](BackupError::Stale), or if a write fails.
+/// Discard the output then.
 pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
-    Source::stopped(Directory::open_read_only(directory)?)?.require_data()?.write(to)
+    let source = Source::stopped(Directory::open_read_only(directory)?)?;
+    source.require_data()?.require_member()?.write(to)
+}
+
+/// Like [`from_directory`], but also accepts a directory that is no longer a member.
+///
+/// That is a server that was removed or evicted, or one that has begun to rejoin after damage and still has its old files.
+/// Use this only if no better copy is left.
+///
+/// # Errors
+///
+/// If the directory is in use or has nothing readable, or if a write fails. Discard the output then.
+pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
+    let source = Source::stopped(Directory::open_read_only(directory)?)?;
+    source.require_data()?.write(to)
 }
 
 /// Verifies the directory of a server that does not run, and describes the backup that it would give.
 ///
 /// # Errors
 ///
-/// If the directory is in use, is empty or cannot be read. [Damage](BackupInfo::damage) is no error.
+/// If the directory is in use, is empty or cannot be opened. [Damage](BackupInfo::damage) is no error, even if the
+/// disk reports it as a read error.
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     Source::stopped(Directory::open_read_only(directory)?)?.write(io::sink())
 }

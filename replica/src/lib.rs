@@ -318,6 +318,9 @@
 //! server rejoins as a new member, and gets the state from the leader. The other voters must be a majority until
 //! it has caught up.
 //!
+//! The disk must honour `fsync`, and write each sector atomically. Damage goes unnoticed only if it looks like a power
+//! cut: the writes of about the last 100 ms before a crash turn into zeros, or their file disappears.
+//!
 //! **Never copy a data directory, and never restore one**, not even by a snapshot of a virtual machine. The
 //! cluster cannot always recognize an old directory, and could lose answered commands. Delete it instead.
 //!

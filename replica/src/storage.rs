@@ -8,7 +8,7 @@
 //! | `ID.notes` | how far the log was synced: see [`notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
 //! | `ID.retired` | marks a member that the cluster has removed |
-//! | `ID….new`, `ID….incoming` | unfinished files |
+//! | `ID….new`, `ID….incoming`, `ID.allocating` | unfinished files |
 //! | `admin.sock` | the admin socket, while the server runs |
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
@@ -22,11 +22,13 @@ mod error;
 mod files;
 mod identity;
 mod import;
+mod inspect;
 mod names;
 mod notes;
 mod open;
 pub(crate) mod record;
 mod recovery;
+mod salvage;
 mod segment;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of this module use more of it"))]
@@ -42,7 +44,8 @@ pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::Files;
 pub(crate) use import::Import;
-pub(crate) use open::{Inspection, Opened, Owner, Recovered, inspect, open};
+pub(crate) use inspect::{Inspection, Standing, inspect};
+pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::{IncomingSnapshot, Snapshots};

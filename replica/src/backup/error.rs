@@ -42,6 +42,12 @@ pub enum BackupError {
     /// The data directory has no readable snapshot or entry, for this reason.
     #[error("there is nothing to back up: {0}; try another server")]
     NoData(String),
+    /// The data directory is no longer a member, for this reason. Its cluster may have much later data.
+    /// [`from_stale_directory`](super::from_stale_directory) accepts that.
+    #[error(
+        "the data may be stale: {0}; back up another server, or use `raftctl backup --allow-stale` if none is left"
+    )]
+    Stale(String),
     /// The first server of a new cluster must be a voter.
     #[error("the configuration does not list server {0} as a voter; restore on a voter")]
     NotAVoter(Pid),

@@ -10,7 +10,7 @@ use crate::consensus::Raft;
 use crate::entry::LogEntry;
 use crate::id::MemberId;
 use crate::machine::{Header, StoredSnapshot};
-use crate::storage::{self, Files, Inspection, Recovered, Snapshots};
+use crate::storage::{self, Files, Inspection, Recovered, Snapshots, Standing};
 
 /// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
 const MAX_EXCERPT: usize = 16_384;
@@ -41,6 +41,7 @@ pub(crate) struct Source {
     snapshot: Option<StoredSnapshot>,
     entries: Vec<LogEntry>,
     damage: Option<String>,
+    standing: Standing,
 }
 
 impl Source {
@@ -69,16 +70,42 @@ impl Source {
             return Err(BackupError::Directory(io::Error::new(ErrorKind::NotFound, text)));
         }
         entries.retain(|entry| entry.id.index > start);
-        Ok(Self { pid: Some(pid), member, snapshot, entries, damage: None })
+        Ok(Self {
+            pid: Some(pid),
+            member,
+            snapshot,
+            entries,
+            damage: None,
+            standing: Standing::Current,
+        })
     }
 
     /// Collects all that is readable in a directory.
     pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
-        let Inspection { pid, recovered, snapshots } = storage::inspect(directory)?;
+        let Inspection { pid, recovered, standing, read_error, snapshots } =
+            storage::inspect(directory)?;
         let Recovered { member, snapshot, entries, damage, .. } = recovered;
         let snapshot = snapshot.map(|id| StoredSnapshot::open(&snapshots, id));
         let snapshot = snapshot.transpose().map_err(BackupError::Directory)?;
-        Ok(Self { pid, member, snapshot, entries, damage: damage.map(|damage| damage.to_string()) })
+        let damage = match (damage, read_error) {
+            (Some(damage), Some(error)) => Some(format!("{damage}; the disk reports {error}")),
+            (Some(damage), None) => Some(damage.to_string()),
+            (None, Some(error)) => Some(format!("the disk reports {error}")),
+            (None, None) => None,
+        };
+        Ok(Self { pid, member, snapshot, entries, damage, standing })
+    }
+
+    /// Refuses the data of a member that has left its cluster, which may have gone on without it.
+    pub(crate) fn require_member(self) -> Result<Self, BackupError> {
+        let is_listed = self.manifest().membership.members.contains_key(&self.member);
+        let reason = match self.standing {
+            Standing::Current if is_listed => return Ok(self),
+            Standing::Current => "its last entry does not list the server as a member",
+            Standing::Retired => "the cluster has removed the member that wrote it",
+            Standing::Former => "it comes from a former member of this data directory",
+        };
+        Err(BackupError::Stale(reason.to_owned()))
     }
 
     /// Refuses a backup that would restore an empty state.

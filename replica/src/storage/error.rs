@@ -20,6 +20,16 @@ pub(crate) enum OpenError {
     #[error("{0}, and no other server has a copy. `raftctl backup` saves what is left")]
     OnlyCopy(Damage),
     #[error(
+        "{0}. If this read error stays, move the data directory aside, and start the server with an empty one. It \
+         then rejoins, if the other voters are a majority. Otherwise `raftctl backup` saves what is readable"
+    )]
+    Unreadable(io::Error),
+    #[error(
+        "it has files of several clusters, and nothing shows which one is the latest. The names of the files begin \
+         with the id of their member: {0}. Copy those of one cluster to an empty directory, and use that"
+    )]
+    SeveralClusters(String),
+    #[error(
         "{path} has format {version}, which this version of the library cannot read; use the version that wrote it"
     )]
     UnknownFormat { path: PathBuf, version: u32 },
@@ -66,10 +76,14 @@ impl From<io::Error> for WriteError {
 
 /// Returns whether space or file descriptors have run out.
 pub(super) fn is_shortage(error: &io::Error) -> bool {
-    let with_path = error.get_ref().and_then(|inner| inner.downcast_ref::<PathError>());
-    let code = Errno::from_io_error(with_path.map_or(error, |inner| &inner.error));
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-        || matches!(code, Some(Errno::MFILE | Errno::NFILE))
+        || matches!(error_code(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
+/// Returns the code that the operating system has reported, also if the error has got a path.
+pub(super) fn error_code(error: &io::Error) -> Option<Errno> {
+    let with_path = error.get_ref().and_then(|inner| inner.downcast_ref::<PathError>());
+    Errno::from_io_error(with_path.map_or(error, |inner| &inner.error))
 }
 
 #[derive(Debug, thiserror::Error)]

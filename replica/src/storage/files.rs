@@ -4,6 +4,9 @@ use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
 
+/// The unit that a disk writes atomically, in bytes. Larger sectors consist of whole ones of this size.
+pub(super) const SECTOR: usize = 512;
+
 /// The files of one data directory. A clone is another handle to the same directory.
 ///
 /// [`Directory`](super::Directory) has them in the file system, and the simulation in memory.

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::error::{Damage, OpenError, if_found};
-use super::files::{File, Files};
+use super::error::{Damage, OpenError};
+use super::files::Files;
 use super::names::{self, Name};
 use super::record;
+use super::salvage::Salvage;
 use crate::id::MemberId;
 
 pub(super) const IDENTITY: &str = "identity";
@@ -67,16 +68,28 @@ impl Identity {
 }
 
 impl Members {
-    pub(super) fn read(files: &impl Files) -> Result<Self, OpenError> {
-        let content = if_found(files.open(IDENTITY))?.map(|file| file.read_all()).transpose()?;
+    pub(super) fn read(files: &impl Files, salvage: &mut Salvage) -> Result<Self, OpenError> {
+        let content = salvage.read(files, IDENTITY)?;
         let identity = Identity::decode(content.as_deref().unwrap_or_default(), files)?;
         let is_known = |id: &MemberId| identity.as_ref().is_some_and(|own| own.knows(*id));
+
         let names = names::list(files)?;
-        let has_run = |id: &MemberId| is_known(id) || !names.contains(&(*id, Name::NewIdentity));
-        let ids = names.iter().map(|(id, _)| *id).chain(identity.as_ref().map(|own| own.member));
-        let (all, unfinished): (BTreeSet<_>, _) = ids.partition(has_run);
+        let mut all = BTreeSet::new();
+        let mut unfinished = BTreeSet::new();
+        if let Some(identity) = &identity {
+            all.insert(identity.member);
+        }
+        for &(id, _) in &names {
+            if is_known(&id) || !names.contains(&(id, Name::NewIdentity)) {
+                all.insert(id);
+            } else {
+                unfinished.insert(id);
+            }
+        }
+
         let path = files.path(IDENTITY);
-        if all.is_empty() && content.as_ref().is_some_and(|bytes| !bytes.starts_with(MAGIC)) {
+        let lacks_magic = content.as_ref().is_some_and(|bytes| !bytes.starts_with(MAGIC));
+        if all.is_empty() && lacks_magic && !salvage.has_failed() {
             return Err(OpenError::ForeignFile(path));
         }
         let is_damaged = (content.is_some() && identity.is_none()) || !all.iter().all(is_known);

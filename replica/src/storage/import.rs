@@ -49,7 +49,8 @@ impl<F: Files> Import<F> {
             &Identity { pid, member, is_join_only: true, former: BTreeSet::new() },
         )?;
         write_cluster_name(&files.0, owner)?;
-        let wal = Wal::open(files.0.clone(), &Found::read(&files.0)?)?;
+        let found = Found::read_all(&files.0)?;
+        let wal = Wal::open(files.0.clone(), &found)?;
         Ok(Self { wal, snapshots: Snapshots::new(files.0.clone()), files })
     }
 

@@ -14,6 +14,8 @@ pub(super) enum Name {
     Notes,
     Cluster,
     Retired,
+    /// A segment that is being allocated.
+    NewSegment,
     Segment(u64),
     Snapshot(LogId),
     /// A snapshot that is being written, with a number that is unique in the process.
@@ -29,6 +31,7 @@ impl Name {
             Self::Notes => format!("{member}.notes"),
             Self::Cluster => format!("{member}.cluster"),
             Self::Retired => format!("{member}.retired"),
+            Self::NewSegment => format!("{member}.allocating"),
             Self::Segment(number) => format!("{member}-{number:08}.log"),
             Self::Snapshot(id) => format!("{member}-{:012}-{}.snapshot", id.index, id.term),
             Self::NewSnapshot(number) => format!("{member}-{number}.new"),
@@ -49,6 +52,7 @@ impl Name {
             ("notes", []) => Self::Notes,
             ("cluster", []) => Self::Cluster,
             ("retired", []) => Self::Retired,
+            ("allocating", []) => Self::NewSegment,
             // The limit leaves room to count further segments.
             ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
             ("snapshot", &[index, term]) => Self::Snapshot(LogId { term, index }),
@@ -96,6 +100,11 @@ impl<F: Files> MemberFiles<F> {
     /// Returns the content of a file. A missing file counts as empty.
     pub(super) fn read(&self, name: Name) -> io::Result<Vec<u8>> {
         if_found(self.open(name))?.map_or(Ok(Vec::new()), |file| file.read_all())
+    }
+
+    /// Renames a file durably.
+    pub(super) fn rename(&self, from: Name, to: Name) -> io::Result<()> {
+        self.directory.rename(&from.of(self.member), &to.of(self.member))
     }
 
     /// Removes a file, if it exists.

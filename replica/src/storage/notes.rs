@@ -1,22 +1,25 @@
-//! Notes say how far the log was synced. Without them, a log that has lost its end would look intact.
+//! The note says how far the log was synced. It reveals the losses that leave no other trace: a last segment or a
+//! snapshot that is missing, and last batches that have turned into zeros.
 //!
-//! The file has two [records](record) in different sectors. They are written in turn, so a power cut tears
-//! at most one. The later note counts.
+//! # Invariants
+//!
+//! - **The note never names more than the disk has.** The log passes on a batch or a snapshot only after its sync.
+//! - **No power cut tears the note.** The file is one [record] in one sector, and keeps its size.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::{File, Files};
+use super::files::{File, Files, SECTOR};
 use super::names::{MemberFiles, Name};
 use super::record;
 use crate::id::{ClusterId, LogId, MemberId};
 
-const OFFSETS: [usize; 2] = [0, 4096];
-const FILE_SIZE: usize = OFFSETS[1] + 128;
+const FILE_SIZE: usize = 128;
+const _: () = assert!(FILE_SIZE <= SECTOR);
 
-/// Describes data that the disk has. The greater note is the later one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Describes data that the disk has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Note {
     /// The number of the last batch.
     pub batch: u64,
@@ -26,24 +29,24 @@ pub(super) struct Note {
     pub cluster: Option<ClusterId>,
 }
 
+impl Note {
+    /// Returns the note in the content of a file, if it is intact.
+    pub(super) fn decode(content: &[u8], member: MemberId) -> Option<Self> {
+        record::read(content.get(..FILE_SIZE)?, member.0)
+    }
+
+    fn encode(self, member: MemberId) -> Vec<u8> {
+        let mut content = record::to_vec(&self, member.0);
+        assert!(content.len() <= FILE_SIZE, "a note has {} bytes", content.len());
+        content.resize(FILE_SIZE, 0);
+        content
+    }
+}
+
 /// Creates the file of a new member.
 pub(super) fn create(files: &MemberFiles<impl Files>, note: Note) -> io::Result<()> {
-    let (record, mut content) = (record::to_vec(&note, files.member.0), vec![0; FILE_SIZE]);
-    for offset in OFFSETS {
-        content[offset..][..record.len()].copy_from_slice(&record);
-    }
-    files.create(Name::Notes)?.write_and_sync(&content, 0)
-}
-
-/// Returns the later one of the readable notes.
-pub(super) fn latest(files: &MemberFiles<impl Files>) -> io::Result<Option<Note>> {
-    read(files).map(|[first, second]| first.max(second))
-}
-
-fn read(files: &MemberFiles<impl Files>) -> io::Result<[Option<Note>; 2]> {
-    let content = files.read(Name::Notes)?;
-    // No crash shortens the file, so a short one is damaged as a whole.
-    Ok(OFFSETS.map(|offset| record::read(content.get(offset..FILE_SIZE)?, files.member.0)))
+    let file = files.create(Name::Notes)?;
+    file.write_and_sync(&note.encode(files.member), 0)
 }
 
 /// Writes notes.
@@ -51,38 +54,22 @@ fn read(files: &MemberFiles<impl Files>) -> io::Result<[Option<Note>; 2]> {
 pub(super) struct Notes<F: Files> {
     file: F::File,
     member: MemberId,
-    slots: [Option<Note>; 2],
-    /// The slot to write next.
-    next: usize,
-    /// The later note of the process before. It may be only in the page cache.
-    inherited: Option<Note>,
+    /// The last note that this process has synced. That of the process before may be only in the page cache.
+    synced: Option<Note>,
 }
 
 impl<F: Files> Notes<F> {
     pub(super) fn open(files: &MemberFiles<F>) -> io::Result<Self> {
-        let (file, slots) = (files.open(Name::Notes)?, read(files)?);
-        let next = usize::from(slots[1] > slots[0]);
-        Ok(Self { file, member: files.member, slots, next, inherited: slots[next] })
+        let file = files.open(Name::Notes)?;
+        Ok(Self { file, member: files.member, synced: None })
     }
 
-    /// Writes a note, unless both slots have it.
+    /// Replaces the note, unless the disk has this one.
     pub(super) fn write(&mut self, note: Note) -> io::Result<()> {
-        if self.slots == [Some(note); 2] {
-            return Ok(());
+        if self.synced != Some(note) {
+            self.file.write_and_sync(&note.encode(self.member), 0)?;
+            self.synced = Some(note);
         }
-        // One slot must be intact on the disk before the other one changes.
-        if let Some(inherited) = self.inherited {
-            self.write_slot(inherited)?;
-            self.inherited = None;
-        }
-        self.write_slot(note)
-    }
-
-    fn write_slot(&mut self, note: Note) -> io::Result<()> {
-        self.file
-            .write_and_sync(&record::to_vec(&note, self.member.0), OFFSETS[self.next] as u64)?;
-        self.slots[self.next] = Some(note);
-        self.next = 1 - self.next;
         Ok(())
     }
 }

@@ -1,10 +1,16 @@
-//! Opens or inspects a data directory.
+//! Opens the data directory of a server that starts.
+//!
+//! # Invariants
+//!
+//! - **A member runs only with all that it has synced.** If recovery finds damage, a new member takes the directory.
+//! - **A read error replaces no member.** The error may pass, so the start fails before it changes anything.
+//! - **A member has all its files before `identity` names it.** So a missing file is never the trace of a crash.
 
 use std::io;
 
 use raft_cluster::Pid;
 
-use super::batch::Header;
+use super::batch::{self, Header};
 use super::error::{Damage, OpenError, is_shortage};
 use super::files::{File, Files};
 use super::identity::{IDENTITY, Identity, Members};
@@ -12,7 +18,8 @@ use super::names::{MemberFiles, Name};
 use super::notes::{self, Note};
 use super::record;
 use super::recovery::Found;
-use super::segment::Segment;
+use super::salvage::Salvage;
+use super::segment::{self, Segment};
 use super::snapshots::{Snapshots, is_superseded};
 use super::upkeep::Upkeep;
 use super::wal::Wal;
@@ -42,15 +49,6 @@ pub(crate) struct Opened<F: Files> {
     pub recovered: Recovered,
 }
 
-/// A data directory that was only read.
-#[derive(Debug)]
-pub(crate) struct Inspection<F: Files> {
-    /// `None` if the identity is unreadable.
-    pub pid: Option<Pid>,
-    pub recovered: Recovered,
-    pub snapshots: Snapshots<F>,
-}
-
 /// The data of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
@@ -66,7 +64,7 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    fn new(member: MemberId, identity: Option<&Identity>, found: Found) -> Self {
+    pub(super) fn new(member: MemberId, identity: Option<&Identity>, found: Found) -> Self {
         let state = found.batch.header.state;
         let is_join_only = identity.is_none_or(|identity| identity.is_join_only);
         let Found { damage, snapshot, entries, .. } = found;
@@ -78,48 +76,33 @@ impl Recovered {
 ///
 /// When this returns, the disk has everything that was recovered.
 pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
-    let Members { identity, mut damage, all, unfinished } = Members::read(&directory)?;
+    let mut salvage = Salvage::default();
+    let Members { identity, mut damage, all, unfinished } =
+        Members::read(&directory, &mut salvage)?;
+    salvage.require_all()?;
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
         check_owner(&files, identity.pid, owner)?;
-        let mut found = Found::read(&files)?;
+        let mut found = Found::read_all(&files)?;
         damage = damage.or(found.damage.take());
         if damage.is_none() && !found.is_retired {
             return Ok(resume(files, &identity, owner, found)?);
         }
     }
-    if let Some(damage) = damage.take_if(|_| owner.listed_servers == 1) {
-        return Err(OpenError::OnlyCopy(damage));
+    if let (Some(damage), 1) = (&damage, owner.listed_servers) {
+        return Err(OpenError::OnlyCopy(damage.clone()));
     }
     for member in unfinished {
         remove_unfinished(&MemberFiles::new(&directory, member))?;
     }
-    let (member, is_join_only) = (owner.new_member, damage.is_some() || !all.is_empty());
+    let member = owner.new_member;
+    let is_join_only = damage.is_some() || !all.is_empty();
     let identity = Identity { pid: owner.pid, member, is_join_only, former: all };
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
     files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
-    let found = Found { damage, ..Found::read(&files)? };
+    let found = Found { damage, ..Found::read_all(&files)? };
     Ok(resume(files, &identity, owner, found)?)
-}
-
-/// Returns the readable data of the most up-to-date member of a directory, and changes nothing.
-pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
-    let Members { identity, damage, all, .. } = Members::read(&directory)?;
-    let read = |id| Ok((id, Found::read(&MemberFiles::new(&directory, id))?));
-    let mut members = all.into_iter().map(read).collect::<io::Result<Vec<_>>>()?;
-    let is_current = |id: MemberId| identity.as_ref().is_some_and(|own| own.member == id);
-    // The logs of different clusters cannot be compared.
-    let current = members.iter().find(|(id, found)| is_current(*id) && found.last().index > 0);
-    if let Some(own) = current.and_then(|(_, found)| found.cluster()) {
-        members.retain(|(_, found)| found.cluster().is_none_or(|cluster| cluster == own));
-    }
-    let best = members.into_iter().max_by_key(|(id, found)| (found.last(), is_current(*id)));
-    let (member, mut found) = best.ok_or_else(|| OpenError::Empty(directory.path("")))?;
-    found.damage = found.damage.or(damage);
-    let recovered = Recovered::new(member, identity.as_ref(), found);
-    let snapshots = Snapshots::new(MemberFiles { directory, member });
-    Ok(Inspection { pid: identity.map(|own| own.pid), recovered, snapshots })
 }
 
 fn check_owner(files: &MemberFiles<impl Files>, pid: Pid, owner: &Owner) -> Result<(), OpenError> {
@@ -128,14 +111,21 @@ fn check_owner(files: &MemberFiles<impl Files>, pid: Pid, owner: &Owner) -> Resu
         return Err(OpenError::OtherServer { path, found: pid, expected: owner.pid });
     }
     let expected = owner.cluster_name.clone().unwrap_or_default();
-    let Some(found) = cluster_name(files)?.filter(|name| *name != expected) else { return Ok(()) };
-    let path = files.directory.path(&Name::Cluster.of(files.member));
-    Err(OpenError::OtherCluster { path, found, expected })
+    let mut salvage = Salvage::default();
+    let name = Name::Cluster.of(files.member);
+    let content = salvage.read(&files.directory, &name)?;
+    salvage.require_all()?;
+    match cluster_name(&content.unwrap_or_default()) {
+        Some(found) if found != expected => {
+            Err(OpenError::OtherCluster { path: files.directory.path(&name), found, expected })
+        }
+        _ => Ok(()),
+    }
 }
 
-/// Returns the name of the cluster, if it is readable. It only guards against mistakes, so its loss is no damage.
-fn cluster_name(files: &MemberFiles<impl Files>) -> io::Result<Option<String>> {
-    Ok(record::read(&files.read(Name::Cluster)?, 0))
+/// Decodes the name of the cluster, if it is intact. It only guards against mistakes, so its loss is no damage.
+fn cluster_name(content: &[u8]) -> Option<String> {
+    record::read(content, 0)
 }
 
 /// Creates all files of a member before it gets the directory. From then on, a missing file is damage.
@@ -148,12 +138,15 @@ pub(super) fn create_member(
     }
     files.create(Name::NewIdentity)?.write_and_sync(&identity.encode(), 0)?;
     files.directory.sync()?;
-    let mut batch = Vec::new();
-    let checksum = Header::default().encode(files.member, &[], &mut batch);
+    let mut bytes = Vec::new();
+    let checksum = Header::default().encode(files.member, &[], &mut bytes);
+    batch::seal(&mut bytes, segment::START, files.member);
     notes::create(files, Note { checksum, ..Note::default() })?;
-    let size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);
+    let usual_size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);
+    let size = usual_size.max(segment::START + bytes.len() as u64);
     // This also syncs the name of the notes.
-    Segment::create(files, 1, size)?.file.write_and_sync(&batch, 0)
+    let segment = Segment::create(files, 1, size)?;
+    segment.file.write_and_sync(&bytes, segment::START)
 }
 
 /// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished goes last.
@@ -175,20 +168,31 @@ fn resume<F: Files>(
     // On a full disk, this makes room for the writes below.
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),
-        Name::NewSnapshot(_) => true,
+        Name::NewSegment | Name::NewSnapshot(_) => true,
         _ => is_superseded(name, found.compacted()),
     })?;
     let wal = Wal::open(files.clone(), &found)?;
     let mut upkeep = Upkeep::open(files.clone(), wal.shared(), identity.former.clone())?;
     // The server starts without these writes. The upkeep retries the note, and the next start the name.
-    let written = upkeep.write_note().and_then(|()| write_cluster_name(&files, owner));
-    written.or_else(|error| if is_shortage(&error) { Ok(()) } else { Err(error) })?;
+    ignore_shortage(upkeep.write_note())?;
+    ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);
     Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), recovered })
 }
 
+fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if is_shortage(&error) => Ok(()),
+        result => result,
+    }
+}
+
 pub(super) fn write_cluster_name(files: &MemberFiles<impl Files>, owner: &Owner) -> io::Result<()> {
-    let (Some(name), None) = (&owner.cluster_name, cluster_name(files)?) else { return Ok(()) };
-    files.create(Name::Cluster)?.write_and_sync(&record::to_vec(name, 0), 0)?;
+    let Some(name) = &owner.cluster_name else { return Ok(()) };
+    if cluster_name(&files.read(Name::Cluster)?).is_some() {
+        return Ok(());
+    }
+    let file = files.create(Name::Cluster)?;
+    file.write_and_sync(&record::to_vec(name, 0), 0)?;
     files.directory.sync()
 }

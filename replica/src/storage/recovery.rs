@@ -1,16 +1,24 @@
 //! Reads the files of a member, and tells damage from the traces of a crash.
 //!
-//! A batch is written only after the one before was synced, so a crash can tear only the last one.
-//! An unreadable batch is damage if a later batch or a note shows that it was synced.
+//! # Invariants
+//!
+//! - **No crash looks like damage.** A batch is written only after the one before was synced, so a crash can tear only
+//!   the last one. [`batch`] explains how recovery recognizes that. Segments and snapshots get their names when they are synced.
+//! - **The entries are a log that the member once had, or a prefix of one.** Replay stops at the first break in the chain.
+//!
+//! A last batch that has lost whole sectors looks torn. It is damage if a later batch or the [note](super::notes) shows
+//! that it was synced.
 
 use std::io;
+use std::ops::Range;
 
 use super::batch::{self, Batch};
-use super::error::Damage;
+use super::error::{Damage, OpenError};
 use super::files::Files;
 use super::names::{MemberFiles, Name};
-use super::notes::{self, Note};
-use super::segment::Needed;
+use super::notes::Note;
+use super::salvage::Salvage;
+use super::segment::{self, Content, Needed};
 use super::snapshot_file::SnapshotReader;
 use crate::entry::LogEntry;
 use crate::id::{ClusterId, LogId, SnapshotId};
@@ -27,22 +35,45 @@ pub(super) struct Found {
     pub segments: Vec<Needed>,
     /// The last batch of the last segment.
     pub batch: Batch,
+    /// The remains of a torn batch after it.
+    pub torn: Range<usize>,
     /// The first damage that was found.
     pub damage: Option<Damage>,
 }
 
 impl Found {
-    pub(super) fn read(files: &MemberFiles<impl Files>) -> io::Result<Self> {
-        let (names, note) = (files.list()?, notes::latest(files)?);
-        let is_retired = names.contains(&Name::Retired);
-        let damage = note.is_none().then(|| files.damage(Name::Notes, 0));
-        let mut found = Self { is_retired, note, damage, ..Self::default() };
-        found.read_snapshot(files, &names)?;
-        let log_damage = found.read_log(files, &names)?;
-        let expected = found.batch.header.snapshot.max(note.unwrap_or_default().snapshot);
-        let is_missing = expected.index > found.compacted().index;
-        let missing = is_missing.then(|| files.damage(Name::Snapshot(expected), 0));
-        Ok(Self { damage: found.damage.or(missing).or(log_damage), ..found })
+    /// Reads the files of a member. Fails if the disk reports an error.
+    pub(super) fn read_all(files: &MemberFiles<impl Files>) -> Result<Self, OpenError> {
+        let mut salvage = Salvage::default();
+        let found = Self::read(files, &mut salvage)?;
+        salvage.require_all()?;
+        Ok(found)
+    }
+
+    /// Reads the files of a member. An unreadable place counts as damage.
+    pub(super) fn read(files: &MemberFiles<impl Files>, salvage: &mut Salvage) -> io::Result<Self> {
+        let names = files.list()?;
+        let mut found = Self { is_retired: names.contains(&Name::Retired), ..Self::default() };
+
+        let notes = salvage.read(&files.directory, &Name::Notes.of(files.member))?;
+        found.note = notes.and_then(|content| Note::decode(&content, files.member));
+        if found.note.is_none() {
+            found.report(files.damage(Name::Notes, 0));
+        }
+
+        found.read_snapshot(files, &names, salvage)?;
+        let segments = found.read_segments(files, &names, salvage)?;
+        let log_damage = found.read_log(files, segments);
+
+        // A missing snapshot also breaks the log, so it is reported first.
+        let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
+        if expected.index > found.compacted().index {
+            found.report(files.damage(Name::Snapshot(expected), 0));
+        }
+        if let Some(damage) = log_damage {
+            found.report(damage);
+        }
+        Ok(found)
     }
 
     /// Returns the last entry of the snapshot.
@@ -62,54 +93,108 @@ impl Found {
         self.batch.header.cluster.or(self.note.and_then(|note| note.cluster))
     }
 
+    fn report(&mut self, damage: Damage) {
+        self.damage.get_or_insert(damage);
+    }
+
     /// Finds the latest intact snapshot.
-    fn read_snapshot(&mut self, files: &MemberFiles<impl Files>, names: &[Name]) -> io::Result<()> {
+    fn read_snapshot(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        names: &[Name],
+        salvage: &mut Salvage,
+    ) -> io::Result<()> {
         for &name in names.iter().rev() {
-            let (Name::Snapshot(last), None) = (name, self.snapshot) else { continue };
-            match SnapshotReader::open(files, name, last)?.verify() {
-                Ok(size) => self.snapshot = Some(SnapshotId { last, size }),
-                Err(error) => self.damage = self.damage.take().or(Some(error.downcast()?)),
+            let Name::Snapshot(last) = name else { continue };
+            let verified = SnapshotReader::open(files, name, last).and_then(SnapshotReader::verify);
+            match salvage.tolerate(verified) {
+                Ok(Some(size)) => {
+                    self.snapshot = Some(SnapshotId { last, size });
+                    break;
+                }
+                Ok(None) => self.report(files.damage(name, 0)),
+                Err(error) => self.report(error.downcast()?),
             }
         }
         Ok(())
     }
 
-    /// Reads the entries after the snapshot, up to the first damage.
-    fn read_log(
-        &mut self,
+    /// Returns the segments that can have entries after the snapshot, the oldest first.
+    fn read_segments(
+        &self,
         files: &MemberFiles<impl Files>,
         names: &[Name],
-    ) -> io::Result<Option<Damage>> {
-        let note = self.note.unwrap_or_default();
-        let (mut segments, mut synced) = (Vec::new(), note.batch);
+        salvage: &mut Salvage,
+    ) -> io::Result<Vec<Content>> {
+        let mut segments = Vec::new();
         for &name in names.iter().rev() {
             let Name::Segment(number) = name else { continue };
-            let content = files.read(name)?;
-            let batches = batch::decode(&content, files.member);
-            let end = batches.last().map_or(0, |(last, _)| last.range.end);
-            for header in batch::find_headers(&content[end..], files.member) {
-                synced = synced.max(header.number.saturating_sub(1));
-            }
-            let after = batches.first().map(|(first, _)| first.header.last.index);
-            segments.push(batches.into_iter().map(move |batch| (number, batch)));
+            let bytes = salvage.read(&files.directory, &name.of(files.member))?;
+            let content = Content::decode(number, &bytes.unwrap_or_default(), files.member);
+            let after = content.batches.first().map(|(first, _)| first.header.last.index);
+            segments.push(content);
             if after.is_some_and(|after| after <= self.compacted().index) {
                 break;
             }
         }
+        segments.reverse();
+        Ok(segments)
+    }
+
+    /// Collects the entries after the snapshot, up to the first damage. Returns that damage.
+    fn read_log(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        mut segments: Vec<Content>,
+    ) -> Option<Damage> {
         let mut log = Replay::default();
-        let mut batches = segments.into_iter().rev().flatten();
-        let is_chain = batches.all(|(number, (batch, entries))| {
-            let is_fork = batch.header.number == note.batch && batch.checksum != note.checksum;
-            !(is_fork && self.note.is_some()) && self.add(&mut log, number, batch, entries)
-        });
+        let is_chain = self.replay(&mut log, &mut segments);
         let Some(entries) = log.into_entries_after(self.compacted()) else {
             let missing = self.segments.first().map_or(1, |first| first.number.saturating_sub(1));
-            return Ok(Some(files.damage(Name::Segment(missing), 0)));
+            return Some(files.damage(Name::Segment(missing), 0));
         };
         self.entries = entries;
-        let is_cut = !is_chain || self.segments.is_empty() || self.batch.header.number < synced;
-        let end = self.batch.range.end as u64;
-        Ok(is_cut.then(|| files.damage(Name::Segment(self.last_segment()), end)))
+
+        let last_segment = self.last_segment();
+        let lacks_batches = self.batch.header.number < self.last_synced_batch(&segments);
+        if !is_chain || self.segments.is_empty() || lacks_batches {
+            return Some(files.damage(Name::Segment(last_segment), self.batch.range.end as u64));
+        }
+        for segment in segments {
+            // The chain shows that no batch follows in an earlier segment, so its tail does not matter.
+            let may_hide_batch = segment.is_tail_damaged && segment.number >= last_segment;
+            if may_hide_batch || !segment.has_recorded_size {
+                return Some(
+                    files.damage(Name::Segment(segment.number), segment.tail.start as u64),
+                );
+            }
+            if segment.number == last_segment {
+                self.torn = segment.tail;
+            }
+        }
+        None
+    }
+
+    /// Returns the number of the last batch that the note or the header of a later batch shows as synced.
+    fn last_synced_batch(&self, segments: &[Content]) -> u64 {
+        let noted = self.note.map_or(0, |note| note.batch);
+        let begun = segments.iter().filter_map(|segment| segment.last_in_tail).max();
+        noted.max(begun.unwrap_or(0).saturating_sub(1))
+    }
+
+    /// Takes the batches out of the segments, and replays them. Returns whether they all form one chain.
+    fn replay(&mut self, log: &mut Replay, segments: &mut [Content]) -> bool {
+        for segment in segments {
+            for (batch, entries) in segment.batches.drain(..) {
+                let is_fork = self.note.is_some_and(|note| {
+                    note.batch == batch.header.number && note.checksum != batch.checksum
+                });
+                if is_fork || !self.add(log, segment.number, batch, entries) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// Replays a batch of the segment `number`. Returns whether it continues the log.
@@ -120,7 +205,7 @@ impl Found {
         } else if header.previous != self.batch.checksum {
             return false;
         }
-        if batch.range.start == 0 {
+        if batch.range.start as u64 == segment::START {
             self.segments.push(Needed { number, after: header.last.index });
         }
         self.batch = batch;
@@ -129,21 +214,30 @@ impl Found {
             return false;
         }
         log.install(header.snapshot);
-        entries.into_iter().all(|entry| log.push(entry).is_some())
+        for entry in entries {
+            if log.push(entry).is_none() {
+                return false;
+            }
+        }
+        true
     }
 }
 
 /// Returns the last cluster that a note or a batch names. A member can change its cluster while its log is empty.
 pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option<ClusterId>> {
-    let mut cluster = notes::latest(files)?.and_then(|note| note.cluster);
+    let note = Note::decode(&files.read(Name::Notes)?, files.member);
+    if let Some(cluster) = note.and_then(|note| note.cluster) {
+        return Ok(Some(cluster));
+    }
     for name in files.list()?.into_iter().rev() {
-        if let (Name::Segment(_), None) = (name, cluster) {
-            let content = files.read(name)?;
-            cluster =
-                batch::find_headers(&content, files.member).rev().find_map(|header| header.cluster);
+        let Name::Segment(_) = name else { continue };
+        let content = files.read(name)?;
+        let headers = batch::find_headers(&content, files.member);
+        if let Some(cluster) = headers.rev().find_map(|header| header.cluster) {
+            return Ok(Some(cluster));
         }
     }
-    Ok(cluster)
+    Ok(None)
 }
 
 /// The log after some of its batches.
@@ -167,7 +261,8 @@ impl Replay {
             // The entry replaces some of an older segment.
             *self = Self { base: before, ..Self::default() };
         }
-        self.entries.truncate(self.count_to(before)?);
+        let kept = self.count_to(before)?;
+        self.entries.truncate(kept);
         self.entries.push(entry);
         Some(())
     }
@@ -198,7 +293,8 @@ impl Replay {
     /// Returns the entries after a snapshot, or `None` if the first ones are missing.
     fn into_entries_after(mut self, snapshot: LogId) -> Option<Vec<LogEntry>> {
         self.install(snapshot);
-        self.entries.drain(..self.count_to(snapshot.index)?);
+        let compacted = self.count_to(snapshot.index)?;
+        self.entries.drain(..compacted);
         Some(self.entries)
     }
 }

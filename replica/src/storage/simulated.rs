@@ -1,17 +1,18 @@
 //! A disk in memory. It can lose power, and it can fail.
 //!
 //! Processes read and write the page cache, which outlives them. After a power cut, the disk has
-//! everything that was synced. Of each later change it can have all, nothing or a part.
+//! everything that was synced, and any selection of the [later changes](Unsynced). So writes tear by sectors, in any order.
 
 mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
+
+use super::files::SECTOR;
 
 pub(crate) use process::SimulatedFiles;
 
@@ -55,6 +56,19 @@ struct Content {
     synced: Vec<u8>,
     /// The writes that the disk does not have, each with its offset.
     unsynced: Vec<(usize, Vec<u8>)>,
+    /// The numbers of the sectors that fail each read.
+    unreadable: BTreeSet<usize>,
+}
+
+/// A change that was not synced. A power cut keeps or loses it as a whole, whatever happens to the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unsynced {
+    /// A file was created, renamed or removed.
+    Name,
+    /// A write or an allocation has made a file longer. The sectors that the disk lacks read as zeros.
+    Size,
+    /// The part of a write that lies in one sector. The parts of each write are numbered from 0.
+    Sector(usize),
 }
 
 /// What happens instead of a change.
@@ -99,31 +113,27 @@ impl SimulatedDisk {
         SimulatedFiles::new(self.clone(), state.process)
     }
 
-    /// Cuts the power, and ends the process.
-    ///
-    /// For each change that was not synced, `survives` gets its size in bytes, and returns which
-    /// part of it the disk has. Changes of the directory have the size 1.
-    pub(crate) fn cut_power(&self, mut survives: impl FnMut(usize) -> Range<usize>) {
+    /// Cuts the power, and ends the process. `survives` decides which changes the disk has.
+    pub(crate) fn cut_power(&self, mut survives: impl FnMut(Unsynced) -> bool) {
         let mut state = self.state.lock();
         let state = &mut *state;
         state.process += 1;
         for change in state.unsynced.drain(..) {
-            if !survives(1).is_empty() {
+            if survives(Unsynced::Name) {
                 apply(&mut state.synced, change);
             }
         }
         for content in state.synced.values().chain(state.directory.values()) {
-            let mut content = content.lock();
-            for (offset, bytes) in std::mem::take(&mut content.unsynced) {
-                let part = survives(bytes.len());
-                if !part.is_empty() {
-                    write(&mut content.synced, offset + part.start, &bytes[part]);
-                }
-            }
-            let Content { cached, synced, .. } = &mut *content;
-            cached.clone_from(synced);
+            content.lock().cut_power(&mut survives);
         }
         state.directory = state.synced.clone();
+    }
+
+    /// Cuts the power, and lets chance decide which changes the disk has.
+    pub(crate) fn cut_power_at_random(&self, random: &mut fastrand::Rng) {
+        let shares = [0.0, 0.2, 0.5, 0.5, 0.9, 1.0];
+        let share = shares[random.usize(..shares.len())];
+        self.cut_power(|_| random.f64() < share);
     }
 
     /// Returns how many changes the processes have tried to make.
@@ -144,6 +154,12 @@ impl SimulatedDisk {
     /// Lets a later read fail. The next read has the number [`reads`](Self::reads).
     pub(crate) fn inject_read_error(&self, read: u64) {
         self.state.lock().read_errors.insert(read);
+    }
+
+    /// Lets each read of the sector with this byte fail, as btrfs and ZFS do if a bit is wrong.
+    pub(crate) fn make_unreadable(&self, name: &str, offset: usize) {
+        let state = self.state.lock();
+        state.directory[name].lock().unreadable.insert(offset / SECTOR);
     }
 
     /// Lets all attempts to list, open or create files fail.
@@ -188,7 +204,7 @@ impl SimulatedDisk {
 
     /// Durably creates or replaces a file, although no process asked for it.
     pub(crate) fn put(&self, name: &str, bytes: &[u8]) {
-        let content = Content { cached: bytes.into(), synced: bytes.into(), unsynced: Vec::new() };
+        let content = Content { cached: bytes.into(), synced: bytes.into(), ..Content::default() };
         let content = Arc::new(Mutex::new(content));
         let mut state = self.state.lock();
         state.directory.insert(name.into(), Arc::clone(&content));
@@ -208,6 +224,33 @@ impl SimulatedDisk {
             let mut content = content.lock();
             change(&mut content.cached);
             change(&mut content.synced);
+        }
+    }
+}
+
+impl Content {
+    fn cut_power(&mut self, survives: &mut impl FnMut(Unsynced) -> bool) {
+        for (offset, bytes) in std::mem::take(&mut self.unsynced) {
+            let end = offset + bytes.len();
+            if end > self.synced.len() && survives(Unsynced::Size) {
+                self.synced.resize(end, 0);
+            }
+            for (number, sector) in (offset / SECTOR..end.div_ceil(SECTOR)).enumerate() {
+                let from = offset.max(sector * SECTOR);
+                let to = end.min((sector + 1) * SECTOR);
+                if survives(Unsynced::Sector(number)) {
+                    write(&mut self.synced, from, &bytes[from - offset..to - offset]);
+                }
+            }
+        }
+        self.drop_cache();
+    }
+
+    /// Forgets the bytes that only the page cache has, unless they still wait for a sync.
+    fn drop_cache(&mut self) {
+        self.cached.clone_from(&self.synced);
+        for (offset, bytes) in &self.unsynced {
+            write(&mut self.cached, *offset, bytes);
         }
     }
 }

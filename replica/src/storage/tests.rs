@@ -6,7 +6,9 @@ mod directory;
 mod disk_errors;
 mod fuzz;
 mod members;
+mod read_errors;
 mod snapshots;
+mod torn_writes;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -15,7 +17,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
+use super::batch::Batch;
 use super::names::{MemberFiles, Name};
+use super::segment::Content;
+use super::simulated::Unsynced;
 use super::{
     OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles, Snapshots, Upkeep, Wal,
     WriteError, open,
@@ -28,18 +33,19 @@ const CLUSTER: ClusterId = ClusterId(7);
 /// The member that an unused disk gets.
 const FIRST: MemberId = MemberId(0);
 
-/// Which part of an unsynced change the disk has after a power cut.
-type Survives = fn(usize) -> Range<usize>;
+/// Which unsynced changes the disk has after a power cut.
+type Survives = fn(Unsynced) -> bool;
 
 /// What happens after a crash. Without a power cut, the page cache survives.
-const POWER_CUTS: [Option<Survives>; 6] = [
+const POWER_CUTS: [Option<Survives>; 8] = [
     None,
-    Some(|_| 0..0),
-    Some(|size| 0..size),
-    Some(|size| 0..size / 2),
-    Some(|size| size / 2..size),
-    // Only the changes of the directory.
-    Some(|size| 0..usize::from(size == 1)),
+    Some(|_| false),
+    Some(|_| true),
+    Some(|change| change == Unsynced::Name),
+    Some(|change| change != Unsynced::Name),
+    Some(|change| change == Unsynced::Sector(0)),
+    Some(|change| change != Unsynced::Sector(0)),
+    Some(|change| change != Unsynced::Sector(1)),
 ];
 
 fn owner(new_member: u64) -> Owner {
@@ -57,6 +63,13 @@ fn contents(disk: &SimulatedDisk, prefix: &str) -> Vec<(String, Vec<u8>)> {
     names.map(|name| (name.clone(), disk.content(&name).unwrap())).collect()
 }
 
+/// Returns the intact batches of a segment.
+fn batches(disk: &SimulatedDisk, number: u64) -> Vec<Batch> {
+    let bytes = disk.content(&segment(number)).unwrap();
+    let content = Content::decode(number, &bytes, FIRST);
+    content.batches.into_iter().map(|(batch, _)| batch).collect()
+}
+
 fn at(term: u64, index: u64) -> LogId {
     LogId { term, index }
 }
@@ -72,6 +85,12 @@ fn entry(term: u64, index: u64) -> LogEntry {
     let session = SessionId { member: MemberId(9), nonce: term };
     let payload = Payload::command(session, index, bytes);
     LogEntry { id: at(term, index), time: Timestamp(index), payload }
+}
+
+/// Returns an entry of term 1 with this command.
+fn entry_with(index: u64, command: Vec<u8>) -> LogEntry {
+    let session = SessionId { member: MemberId(9), nonce: 1 };
+    LogEntry { payload: Payload::command(session, index, command), ..entry(1, index) }
 }
 
 fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<LogEntry> {

@@ -1,5 +1,13 @@
 //! Writes the log.
 //!
+//! # Invariants
+//!
+//! - **At most one batch is not synced.** After a failed write, the log writes the same bytes again before any others.
+//! - **A batch is written only over zeros that the disk has.** A segment begins as zeros, padding adds only zeros, and a
+//!   start erases a torn batch. Otherwise a second power cut could mix two batches, which would look like damage.
+//!
+//! # Padding
+//!
 //! The first write to a block also changes the metadata of the file, which makes its sync slower. So a small batch
 //! that reaches such a block is padded with zeros, and the next batches overwrite these. A large batch is not padded:
 //! writing its space twice would cost more than the metadata.
@@ -9,13 +17,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::batch::Header;
+use super::batch::{self, Header};
 use super::error::{StickyError, WriteError};
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
 use super::notes::Note;
 use super::recovery::Found;
-use super::segment::{Needed, Segment, Spare};
+use super::segment::{self, Needed, Segment, Spare};
 use super::upkeep::{Progress, Shared};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, LogId};
@@ -54,16 +62,18 @@ pub(crate) struct Wal<F: Files> {
 impl<F: Files> Wal<F> {
     /// Continues an intact log. When this returns, the disk has all that was found.
     pub(super) fn open(files: MemberFiles<F>, found: &Found) -> io::Result<Self> {
-        let (number, batch) = (found.last_segment(), &found.batch);
+        let number = found.last_segment();
         let file = files.open(Name::Segment(number))?;
-        if found.note.is_none_or(|note| note.batch < batch.header.number) {
-            // The process before may have ended before its sync, or because the sync failed.
-            let mut bytes = vec![0; batch.range.len()];
-            file.read_at(&mut bytes, batch.range.start as u64)?;
-            file.write_and_sync(&bytes, batch.range.start as u64)?;
+        let size = file.size()?;
+        if let Err(error) = settle_end(&file, found) {
+            // The page cache may show zeros that the disk never gets. The next start must see the torn batch.
+            file.drop_cache(size);
+            return Err(error);
         }
-        let segment = Arc::new(Segment { number, size: file.size()?, file });
-        let (header, checksum, snapshot) = (batch.header, batch.checksum, found.compacted());
+        let segment = Arc::new(Segment { number, file, size });
+        let header = found.batch.header;
+        let checksum = found.batch.checksum;
+        let snapshot = found.compacted();
         let note = Note { batch: header.number, snapshot, checksum, cluster: header.cluster };
         let oldest = found.segments.first().map_or(number, |first| first.number);
         let progress = Progress { note, segment: Arc::clone(&segment), oldest, promoted_in: None };
@@ -71,7 +81,7 @@ impl<F: Files> Wal<F> {
         Ok(Self {
             files,
             segment,
-            end: batch.range.end as u64,
+            end: found.batch.range.end as u64,
             padded_end: 0,
             needed: found.segments.clone(),
             header,
@@ -99,9 +109,14 @@ impl<F: Files> Wal<F> {
         entries: &[LogEntry],
     ) -> Result<(), WriteError> {
         self.failure.check().map_err(WriteError::Failed)?;
-        let (number, cluster) = (self.header.number.saturating_add(1), Some(cluster));
-        let Self { checksum: previous, last, snapshot, .. } = *self;
-        let header = Header { number, previous, cluster, state, last, snapshot };
+        let header = Header {
+            number: self.header.number.saturating_add(1),
+            previous: self.checksum,
+            cluster: Some(cluster),
+            state,
+            last: self.last,
+            snapshot: self.snapshot,
+        };
         let result = self.append(header, entries).map_err(WriteError::from);
         if let Err(WriteError::Failed(error)) = &result {
             self.failure.set(error);
@@ -112,17 +127,22 @@ impl<F: Files> Wal<F> {
     fn append(&mut self, header: Header, entries: &[LogEntry]) -> io::Result<()> {
         // The disk may have the batch of a failed attempt. A different one with its number would fork the chain.
         self.flush()?;
-        let is_known = (header.cluster, header.state) == (self.header.cluster, self.header.state);
+        let is_known = header.cluster == self.header.cluster && header.state == self.header.state;
         if is_known && entries.is_empty() {
             return Ok(());
         }
         let mut bytes = std::mem::take(&mut self.unsynced);
         let checksum = header.encode(self.files.member, entries, &mut bytes);
         if self.end + bytes.len() as u64 > self.segment.size {
-            self.segment = Arc::new(self.shared.spare.lock().take(bytes.len() as u64)?);
-            (self.end, self.padded_end) = (0, 0);
+            let next = self.shared.spare.lock().take(bytes.len() as u64)?;
+            self.segment = Arc::new(next);
+            self.end = segment::START;
+            self.padded_end = 0;
         }
-        (self.header, self.checksum, self.unsynced) = (header, checksum, bytes);
+        batch::seal(&mut bytes, self.end, self.files.member);
+        self.header = header;
+        self.checksum = checksum;
+        self.unsynced = bytes;
         self.last = entries.last().map_or(self.last, |entry| entry.id);
         self.flush()
     }
@@ -135,7 +155,7 @@ impl<F: Files> Wal<F> {
         let Header { number, cluster, last, .. } = self.header;
         let mut progress = self.shared.progress.lock();
         progress.note = Note { batch: number, checksum: self.checksum, cluster, ..progress.note };
-        if self.end == 0 {
+        if self.end == segment::START {
             self.needed.push(Needed { number: self.segment.number, after: last.index });
             progress.segment = Arc::clone(&self.segment);
         }
@@ -147,8 +167,10 @@ impl<F: Files> Wal<F> {
 
     fn write_padded(&mut self) -> io::Result<()> {
         let Segment { file, size, .. } = &*self.segment;
-        let (length, padded_size) = (self.unsynced.len(), self.files.directory.padded_size());
+        let length = self.unsynced.len();
         let end = self.end + length as u64;
+        assert!(end <= *size, "a batch would change the size of its segment");
+        let padded_size = self.files.directory.padded_size();
         if end > self.padded_end && length as u64 <= padded_size / MIN_BATCHES_PER_PADDING {
             let padded_size = padded_size.min(size - self.end);
             self.unsynced.resize(usize::try_from(padded_size).map_err(io::Error::other)?, 0);
@@ -197,4 +219,21 @@ impl<F: Files> Wal<F> {
     pub(crate) fn delete_former_files(&mut self, cluster: ClusterId) {
         self.shared.progress.lock().promoted_in = Some(cluster);
     }
+}
+
+/// Ensures that the disk has the last batch, and only zeros after it.
+///
+/// If a power cut interrupts this, the torn batch has only lost further sectors. So it still looks torn.
+fn settle_end(file: &impl File, found: &Found) -> io::Result<()> {
+    let batch = &found.batch;
+    if found.note.is_none_or(|note| note.batch < batch.header.number) {
+        // The process before may have ended before its sync, or because the sync failed.
+        let bytes = file.read_range(batch.range.start as u64, batch.range.len() as u64)?;
+        file.write_at(&bytes, batch.range.start as u64)?;
+    }
+    if !found.torn.is_empty() {
+        file.write_at(&vec![0; found.torn.len()], found.torn.start as u64)?;
+    }
+    // Even without a write: the process before may have erased a torn batch, and ended before its sync.
+    file.sync()
 }

@@ -237,19 +237,11 @@ impl<M: StateMachine> Cluster<M> {
         self.kill(pid);
     }
 
-    /// Cuts the power of a server. Its disk keeps only what was synced.
+    /// Cuts the power of a server. Its disk keeps what was synced, and some sectors of the later writes.
     pub fn cut_power(&mut self, pid: Pid) {
         self.crash(pid);
         let mut random = self.random.fork();
-        // Of each write that was not synced, the disk has all, nothing or a part.
-        self.server(pid).disk.cut_power(|size| match random.u8(..3) {
-            0 => 0..0,
-            1 => 0..size,
-            _ => {
-                let start = random.usize(..=size);
-                start..random.usize(start..=size)
-            }
-        });
+        self.server(pid).disk.cut_power_at_random(&mut random);
     }
 
     /// Lets time pass.

@@ -8,7 +8,8 @@ use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
 use super::{Fault, SharedContent, SimulatedDisk, State, write};
-use crate::storage::files::{File, Files};
+use crate::storage::error::with_path;
+use crate::storage::files::{File, Files, SECTOR};
 
 /// The files of a [`SimulatedDisk`], for one process.
 #[derive(Clone, Debug)]
@@ -131,6 +132,10 @@ impl File for SimulatedFile {
         let _alive = self.files.read()?;
         let content = self.content.lock();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
+        let sectors = offset / SECTOR..(offset + buffer.len()).div_ceil(SECTOR);
+        if content.unreadable.range(sectors).next().is_some() {
+            return with_path(self.name.as_ref(), Err(Errno::IO));
+        }
         let bytes = content.cached.get(offset..).and_then(|rest| rest.get(..buffer.len()));
         buffer.copy_from_slice(bytes.ok_or(ErrorKind::UnexpectedEof)?);
         Ok(())
@@ -151,6 +156,12 @@ impl File for SimulatedFile {
 
     fn allocate(&self, size: u64) -> io::Result<()> {
         self.write_at(&vec![0; usize::try_from(size).map_err(io::Error::other)?], 0)
+    }
+
+    fn drop_cache(&self, _end: u64) {
+        if let Ok(_alive) = self.files.state() {
+            self.content.lock().drop_cache();
+        }
     }
 
     fn sync(&self) -> io::Result<()> {

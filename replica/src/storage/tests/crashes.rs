@@ -62,17 +62,17 @@ fn work_and(
 
 /// Checks what a server finds. Everything that it finds must be on the disk, and it must be able to
 /// go on.
-fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
+pub(super) fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
     let (_, found) = Server::start(disk).unwrap();
     let found = Expected::from(found);
     assert!(expected.contains(&found), "expected one of {expected:#?}, found {found:#?}");
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     let (mut server, again) = Server::start(disk).unwrap();
     assert_eq!(Expected::from(again), found, "after a power cut");
     let last = found.last();
     let action = Action::Write(None, entries(9, last.index + 1..last.index + 9));
     server.do_action(&action).unwrap();
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     let (_, again) = Server::start(disk).unwrap();
     assert_eq!(Expected::from(again), found.after(&action), "after a further write");
 }
@@ -112,27 +112,8 @@ fn any_operation_can_be_retried_after_a_full_disk() {
             server.do_action(&action).or_else(|_| server.do_action(&action)).unwrap();
             assert!(!matches!(server.run_upkeep(), Err(WriteError::Failed(_))));
         }
-        disk.cut_power(|_| 0..0);
+        disk.cut_power(|_| false);
         check_restart(&disk, &expected);
-    }
-}
-
-#[test]
-fn repeated_faults_never_tear_both_notes() {
-    let (torn, mut server) = Server::new(SEGMENT);
-    server.write(&entries(1, [1])).unwrap();
-    torn.inject(torn.changes() + 1, Fault::Crash);
-    assert!(server.upkeep.run().is_err());
-    torn.cut_power(|size| 0..size / 4);
-    for (first, second) in (0..10).flat_map(|first| (0..10).map(move |second| (first, second))) {
-        let disk = torn.copy();
-        for (change, fault) in [(first, Fault::Error), (second, Fault::Crash)] {
-            disk.inject(disk.changes() + change, fault);
-            assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))));
-            disk.cancel_faults();
-        }
-        disk.cut_power(|size| 0..size / 4);
-        check_restart(&disk, &[Expected { entries: entries(1, [1]), ..Expected::default() }]);
     }
 }
 
@@ -174,26 +155,6 @@ fn a_crash_during_a_restart_loses_nothing() {
 }
 
 #[test]
-fn a_batch_that_is_torn_at_any_byte_is_cut_off() {
-    let actions = [Action::Write(None, entries(1, 1..4)), Action::Write(None, entries(1, 4..7))];
-    let disk = SimulatedDisk::new(1 << 14);
-    work_without_upkeep(&disk, &actions);
-    let sync = disk.changes() - 1;
-    for byte in 0..800 {
-        for keeps_begin in [true, false] {
-            let disk = SimulatedDisk::new(1 << 14);
-            disk.inject(sync, Fault::Crash);
-            let expected = work_without_upkeep(&disk, &actions);
-            let part =
-                |size: usize| if keeps_begin { 0..byte.min(size) } else { byte.min(size)..size };
-            disk.cut_power(part);
-            println!("torn at byte {byte}, keeps_begin: {keeps_begin}");
-            check_restart(&disk, &expected);
-        }
-    }
-}
-
-#[test]
 fn random_work_with_random_crashes_loses_nothing() {
     for seed in 0..2_000 {
         println!("seed {seed}");
@@ -228,10 +189,7 @@ fn random_work(random: &mut fastrand::Rng) {
             }
         }
         if random.bool() {
-            disk.cut_power(|size| {
-                let start = random.usize(0..=size);
-                if random.bool() { start..size } else { 0..start }
-            });
+            disk.cut_power_at_random(random);
         }
     }
     disk.cancel_faults();

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::storage::error::Damage;
-use crate::storage::{Fault, batch, inspect};
+use crate::storage::files::SECTOR;
+use crate::storage::inspect;
+use crate::storage::segment::START;
 
 /// Checks all that follows from damage, and returns the damage.
 fn check_damage(disk: &SimulatedDisk) -> Damage {
@@ -16,7 +18,7 @@ fn check_damage(disk: &SimulatedDisk) -> Damage {
     assert!(found.member != FIRST && found.is_join_only && found.entries.is_empty());
     assert_eq!((found.state, found.snapshot), (HardState::default(), None));
     assert_eq!(found.damage, readable.damage);
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     assert_eq!(restart(disk), Recovered { damage: None, ..found });
     assert!(contents(disk, &FIRST.to_string()) == files, "the old files have changed");
     assert_eq!(inspect(disk.start_process()).unwrap().recovered.entries, readable.entries);
@@ -30,43 +32,99 @@ fn with_three_batches() -> (SimulatedDisk, Server) {
     (disk, server)
 }
 
-/// Returns each used byte of that log, with the number and the offset of its batch.
-fn bytes_of_three_batches() -> impl Iterator<Item = (usize, u64, u64)> {
-    let batches = batch::decode(&with_three_batches().0.content(&segment(1)).unwrap(), FIRST);
+#[test]
+fn a_log_that_is_changed_or_cut_at_any_byte_is_damaged_without_a_note() {
+    let (intact, _) = with_three_batches();
+    let batches = batches(&intact, 1);
     assert_eq!(batches.len(), 4);
-    batches.into_iter().flat_map(|(batch, _)| {
-        batch.range.clone().map(move |byte| (byte, batch.header.number, batch.range.start as u64))
-    })
+    let flip: fn(&mut Vec<u8>, usize) = |content, byte| content[byte] ^= 1;
+    for Batch { header, range, .. } in batches {
+        let offset = if header.number == 0 { 0 } else { range.start as u64 };
+        for byte in range {
+            for damage in [Vec::truncate, flip] {
+                let (disk, _) = with_three_batches();
+                disk.damage(&segment(1), |content| damage(content, byte));
+                let readable = inspect(disk.start_process()).unwrap().recovered.entries;
+                assert_eq!(readable, entries(1, 1..header.number));
+                assert_eq!(check_damage(&disk), Damage { path: segment(1).into(), offset });
+            }
+        }
+    }
 }
 
+/// The commands have different lengths, so the last batch begins and ends at each possible place of a sector.
 #[test]
-fn a_noted_log_that_is_changed_or_cut_at_any_byte_is_damaged() {
-    for (byte, batch, offset) in bytes_of_three_batches() {
-        for damage in [Vec::truncate, |content: &mut Vec<u8>, byte: usize| content[byte] ^= 1] {
-            let (disk, mut server) = with_three_batches();
-            server.upkeep.run().unwrap();
-            disk.damage(&segment(1), |content| damage(content, byte));
-            let readable = inspect(disk.start_process()).unwrap().recovered.entries;
-            assert_eq!(readable, entries(1, 1..batch));
-            assert_eq!(check_damage(&disk), Damage { path: segment(1).into(), offset });
+fn zeros_in_a_command_do_not_hide_a_wrong_bit() {
+    for length in 0..SECTOR {
+        let (intact, mut server) = Server::new(4096);
+        server.write(&[entry_with(1, vec![1; length])]).unwrap();
+        server.write(&[entry_with(2, vec![0; 2 * SECTOR + length / 2])]).unwrap();
+        let last = batches(&intact, 1).pop().unwrap().range;
+        let edges = (last.start..last.start + 20).chain(last.end - 20..last.end);
+        for byte in edges.chain(last.step_by(100)) {
+            let disk = intact.copy();
+            // This clears the lowest bit that is set, which comes closest to a part of zeros.
+            disk.damage(&segment(1), |content| {
+                content[byte] ^= 1 << (content[byte].trailing_zeros() % 8);
+            });
+            let found = inspect(disk.start_process()).unwrap().recovered;
+            assert!(found.damage.is_some(), "length {length}, byte {byte}");
         }
     }
 }
 
 #[test]
-fn without_a_note_only_the_last_batch_counts_as_torn() {
-    for (byte, batch, _) in bytes_of_three_batches() {
-        let (disk, _) = with_three_batches();
-        disk.damage(&segment(1), |content| content[byte] ^= 1);
-        assert_eq!(restart(&disk).damage.is_none(), batch == 3, "byte {byte}");
+fn a_lost_sector_of_the_last_batch_is_damage_only_after_its_note() {
+    let (disk, mut server) = Server::new(4096);
+    server.write(&entries(1, 1..9)).unwrap();
+    let without_note = disk.copy();
+    server.run_upkeep().unwrap();
+    for disk in [&disk, &without_note] {
+        disk.damage(&segment(1), |content| content[SECTOR..2 * SECTOR].fill(0));
     }
+    check_damage(&disk);
+    assert_eq!(Expected::from(restart(&without_note)), Expected::default());
+}
+
+#[test]
+fn a_lost_sector_is_damage_if_a_later_batch_was_begun() {
+    for lost in 0..3 {
+        let (disk, mut server) = Server::new(4096);
+        server.write(&[entry_with(1, vec![1; 2 * SECTOR])]).unwrap();
+        server.write(&[entry_with(2, vec![1; 2 * SECTOR])]).unwrap();
+        let first = batches(&disk, 1)[1].range.start.max(lost * SECTOR);
+        // Sector 2 also has the header of the later batch.
+        disk.damage(&segment(1), |content| content[first..(lost + 1) * SECTOR].fill(0));
+        check_damage(&disk);
+    }
+}
+
+#[test]
+fn a_segment_that_is_cut_behind_its_last_batch_is_damaged() {
+    let (intact, _) = with_three_batches();
+    let end = batches(&intact, 1)[3].range.end;
+    for (number, size) in [(1, end), (1, 1023), (2, START as usize), (2, 0)] {
+        let (disk, mut server) = with_three_batches();
+        server.run_upkeep().unwrap();
+        disk.damage(&segment(number), |content| content.truncate(size));
+        assert_eq!(check_damage(&disk).path.to_str().unwrap(), segment(number));
+    }
+}
+
+#[test]
+fn a_wrong_bit_in_the_first_batch_of_a_segment_is_damage() {
+    let (disk, mut server) = with_three_batches();
+    server.write(&entries(1, 4..7)).unwrap();
+    disk.damage(&segment(2), |content| content[200] ^= 1);
+    assert_eq!(check_damage(&disk), Damage { path: segment(2).into(), offset: START });
 }
 
 #[test]
 fn a_start_notes_the_last_batch() {
     let (disk, _) = with_three_batches();
     restart(&disk);
-    disk.damage(&segment(1), |content| content[100..].fill(0));
+    let last = batches(&disk, 1)[3].range.clone();
+    disk.damage(&segment(1), |content| content[last.clone()].fill(0));
     check_damage(&disk);
 }
 
@@ -130,18 +188,6 @@ fn a_segment_from_a_clone_of_the_server_is_damage() {
     server.run_upkeep().unwrap();
     disk.put(&segment(1), &clone.content(&segment(1)).unwrap());
     check_damage(&disk);
-}
-
-#[test]
-fn a_torn_note_leaves_the_one_before() {
-    let (disk, mut server) = with_three_batches();
-    server.upkeep.run().unwrap();
-    server.write(&entries(1, [4])).unwrap();
-    disk.inject(disk.changes() + 1, Fault::Crash);
-    assert!(server.upkeep.run().is_err());
-    disk.cut_power(|size| 0..size / 2);
-    disk.damage(&segment(1), |content| content[100..].fill(0));
-    assert_eq!(check_damage(&disk).path.extension().unwrap(), "log");
 }
 
 #[test]

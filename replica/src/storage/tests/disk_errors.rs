@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use super::*;
 use crate::storage::Fault;
+use crate::storage::files::SECTOR;
 
 const SEGMENT: u64 = 1 << 14;
 
@@ -20,7 +21,7 @@ fn after_a_failed_sync_nothing_is_written() {
     assert_eq!(disk.changes(), changes);
     // The page cache has the batch, and the disk does not. The next process writes it again.
     let (_, found) = Server::start(&disk).unwrap();
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     let (_, again) = Server::start(&disk).unwrap();
     assert_eq!((found.entries.len(), again.entries.len()), (4, 4));
 }
@@ -46,12 +47,14 @@ fn only_a_small_batch_in_unwritten_space_is_padded() {
         server.run_upkeep().unwrap();
         disk.inject(disk.changes() + 1, Fault::Crash);
         server.write(&entries(1, last.clone())).unwrap_err();
-        let mut written = 0;
-        disk.cut_power(|size| {
-            written += size as u64;
-            0..size
+        let mut sectors = 0;
+        disk.cut_power(|_| {
+            sectors += 1;
+            true
         });
-        written == SEGMENT / 2
+        // A write that begins within a sector reaches one more.
+        let padded = SEGMENT as usize / 2 / SECTOR;
+        sectors == padded || sectors == padded + 1
     };
     assert!(is_last_padded(&[1..20, 20..21]));
     assert!(!is_last_padded(&[1..2, 2..3]));
@@ -113,24 +116,25 @@ fn released_segments_are_deleted_although_the_note_finds_no_room() {
     server.wal.release(at(1, 15));
     assert!(matches!(server.run_upkeep(), Err(WriteError::Retry(_))));
     assert!(!disk.names().contains(&segment(1)));
-    disk.cut_power(|size| 0..size);
+    disk.cut_power(|_| true);
     assert_eq!(Expected::from(restart(&disk)).last(), at(1, 15));
 }
 
 #[test]
 fn a_server_starts_on_a_full_disk() {
-    let (disk, mut server) = Server::with_data();
-    server.write(&entries(1, [16])).unwrap();
+    let (disk, mut server) = Server::new(1024);
+    server.run_upkeep().unwrap();
+    server.write(&entries(1, [1])).unwrap();
     let copy_on_write = disk.copy();
     disk.limit_space(Some(0));
-    assert_eq!(Expected::from(restart(&disk)).last(), at(1, 16));
+    assert_eq!(Expected::from(restart(&disk)).last(), at(1, 1));
     // The last batch is written again, into the space of the spare segment.
     copy_on_write.use_copy_on_write();
     copy_on_write.limit_space(Some(copy_on_write.used_space()));
-    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 16));
+    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 1));
     // A noted batch needs no space at all.
     copy_on_write.limit_space(Some(0));
-    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 16));
+    assert_eq!(Expected::from(restart(&copy_on_write)).last(), at(1, 1));
 }
 
 #[test]
@@ -145,19 +149,6 @@ fn missing_descriptors_delay_the_log() {
     disk.restore_descriptors();
     server.write(&entries(1, 1..20)).unwrap();
     assert_eq!(restart(&disk).entries, entries(1, 1..20));
-}
-
-#[test]
-fn a_read_error_is_no_damage() {
-    let (disk, _) = Server::with_data();
-    let intact = disk.copy();
-    let expected = restart(&intact);
-    for read in 0..intact.reads() {
-        let disk = disk.copy();
-        disk.inject_read_error(read);
-        assert!(matches!(Server::start(&disk), Err(OpenError::Io(_))), "read {read}");
-        assert_eq!(restart(&disk), expected);
-    }
 }
 
 #[test]

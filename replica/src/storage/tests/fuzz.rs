@@ -5,7 +5,8 @@ use fastrand::Rng;
 use super::crashes::random_action;
 use super::*;
 use crate::storage::notes::{self, Note};
-use crate::storage::{batch, inspect};
+use crate::storage::segment::START;
+use crate::storage::{batch, inspect, record};
 
 /// The data of a server at one time, and its files.
 type Version = (Expected, Vec<(String, Vec<u8>)>);
@@ -34,7 +35,7 @@ fn recover(disk: &SimulatedDisk) -> Recovered {
     let (mut server, found) = Server::start(disk).unwrap();
     assert_eq!((found.member != FIRST, found.is_join_only), (damage.is_some(), damage.is_some()));
     server.run_upkeep().unwrap();
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     assert_eq!(restart(disk), Recovered { damage: None, ..found.clone() });
     found
 }
@@ -106,8 +107,8 @@ fn forge_log(disk: &SimulatedDisk, random: &mut Rng) {
     };
     let mut note = Note::default();
     for (name, content) in contents(disk, "").iter().filter(|(name, _)| name.ends_with(".log")) {
-        let mut forged = Vec::new();
-        for (batch, mut entries) in batch::decode(content, FIRST) {
+        let mut forged = vec![0; START as usize];
+        for (batch, mut entries) in Content::decode(0, content, FIRST).batches {
             let mut header = batch::Header { previous: note.checksum, ..batch.header };
             forge(&mut header.number);
             let ids = entries.iter_mut().map(|entry| &mut entry.id);
@@ -115,9 +116,14 @@ fn forge_log(disk: &SimulatedDisk, random: &mut Rng) {
                 forge(&mut id.term);
                 forge(&mut id.index);
             }
-            (note.batch, note.checksum) =
-                (header.number, header.encode(FIRST, &entries, &mut forged));
+            let mut bytes = Vec::new();
+            note.batch = header.number;
+            note.checksum = header.encode(FIRST, &entries, &mut bytes);
+            batch::seal(&mut bytes, forged.len() as u64, FIRST);
+            forged.extend(bytes);
         }
+        let size = record::to_vec(&(forged.len() as u64), FIRST.0);
+        forged[..size.len()].copy_from_slice(&size);
         disk.put(name, &forged);
     }
     notes::create(&MemberFiles::new(&disk.start_process(), FIRST), note).unwrap();

@@ -1,7 +1,7 @@
 //! Whose directory it is, and how one member follows another.
 
 use super::*;
-use crate::storage::{Fault, inspect, record};
+use crate::storage::{Fault, Standing, inspect, record};
 
 #[test]
 fn a_member_retires_on_a_full_disk() {
@@ -9,7 +9,7 @@ fn a_member_retires_on_a_full_disk() {
     disk.use_copy_on_write();
     disk.limit_space(Some(0));
     server.wal.retire().unwrap();
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     disk.limit_space(None);
     let found = restart(&disk);
     assert!(found.member != FIRST && found.is_join_only);
@@ -33,7 +33,7 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
             let found = restart(&disk);
             assert!(found.member != FIRST && found.is_join_only);
             assert_eq!(disk.names().len(), complete.names().len());
-            disk.cut_power(|_| 0..0);
+            disk.cut_power(|_| false);
             assert_eq!(restart(&disk).member, found.member);
             assert!(contents(&disk, &FIRST.to_string()) == contents(&damaged, &FIRST.to_string()));
         }
@@ -45,10 +45,10 @@ fn repeated_crashes_of_the_first_start_are_no_damage() {
     for seed in 0..500 {
         let (disk, mut random) = (SimulatedDisk::new(256), fastrand::Rng::with_seed(seed));
         for _ in 0..4 {
-            disk.inject(disk.changes() + random.u64(..16), Fault::Crash);
+            disk.inject(disk.changes() + random.u64(..20), Fault::Crash);
             assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))), "seed {seed}");
             disk.cancel_faults();
-            disk.cut_power(|size| 0..random.usize(..=size));
+            disk.cut_power_at_random(&mut random);
         }
         assert!(!restart(&disk).is_join_only, "seed {seed}");
     }
@@ -112,7 +112,49 @@ fn inspect_returns_the_most_up_to_date_member_of_the_current_cluster() {
         server.wal.write(cluster, voted(1, 2), &entries(1, 1..=last)).unwrap();
         let found = inspect(disk.start_process()).unwrap();
         assert_eq!(found.recovered.member == FIRST, is_former);
+        assert_eq!(found.standing, if is_former { Standing::Retired } else { Standing::Current });
         assert_eq!(read_snapshot(&found.snapshots, at(1, 2)).is_ok(), is_former);
+    }
+}
+
+/// Returns a directory with the long log of a former cluster. Its current member has these entries of another one.
+fn with_former_cluster(entries: &[LogEntry]) -> (SimulatedDisk, Server, MemberId) {
+    let (disk, mut former) = Server::with_data();
+    former.wal.retire().unwrap();
+    let (mut server, found) = Server::start(&disk).unwrap();
+    server.wal.write(ClusterId(8), voted(1, 2), entries).unwrap();
+    server.run_upkeep().unwrap();
+    (disk, server, found.member)
+}
+
+#[test]
+fn inspect_ignores_a_former_cluster_although_the_current_member_has_no_entries() {
+    let (waiting, _, member) = with_former_cluster(&[]);
+    let (damaged, ..) = with_former_cluster(&entries(1, [1]));
+    damaged.remove(&Name::Segment(1).of(member));
+    for disk in [waiting, damaged] {
+        let found = inspect(disk.start_process()).unwrap().recovered;
+        assert_eq!(found.member, member);
+        assert_eq!(found.entries, []);
+    }
+}
+
+#[test]
+fn inspect_does_not_guess_which_cluster_is_the_latest() {
+    let (without_identity, _, member) = with_former_cluster(&entries(1, [1]));
+    without_identity.remove("identity");
+    let (with_third_member, mut server, _) = with_former_cluster(&entries(1, [1]));
+    server.wal.retire().unwrap();
+    restart(&with_third_member);
+    for disk in [without_identity, with_third_member] {
+        let error = inspect(disk.start_process()).unwrap_err();
+        assert!(error.to_string().contains(&member.to_string()), "{error}");
+        // The message advises this.
+        let copy = SimulatedDisk::new(1024);
+        for (name, content) in contents(&disk, &member.to_string()) {
+            copy.put(&name, &content);
+        }
+        assert_eq!(inspect(copy.start_process()).unwrap().recovered.entries, entries(1, [1]));
     }
 }
 

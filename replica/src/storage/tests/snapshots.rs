@@ -72,7 +72,7 @@ fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
     incoming.write(&file[SYNC_INTERVAL as usize..]).unwrap();
     assert_eq!(incoming.write(&[0]).unwrap_err().kind(), ErrorKind::InvalidData);
     incoming.finish().unwrap();
-    disk.cut_power(|_| 0..0);
+    disk.cut_power(|_| false);
     assert_eq!(restart(&disk).snapshot, Some(id));
 }
 

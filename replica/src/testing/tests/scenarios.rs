@@ -16,6 +16,7 @@ mod load;
 mod membership;
 mod packets;
 mod partitions;
+mod power_cuts;
 mod promotions;
 mod recorder;
 mod restores;

@@ -9,6 +9,7 @@
 
 mod alarms;
 mod backups;
+mod damage;
 mod durability;
 mod faults;
 mod history;

@@ -1,6 +1,7 @@
 //! Disks that return other bytes than they were given.
 
 use super::*;
+use crate::backup::{BackupError, Source, verify};
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
@@ -42,8 +43,7 @@ fn a_damaged_server_rejoins_and_keeps_its_old_files_until_its_promotion() {
             // The server is a learner for longer than a deletion would take.
             cluster.network.delay = millis(100);
             cluster.wait_for_promotion(THREE);
-            let is_report = |event: &Event| matches!(event, Event::Damaged(_));
-            assert!(cluster.events(THREE).iter().any(is_report), "{text} {kind:?}");
+            assert!(reports_damage(&cluster, THREE), "{text} {kind:?}");
             assert_eq!(cluster.files(THREE, &former), files);
             cluster.run(seconds(1));
             assert!(cluster.files(THREE, &former).is_empty());
@@ -74,6 +74,118 @@ fn a_server_that_lost_entries_does_not_vote_them_away() {
         cluster.write(TWO, [41]);
         cluster.assert_reads(THREE, 1..42);
     }
+}
+
+/// Returns a command that [`find_marked`] finds in a log.
+fn marked(id: u64) -> Command {
+    Command::sized(id, 1_000)
+}
+
+/// Returns the segment that has a [`marked`] command, and an offset near the end of that command.
+fn find_marked(cluster: &Scenario, server: Pid) -> (String, usize) {
+    for name in cluster.files(server, ".log") {
+        let content = cluster.disk(server).content(&name).unwrap();
+        if let Some(offset) = content.windows(100).rposition(|bytes| bytes == [b' '; 100]) {
+            return (name, offset);
+        }
+    }
+    panic!("server {server} lacks the command");
+}
+
+fn reports_damage(cluster: &Scenario, server: Pid) -> bool {
+    cluster.events(server).iter().any(|event| matches!(event, Event::Damaged(_)))
+}
+
+/// Two servers crash right after a response, before their notes have the command. The intact one starts last.
+#[test]
+fn damage_in_the_last_batch_loses_no_answered_command() {
+    let flip: fn(&mut Vec<u8>, usize) = |content, offset| content[offset] ^= 1;
+    for (damaged, intact) in [(ONE, TWO), (TWO, ONE)] {
+        for damage in [flip, Vec::truncate] {
+            let mut cluster = Scenario::new(3);
+            cluster.write(ONE, 0..3);
+            cluster.kill(THREE);
+            cluster.write(ONE, [marked(3)]);
+            cluster.kill_all(&[ONE, TWO]);
+            let (name, offset) = find_marked(&cluster, damaged);
+            cluster.disk(damaged).damage(&name, |content| damage(content, offset));
+
+            cluster.restart(&[damaged, THREE]);
+            cluster.run(seconds(3));
+            cluster.start(intact);
+            cluster.assert_reads(intact, 0..4);
+            assert!(reports_damage(&cluster, damaged));
+        }
+    }
+}
+
+/// No server is down, but the slower follower does not have the last command yet.
+#[test]
+fn a_cut_log_of_the_leader_loses_no_answered_command_after_a_crash_of_all() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(THREE).disk_delay = millis(5);
+    for id in 0..20 {
+        cluster.write(ONE, [id]);
+    }
+    cluster.write(ONE, [marked(20)]);
+    assert!(cluster.raft(THREE).unwrap().durable() < cluster.committed(ONE));
+    cluster.kill_all(&ALL);
+    let (name, offset) = find_marked(&cluster, ONE);
+    cluster.disk(ONE).damage(&name, |content| content.truncate(offset));
+
+    cluster.restart(&[ONE, THREE]);
+    cluster.run(seconds(2));
+    cluster.start(TWO);
+    cluster.assert_reads(TWO, 0..21);
+    assert!(reports_damage(&cluster, ONE));
+}
+
+#[test]
+fn a_server_with_an_unreadable_sector_gives_a_backup_and_rejoins_when_it_is_wiped() {
+    let mut cluster = filled(Scenario::with_small_log(3));
+    cluster.write(THREE, [marked(100)]);
+    cluster.until(|it| it.raft(THREE).unwrap().durable() >= it.committed(ONE));
+    cluster.kill(THREE);
+    let (name, offset) = find_marked(&cluster, THREE);
+    cluster.disk(THREE).make_unreadable(&name, offset);
+
+    let error = cluster.try_start(THREE).unwrap_err().to_string();
+    assert!(error.contains(&name) && error.contains("start the server with an empty"), "{error}");
+    let backup = cluster.backup(THREE).unwrap();
+    let damage = verify(&backup[..]).unwrap().damage.unwrap();
+    assert!(damage.contains(&name) && damage.contains("the disk reports"), "{damage}");
+
+    cluster.wipe(THREE);
+    cluster.start(THREE);
+    cluster.assert_reads(THREE, 1..101);
+
+    cluster.rebuild(&file([ONE]), ONE, &backup);
+    cluster.start(ONE);
+    cluster.assert_reads(ONE, 1..100);
+}
+
+#[test]
+fn the_directory_of_a_removed_or_replaced_member_is_stale() {
+    let check = |cluster: &Scenario, pid| {
+        let source = Source::stopped(cluster.disk(pid).start_process()).unwrap();
+        source.require_data().unwrap().require_member()
+    };
+    let mut cluster = filled(Scenario::with_small_log(3));
+    cluster.change(ONE, &[ONE, TWO]);
+    cluster.until(|it| it.exit(THREE) == Some(&REMOVED));
+    assert!(matches!(check(&cluster, THREE), Err(BackupError::Stale(_))));
+    // The server may end before it has marked its directory.
+    cluster.disk(THREE).remove(&cluster.files(THREE, ".retired")[0]);
+    let info = verify(&cluster.backup(THREE).unwrap()[..]).unwrap();
+    let is_listed = info.members.iter().any(|member| member.pid == THREE);
+    assert_eq!(check(&cluster, THREE).is_ok(), is_listed);
+
+    cluster.kill_all(&[ONE, TWO]);
+    damage(&cluster, TWO, "identity", Damage::FlippedBit);
+    check(&cluster, TWO).unwrap();
+    cluster.start(TWO);
+    cluster.kill(TWO);
+    assert!(matches!(check(&cluster, TWO), Err(BackupError::Stale(_))));
 }
 
 #[test]

@@ -46,7 +46,9 @@ fn a_snapshot_makes_room_on_a_full_disk() {
     cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space() + 4_000));
     // The log fills the disk before the snapshot is written.
     cluster.server(ONE).snapshot_delay = seconds(1);
-    (1..200).for_each(|id| _ = cluster.write(ONE, [Command::sized(id, 50)]));
+    for id in 1..120 {
+        cluster.write(ONE, [Command::sized(id, 50)]);
+    }
     assert!(cluster.events(ONE).iter().any(|event| matches!(event, Event::DiskFull(_))));
 }
 

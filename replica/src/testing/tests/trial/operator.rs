@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::damage::{check_read_error, damage_a_file};
 use super::durability::recover;
 use super::*;
 use crate::engine::packet::{Content, Eviction, Packet, PeerIdentity};
@@ -240,7 +241,7 @@ impl Operator {
         }
     }
 
-    /// Damages any file. Only the loss of writes that the notes do not have yet may go unnoticed: it is a rollback.
+    /// Damages any file. Only damage that looks unwritten may go unnoticed, until the note has it. That is a rollback.
     fn damage(&mut self, site: &mut Site, pid: Pid) {
         let Some(member) = site.checks.borrow().members.at(pid) else { return };
         let process = site.cluster.server(pid).process.as_mut().filter(|_| self.random.bool());
@@ -250,12 +251,14 @@ impl Operator {
         site.cluster.cut_power(pid);
         let disk = site.cluster.disk(pid).copy();
         let Some(before) = recover(&disk.copy(), member) else { return };
-        damage_a_file(&disk, &mut self.random);
+        check_read_error(&disk, pid, &mut self.random);
+        let damage = damage_a_file(&disk, &mut self.random);
         match recover(&disk.copy(), member) {
             None => site.checks.borrow_mut().members.handle_loss(pid),
             Some(after) if after == before => {}
             Some(after) => {
-                assert!(!is_noted || after.snapshot != before.snapshot, "damage goes unnoticed");
+                let precedes_note = !is_noted || after.snapshot != before.snapshot;
+                assert!(damage.can_look_unwritten() && precedes_note, "{damage:?} goes unnoticed");
                 return site.roll_back(pid, member, disk);
             }
         }
@@ -332,18 +335,4 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             }
         }
     }
-}
-
-/// Removes a file, cuts it short, erases its end, or flips a bit.
-fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) {
-    let name = random.choice(disk.names()).unwrap();
-    let mut content = disk.content(&name).unwrap();
-    let place = random.usize(..=content.iter().rposition(|byte| *byte != 0).unwrap_or(0));
-    match random.u8(..if content.is_empty() { 1 } else { 4 }) {
-        0 => return disk.remove(&name),
-        1 => content.truncate(place),
-        2 => content[place..].fill(0),
-        _ => content[place] ^= 1 << random.u8(..8),
-    }
-    disk.put(&name, &content);
 }

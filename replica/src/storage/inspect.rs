@@ -1,0 +1,118 @@
+//! Reads the data directory of a server that does not run, and changes nothing.
+//!
+//! # Invariant
+//!
+//! **The logs of different clusters are never compared.** A directory keeps the files of a former cluster, whose terms
+//! may be greater. So the cluster is chosen first, and then the best of its members.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use raft_cluster::Pid;
+
+use super::error::OpenError;
+use super::files::Files;
+use super::identity::Members;
+use super::names::MemberFiles;
+use super::open::Recovered;
+use super::recovery::Found;
+use super::salvage::Salvage;
+use super::snapshots::Snapshots;
+use crate::id::{ClusterId, MemberId};
+
+/// A data directory that was only read.
+#[derive(Debug)]
+pub(crate) struct Inspection<F: Files> {
+    /// `None` if the identity is unreadable.
+    pub pid: Option<Pid>,
+    pub recovered: Recovered,
+    pub standing: Standing,
+    /// The first error that the disk has reported.
+    pub read_error: Option<io::Error>,
+    pub snapshots: Snapshots<F>,
+}
+
+/// What the inspected member is to its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It is the latest member, and does not know of a removal.
+    Current,
+    /// The cluster has removed or evicted it.
+    Retired,
+    /// Another member has taken its place, or may have.
+    Former,
+}
+
+struct Candidate {
+    member: MemberId,
+    found: Found,
+}
+
+/// Returns the readable data of the most up-to-date member of the directory's latest cluster.
+pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
+    let mut salvage = Salvage::default();
+    let members = Members::read(&directory, &mut salvage)?;
+    let current = current_member(&members);
+    let mut candidates = Vec::new();
+    for &member in &members.all {
+        let found = Found::read(&MemberFiles::new(&directory, member), &mut salvage)?;
+        candidates.push(Candidate { member, found });
+    }
+
+    let own = candidates.iter().find(|candidate| Some(candidate.member) == current);
+    let own_damage = own.and_then(|own| own.found.damage.clone());
+    let cluster = match own.and_then(|own| own.found.cluster()) {
+        Some(cluster) => Some(cluster),
+        None => only_cluster(&candidates)?,
+    };
+    candidates.retain(|candidate| {
+        Some(candidate.member) == current || candidate.found.cluster() == cluster
+    });
+    let best = candidates
+        .into_iter()
+        .max_by_key(|candidate| (candidate.found.last(), Some(candidate.member) == current));
+    let Some(Candidate { member, mut found }) = best else {
+        salvage.require_all()?;
+        return Err(OpenError::Empty(directory.path("")));
+    };
+
+    let standing = if found.is_retired {
+        Standing::Retired
+    } else if Some(member) == current {
+        Standing::Current
+    } else {
+        Standing::Former
+    };
+    found.damage = found.damage.or(own_damage).or(members.damage);
+    Ok(Inspection {
+        pid: members.identity.as_ref().map(|identity| identity.pid),
+        recovered: Recovered::new(member, members.identity.as_ref(), found),
+        standing,
+        read_error: salvage.into_error(),
+        snapshots: Snapshots::new(MemberFiles { directory, member }),
+    })
+}
+
+/// Returns the member that has run last, if the directory shows that.
+fn current_member(members: &Members) -> Option<MemberId> {
+    match &members.identity {
+        Some(identity) if members.damage.is_none() => Some(identity.member),
+        _ if members.all.len() == 1 => members.all.first().copied(),
+        _ => None,
+    }
+}
+
+/// Returns the cluster of the members that know one. Fails if they disagree.
+fn only_cluster(candidates: &[Candidate]) -> Result<Option<ClusterId>, OpenError> {
+    let mut clusters = BTreeSet::new();
+    let mut descriptions = Vec::new();
+    for Candidate { member, found } in candidates {
+        let Some(cluster) = found.cluster() else { continue };
+        clusters.insert(cluster);
+        descriptions.push(format!("{member} of cluster {:016x}", cluster.0));
+    }
+    if clusters.len() > 1 {
+        return Err(OpenError::SeveralClusters(descriptions.join(", ")));
+    }
+    Ok(clusters.first().copied())
+}

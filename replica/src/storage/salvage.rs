@@ -1,0 +1,77 @@
+//! Reads files as far as the disk allows. btrfs and ZFS report a wrong bit as an I/O error for its block.
+//!
+//! # Invariant
+//!
+//! **No read error is lost.** An unreadable file looks like a truncated one, but [`Salvage`] keeps the error. A start
+//! then fails with it, and an inspection reports it.
+
+use std::io;
+
+use rustix::io::Errno;
+
+use super::error::{OpenError, error_code, if_found};
+use super::files::{File, Files, SECTOR};
+
+/// Continues after read errors, and keeps the first one.
+#[derive(Debug, Default)]
+pub(super) struct Salvage {
+    error: Option<io::Error>,
+}
+
+impl Salvage {
+    /// Returns the content of a file up to its first unreadable sector, or `None` if the file is missing.
+    pub(super) fn read(&mut self, files: &impl Files, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let opened = if_found(files.open(name));
+        let file = match self.tolerate(opened)? {
+            Some(Some(file)) => file,
+            Some(None) => return Ok(None),
+            None => return Ok(Some(Vec::new())),
+        };
+        match self.tolerate(file.read_all())? {
+            Some(content) => Ok(Some(content)),
+            None => self.read_by_sectors(&file).map(Some),
+        }
+    }
+
+    fn read_by_sectors(&mut self, file: &impl File) -> io::Result<Vec<u8>> {
+        let size = file.size()?;
+        let mut content = Vec::new();
+        for offset in (0..size).step_by(SECTOR) {
+            let length = (size - offset).min(SECTOR as u64);
+            match self.tolerate(file.read_range(offset, length))? {
+                Some(sector) => content.extend(sector),
+                None => break,
+            }
+        }
+        Ok(content)
+    }
+
+    /// Turns an error of the disk into `None`. Other errors, such as a missing permission, stay errors.
+    pub(super) fn tolerate<T>(&mut self, result: io::Result<T>) -> io::Result<Option<T>> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            // ext4 and XFS report a wrong checksum of their own structures as `EBADMSG`.
+            Err(error) if matches!(error_code(&error), Some(Errno::IO | Errno::BADMSG)) => {
+                self.error.get_or_insert(error);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
+    pub(super) fn into_error(self) -> Option<io::Error> {
+        self.error
+    }
+
+    /// Fails if anything was unreadable.
+    pub(super) fn require_all(self) -> Result<(), OpenError> {
+        match self.error {
+            Some(error) => Err(OpenError::Unreadable(error)),
+            None => Ok(()),
+        }
+    }
+}

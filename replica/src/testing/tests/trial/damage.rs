@@ -1,0 +1,75 @@
+//! Damages a file, and knows which damage a server must notice.
+
+use super::*;
+use crate::id::MemberId;
+use crate::storage::{self, OpenError, Owner, SimulatedDisk};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Damage {
+    Removed,
+    Truncated,
+    ZeroedEnd,
+    FlippedBit,
+}
+
+impl Damage {
+    /// Returns whether the result can equal that of a power cut. Only a note reveals such damage.
+    pub(super) fn can_look_unwritten(self) -> bool {
+        matches!(self, Self::Removed | Self::ZeroedEnd)
+    }
+}
+
+/// Damages any file. Half of the time, it aims at the end of the log.
+pub(super) fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Damage {
+    let (name, place) = choose_place(disk, random);
+    let mut content = disk.content(&name).unwrap();
+    let kinds = [Damage::Removed, Damage::Truncated, Damage::ZeroedEnd, Damage::FlippedBit];
+    let damage = if content.is_empty() { Damage::Removed } else { random.choice(kinds).unwrap() };
+    match damage {
+        Damage::Removed => {
+            disk.remove(&name);
+            return damage;
+        }
+        Damage::Truncated => content.truncate(place),
+        Damage::ZeroedEnd => content[place..].fill(0),
+        Damage::FlippedBit => content[place] ^= 1 << random.u8(..8),
+    }
+    disk.put(&name, &content);
+    damage
+}
+
+/// Makes a sector of a copy unreadable. That must neither replace its member nor prevent an inspection.
+pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng) {
+    let owner = Owner { pid, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
+    let expected = storage::open(disk.copy().start_process(), &owner).unwrap().recovered;
+    let can_inspect = storage::inspect(disk.copy().start_process()).is_ok();
+
+    let disk = disk.copy();
+    let (name, place) = choose_place(&disk, random);
+    disk.make_unreadable(&name, place);
+    match storage::inspect(disk.start_process()) {
+        Ok(_) | Err(OpenError::SeveralClusters(_)) => {}
+        Err(error) => assert!(!can_inspect, "{error}"),
+    }
+    match storage::open(disk.start_process(), &owner) {
+        // The member does not need this file.
+        Ok(opened) => assert_eq!(opened.recovered, expected),
+        Err(error) => assert!(matches!(error, OpenError::Unreadable(_)), "{error}"),
+    }
+}
+
+/// Returns a file, and an offset within its data.
+fn choose_place(disk: &SimulatedDisk, random: &mut Rng) -> (String, usize) {
+    let last_byte = |name: &str| {
+        let content = disk.content(name).unwrap();
+        content.iter().rposition(|byte| *byte != 0).unwrap_or(0)
+    };
+    let names = disk.names();
+    // A segment without batches has only its size.
+    let last_segment = names.iter().rfind(|name| name.ends_with(".log") && last_byte(name) > 64);
+    if let (Some(name), true) = (last_segment, random.bool()) {
+        return (name.clone(), last_byte(name) - random.usize(..64));
+    }
+    let name = random.choice(&names).unwrap();
+    (name.clone(), random.usize(..=last_byte(name)))
+}
