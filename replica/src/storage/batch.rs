@@ -76,7 +76,7 @@ struct Frame {
 impl Header {
     /// Fills an empty buffer with a batch, and returns its checksum. [`seal`] completes it.
     pub(super) fn encode(&self, member: MemberId, entries: &[LogEntry], to: &mut Vec<u8>) -> u64 {
-        assert!(to.is_empty(), "the buffer still has another batch");
+        assert!(to.is_empty(), "the batch before is not synced");
         to.resize(FRAME, 0);
         let seed = record::append(self, member.0, to);
         let checksum = record::append(&entries, seed, to);

@@ -1,4 +1,9 @@
 //! A data directory in the file system.
+//!
+//! # Invariant
+//!
+//! **Only one process changes a directory, and none reads it meanwhile.** The lock belongs to the open directory, and all
+//! files are opened relative to that. So a process never reaches another directory that has taken the path.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
@@ -24,7 +29,7 @@ const LOCK_ATTEMPTS: u32 = 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     path: Arc<Path>,
-    /// Holds the lock. All access uses it, and so never reaches another directory that takes the path.
+    /// Holds the lock.
     handle: Arc<fs::File>,
     access: OFlags,
 }
@@ -63,17 +68,22 @@ impl Directory {
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<DirectoryFile> {
         let path = self.path(name);
         let file = openat(&self.handle, name, flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
-        Ok(DirectoryFile { file: with_path(&path, file)?.into(), path })
+        let file = with_path(&path, file)?;
+        Ok(DirectoryFile { file: file.into(), path })
     }
 }
 
 /// Creates a directory and its parents, so that they survive a power cut.
 fn create_directory(path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else { return Ok(()) };
+    if path.is_dir() {
+        return Ok(());
+    }
+    let Some(parent) = path.parent() else { return Ok(()) };
     create_directory(parent)?;
     // With `recursive`, it is no error if another server creates a common parent first.
     with_path(path, fs::DirBuilder::new().recursive(true).mode(0o700).create(path))?;
-    with_path(parent, fs::File::open(parent).and_then(|parent| parent.sync_all()))
+    let handle = with_path(parent, fs::File::open(parent))?;
+    with_path(parent, handle.sync_all())
 }
 
 impl Files for Directory {
@@ -88,10 +98,15 @@ impl Files for Directory {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let entries = Dir::read_from(&self.handle).and_then(Iterator::collect);
-        let entries: Vec<_> = with_path(&self.path, entries)?;
-        let names = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned());
-        Ok(names.filter(|name| name != "." && name != "..").collect())
+        let mut names = Vec::new();
+        for entry in with_path(&self.path, Dir::read_from(&self.handle))? {
+            let entry = with_path(&self.path, entry)?;
+            let name = entry.file_name().to_string_lossy();
+            if name != "." && name != ".." {
+                names.push(name.into_owned());
+            }
+        }
+        Ok(names)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -146,6 +161,6 @@ impl File for DirectoryFile {
     fn is_in_place(&self) -> io::Result<bool> {
         let own = with_path(&self.path, self.file.metadata())?;
         let found = if_found(with_path(&self.path, fs::metadata(&self.path)))?;
-        Ok(found.is_some_and(|found| (found.dev(), found.ino()) == (own.dev(), own.ino())))
+        Ok(found.is_some_and(|found| found.dev() == own.dev() && found.ino() == own.ino()))
     }
 }

@@ -1,4 +1,7 @@
 //! The errors of a data directory.
+//!
+//! Only a lack of space or of file descriptors allows a retry. Linux reports a failed sync only once, so after any other
+//! error a later success would prove nothing.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -95,9 +98,10 @@ struct PathError {
 
 /// Adds a path to the message of an error.
 pub(super) fn with_path<T>(path: &Path, result: Result<T, impl Into<io::Error>>) -> io::Result<T> {
-    let add_path =
-        |error: io::Error| io::Error::new(error.kind(), PathError { path: path.into(), error });
-    result.map_err(Into::into).map_err(add_path)
+    result.map_err(|error| {
+        let error: io::Error = error.into();
+        io::Error::new(error.kind(), PathError { path: path.into(), error })
+    })
 }
 
 /// Turns the error for a missing file into `None`.
@@ -115,11 +119,25 @@ pub(super) struct StickyError(Option<(ErrorKind, String)>);
 impl StickyError {
     pub(super) fn set(&mut self, error: &io::Error) {
         // `read_exact` and `write_all` would retry an interrupted call forever.
-        let kind = Some(error.kind()).filter(|kind| *kind != ErrorKind::Interrupted);
-        self.0 = Some((kind.unwrap_or(ErrorKind::Other), error.to_string()));
+        let kind = match error.kind() {
+            ErrorKind::Interrupted => ErrorKind::Other,
+            kind => kind,
+        };
+        self.0 = Some((kind, error.to_string()));
     }
 
     pub(super) fn check(&self) -> io::Result<()> {
-        self.0.as_ref().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.as_str())))
+        match &self.0 {
+            Some((kind, text)) => Err(io::Error::new(*kind, text.as_str())),
+            None => Ok(()),
+        }
+    }
+
+    /// Remembers the error of a result, and returns the result.
+    pub(super) fn record<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
+        if let Err(error) = &result {
+            self.set(error);
+        }
+        result
     }
 }

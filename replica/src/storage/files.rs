@@ -1,4 +1,6 @@
 //! The files of a data directory, as the storage uses them.
+//!
+//! The storage relies only on what these traits promise. The simulated disk varies all that they leave open.
 
 use std::fmt::Debug;
 use std::io;

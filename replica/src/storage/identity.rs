@@ -2,6 +2,11 @@
 //!
 //! It consists of `RAFTDATA`, a [record] with the format version of all files, and a record with the
 //! [`Identity`]. Every later format must begin in the same way.
+//!
+//! # Invariant
+//!
+//! **A former member never runs again.** Each identity lists the members before it, and a rename replaces the file atomically.
+//! So an old identity does not know the files of its successor, and counts as damaged.
 
 use std::collections::BTreeSet;
 
@@ -55,10 +60,10 @@ impl Identity {
             return Err(unknown(0));
         }
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
-        match record::take(&mut rest, 0).map(|(version, _)| version) {
+        match record::take(&mut rest, 0) {
             None => Ok(None),
-            Some(VERSION) => Ok(record::read(rest, 0)),
-            Some(version) => Err(unknown(version)),
+            Some((VERSION, _)) => Ok(record::read(rest, 0)),
+            Some((version, _)) => Err(unknown(version)),
         }
     }
 

@@ -1,4 +1,9 @@
 //! Fills an empty data directory in one atomic step.
+//!
+//! # Invariant
+//!
+//! **The directory counts as empty until it is complete.** The file that marks the member as unfinished is synced first.
+//! The last step renames it to `identity`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,12 +47,11 @@ impl<F: Files> Import<F> {
         for member in unfinished {
             remove_unfinished(&MemberFiles::new(&directory, member))?;
         }
-        let Owner { pid, new_member: member, .. } = *owner;
+        let member = owner.new_member;
+        let identity =
+            Identity { pid: owner.pid, member, is_join_only: true, former: BTreeSet::new() };
         let files = Unfinished(MemberFiles { directory, member });
-        create_member(
-            &files.0,
-            &Identity { pid, member, is_join_only: true, former: BTreeSet::new() },
-        )?;
+        create_member(&files.0, &identity)?;
         write_cluster_name(&files.0, owner)?;
         let found = Found::read_all(&files.0)?;
         let wal = Wal::open(files.0.clone(), &found)?;
@@ -56,16 +60,17 @@ impl<F: Files> Import<F> {
 
     /// Gives the directory to the member.
     pub(crate) fn commit(self) -> io::Result<()> {
-        let files @ MemberFiles { directory, member } = &self.files.0;
-        // Without the note, the loss of the last batch would look like a torn write.
+        let files = &self.files.0;
+        // Without the note, a last batch that turns into zeros would look like a torn write.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
-        let new = Name::NewIdentity.of(*member);
-        directory.rename(&new, IDENTITY).or_else(|error| {
+        let new = Name::NewIdentity.of(files.member);
+        if let Err(error) = files.directory.rename(&new, IDENTITY) {
             // Perhaps only the sync has failed.
-            if_found(directory.rename(IDENTITY, &new))?;
-            Err(error)
-        })
+            if_found(files.directory.rename(IDENTITY, &new))?;
+            return Err(error);
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,8 @@
 //! The names of the files of a member.
+//!
+//! # Invariant
+//!
+//! **The storage never touches a foreign file.** A name counts only if it is exactly what [`Name::of`] returns for its parts.
 
 use std::io;
 
@@ -99,7 +103,10 @@ impl<F: Files> MemberFiles<F> {
 
     /// Returns the content of a file. A missing file counts as empty.
     pub(super) fn read(&self, name: Name) -> io::Result<Vec<u8>> {
-        if_found(self.open(name))?.map_or(Ok(Vec::new()), |file| file.read_all())
+        match if_found(self.open(name))? {
+            Some(file) => file.read_all(),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Renames a file durably.
@@ -109,11 +116,17 @@ impl<F: Files> MemberFiles<F> {
 
     /// Removes a file, if it exists.
     pub(super) fn remove(&self, name: Name) -> io::Result<()> {
-        if_found(self.directory.remove(&name.of(self.member))).map(drop)
+        if_found(self.directory.remove(&name.of(self.member)))?;
+        Ok(())
     }
 
     pub(super) fn remove_if(&self, select: impl Fn(Name) -> bool) -> io::Result<()> {
-        self.list()?.into_iter().filter(|name| select(*name)).try_for_each(|name| self.remove(name))
+        for name in self.list()? {
+            if select(name) {
+                self.remove(name)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn damage(&self, name: Name, offset: u64) -> Damage {

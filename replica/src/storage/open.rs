@@ -136,7 +136,8 @@ pub(super) fn create_member(
     if identity.former.contains(&identity.member) {
         return Err(io::Error::other("the random id of the new member is not new"));
     }
-    files.create(Name::NewIdentity)?.write_and_sync(&identity.encode(), 0)?;
+    let new_identity = files.create(Name::NewIdentity)?;
+    new_identity.write_and_sync(&identity.encode(), 0)?;
     files.directory.sync()?;
     let mut bytes = Vec::new();
     let checksum = Header::default().encode(files.member, &[], &mut bytes);

@@ -5,6 +5,10 @@
 //! | 0 | 8 | XXH3-64 of the value. Its seed ties the record to its place |
 //! | 8 | 8 | the size of the value |
 //! | 16 | | the [encoded](crate::encoding) value |
+//!
+//! # Invariant
+//!
+//! **Only verified bytes are decoded.** No value is empty, so zeros are never a record, whatever the seed is.
 
 use std::io::{self, Read};
 
@@ -23,6 +27,7 @@ pub(crate) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) ->
     buffer.extend_from_slice(&[0; PREFIX]);
     encoding::encode(value, buffer);
     let (prefix, value) = buffer[start..].split_at_mut(PREFIX);
+    assert!(!value.is_empty(), "an empty record could not be read");
     let checksum = xxh3_64_with_seed(value, seed);
     prefix[..8].copy_from_slice(&checksum.to_le_bytes());
     prefix[8..].copy_from_slice(&(value.len() as u64).to_le_bytes());
@@ -40,24 +45,29 @@ pub(super) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
 pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<(T, u64)> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (size, rest) = rest.split_first_chunk()?;
-    let (value, rest) = rest.split_at_checked(u64::from_le_bytes(*size).try_into().ok()?)?;
+    let size = usize::try_from(u64::from_le_bytes(*size)).ok()?;
+    let (value, rest) = rest.split_at_checked(size)?;
     let checksum = u64::from_le_bytes(*checksum);
     if value.is_empty() || xxh3_64_with_seed(value, seed) != checksum {
         return None;
     }
     *bytes = rest;
     // The copy prevents entries from keeping the memory of a whole segment.
-    Some((encoding::decode(&Bytes::copy_from_slice(value)).ok()?, checksum))
+    let copy = Bytes::copy_from_slice(value);
+    let value = encoding::decode(&copy).ok()?;
+    Some((value, checksum))
 }
 
 /// Returns the value of the record at the front, if the record is intact.
 pub(super) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
-    take(&mut bytes, seed).map(|(value, _)| value)
+    let (value, _) = take(&mut bytes, seed)?;
+    Some(value)
 }
 
 /// Appends the next record of a stream to a buffer, unverified. Cuts its value off after `max_bytes`.
 pub(crate) fn fetch(from: &mut impl Read, max_bytes: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
     from.take(PREFIX as u64).read_to_end(buffer)?;
     let size = buffer.last_chunk().map_or(0, |size| u64::from_le_bytes(*size));
-    from.take(size.min(max_bytes)).read_to_end(buffer).map(drop)
+    from.take(size.min(max_bytes)).read_to_end(buffer)?;
+    Ok(())
 }

@@ -189,7 +189,11 @@ impl Found {
                 let is_fork = self.note.is_some_and(|note| {
                     note.batch == batch.header.number && note.checksum != batch.checksum
                 });
-                if is_fork || !self.add(log, segment.number, batch, entries) {
+                if is_fork {
+                    return false;
+                }
+                let continues = self.add(log, segment.number, batch, entries);
+                if !continues {
                     return false;
                 }
             }

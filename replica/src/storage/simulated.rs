@@ -199,7 +199,9 @@ impl SimulatedDisk {
 
     /// Returns the content of a file, as processes see it.
     pub(crate) fn content(&self, name: &str) -> Option<Vec<u8>> {
-        self.state.lock().directory.get(name).map(|content| content.lock().cached.clone())
+        let state = self.state.lock();
+        let content = state.directory.get(name)?;
+        Some(content.lock().cached.clone())
     }
 
     /// Durably creates or replaces a file, although no process asked for it.

@@ -2,6 +2,11 @@
 //!
 //! It consists of blocks of [`BLOCK`] bytes. The last one is shorter, and may be empty. Each block is
 //! followed by its XXH3-64, in little-endian. The seed is the checksum before, or at first the [`LogId`].
+//!
+//! # Invariant
+//!
+//! **A reader gets only bytes of this snapshot, and reaches the end only if it has all of them.** The chain of checksums
+//! ties each block to its place and to the name. Only a short block ends the file, so a cut between two blocks shows.
 
 use std::io::{self, BufRead, Cursor, Read};
 use std::path::PathBuf;
@@ -60,9 +65,11 @@ impl<T: File> Appender<T> {
     pub(super) fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.failure.check()?;
         while !bytes.is_empty() {
-            let room = usize::try_from(SYNC_INTERVAL - self.size % SYNC_INTERVAL);
-            let (part, rest) = bytes.split_at(bytes.len().min(room.map_err(io::Error::other)?));
-            self.file.write_at(part, self.size).inspect_err(|error| self.failure.set(error))?;
+            let room = SYNC_INTERVAL - self.size % SYNC_INTERVAL;
+            let room = usize::try_from(room).map_err(io::Error::other)?;
+            let (part, rest) = bytes.split_at(bytes.len().min(room));
+            let written = self.file.write_at(part, self.size);
+            self.failure.record(written)?;
             self.size += part.len() as u64;
             if self.size % SYNC_INTERVAL == 0 {
                 self.sync()?;
@@ -74,7 +81,8 @@ impl<T: File> Appender<T> {
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.failure.check()?;
-        self.file.sync().inspect_err(|error| self.failure.set(error))
+        let synced = self.file.sync();
+        self.failure.record(synced)
     }
 }
 
@@ -93,10 +101,17 @@ pub(crate) struct SnapshotReader<F: Files> {
 
 impl<F: Files> SnapshotReader<F> {
     pub(super) fn open(files: &MemberFiles<F>, name: Name, last: LogId) -> io::Result<Self> {
-        let (file, path) = (files.open(name)?, files.directory.path(&name.of(files.member)));
-        let (size, checksums) = (file.size()?, Checksums::new(last));
-        let (block, failure) = Default::default();
-        Ok(Self { file, path, size, next: Some(0), checksums, block, failure })
+        let file = files.open(name)?;
+        let size = file.size()?;
+        Ok(Self {
+            file,
+            path: files.directory.path(&name.of(files.member)),
+            size,
+            next: Some(0),
+            checksums: Checksums::new(last),
+            block: Cursor::default(),
+            failure: StickyError::default(),
+        })
     }
 
     /// Verifies the whole file. Returns its size in bytes.
@@ -112,7 +127,8 @@ impl<F: Files> SnapshotReader<F> {
         let length = (self.size - offset).min((BLOCK + CHECKSUM) as u64);
         let mut block = self.file.read_range(offset, length)?;
         let checksum = block.split_off(block.len().saturating_sub(CHECKSUM));
-        if checksum != self.checksums.add(&block) {
+        let expected = self.checksums.add(&block);
+        if checksum != expected {
             return Err(Damage { path: self.path.clone(), offset }.into());
         }
         self.next = (block.len() == BLOCK).then_some(offset + length);
@@ -125,7 +141,8 @@ impl<F: Files> Read for SnapshotReader<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.block.fill_buf()?.is_empty() {
             self.failure.check()?;
-            self.read_block().inspect_err(|error| self.failure.set(error))?;
+            let read = self.read_block();
+            self.failure.record(read)?;
         }
         self.block.read(buffer)
     }

@@ -1,4 +1,10 @@
-//! Creates, sends and receives snapshots. A file gets the name of a snapshot only when it is complete.
+//! Creates, sends and receives snapshots.
+//!
+//! # Invariants
+//!
+//! - **A file with the name of a snapshot is complete and synced.** It is written under another name. A failed write is
+//!   remembered, and prevents the rename.
+//! - **The latest snapshot is never removed.** Older ones go only after the rename of their successor is durable.
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
@@ -27,8 +33,10 @@ impl<F: Files> Snapshots<F> {
 
     /// Begins a snapshot. Write its content, then call [`finish`](SnapshotWriter::finish).
     pub(crate) fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>> {
-        let name = Name::NewSnapshot(self.writers.fetch_add(1, Ordering::Relaxed));
-        let (files, checksums) = (self.files.clone(), Checksums::new(last));
+        let number = self.writers.fetch_add(1, Ordering::Relaxed);
+        let name = Name::NewSnapshot(number);
+        let files = self.files.clone();
+        let checksums = Checksums::new(last);
         let file = Appender::new(files.create(name)?)?;
         Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
     }
@@ -42,7 +50,8 @@ impl<F: Files> Snapshots<F> {
     pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
         for name in self.files.list()?.into_iter().rev() {
             if let Name::Snapshot(last) = name {
-                return Ok(Some(SnapshotId { last, size: self.files.open(name)?.size()? }));
+                let size = self.files.open(name)?.size()?;
+                return Ok(Some(SnapshotId { last, size }));
             }
         }
         Ok(None)
@@ -91,7 +100,9 @@ impl<F: Files> SnapshotWriter<F> {
     }
 
     fn end_block(&mut self) -> io::Result<()> {
-        self.block.extend(self.checksums.add(&self.block));
+        assert!(self.block.len() <= BLOCK, "a reader would split this block");
+        let checksum = self.checksums.add(&self.block);
+        self.block.extend(checksum);
         let result = self.file.append(&self.block);
         self.block.clear();
         result
@@ -164,7 +175,7 @@ impl<F: Files> IncomingSnapshot<F> {
 
 /// Gives a synced file the name of its snapshot, and removes older snapshots.
 fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
-    files.directory.rename(&name.of(files.member), &Name::Snapshot(last).of(files.member))?;
+    files.rename(name, Name::Snapshot(last))?;
     // The caller must learn that the snapshot counts now. The next snapshot or start retries the removal.
     let _ = files.remove_if(|other| is_superseded(other, last));
     Ok(())

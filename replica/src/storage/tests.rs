@@ -196,7 +196,9 @@ impl Server {
     fn with_data() -> (SimulatedDisk, Self) {
         let (disk, mut server) = Self::new(1024);
         server.state = voted(1, 2);
-        (1..=15).for_each(|index| server.write(&[entry(1, index)]).unwrap());
+        for index in 1..=15 {
+            server.write(&[entry(1, index)]).unwrap();
+        }
         server.do_action(&Action::Create(at(1, 2))).unwrap();
         server.run_upkeep().unwrap();
         (disk, server)
@@ -224,15 +226,16 @@ impl Server {
         Ok(())
     }
 
-    /// Runs the upkeep until it is idle, and both notes are up to date.
+    /// Runs the upkeep until it is idle.
     fn run_upkeep(&mut self) -> Result<(), WriteError> {
         while self.upkeep.run()? {}
-        self.upkeep.run().map(drop)
+        Ok(())
     }
 }
 
 fn restart(disk: &SimulatedDisk) -> Recovered {
-    Server::start(disk).unwrap().1
+    let (_, recovered) = Server::start(disk).unwrap();
+    recovered
 }
 
 /// Returns the file of another server's snapshot.
@@ -247,6 +250,9 @@ fn snapshot_file(at: LogId) -> (SnapshotId, Bytes) {
 fn receive_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: LogId) -> io::Result<()> {
     let (id, file) = snapshot_file(at);
     let mut incoming = snapshots.receive(id)?;
-    file[incoming.received() as usize..].chunks(20).try_for_each(|chunk| incoming.write(chunk))?;
+    let missing = &file[incoming.received() as usize..];
+    for chunk in missing.chunks(20) {
+        incoming.write(chunk)?;
+    }
     incoming.finish()
 }

@@ -1,4 +1,11 @@
 //! Work for which the log must not wait.
+//!
+//! # Invariants
+//!
+//! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`Progress::oldest`] after the snapshot
+//!   has its name, and never beyond the segment with its last synced batch.
+//! - **The files of a former member stay while they may be the last copy.** They go when the cluster has promoted its
+//!   successor, which then has all committed entries. The files of another cluster stay for good.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -56,7 +63,8 @@ impl<F: Files> Upkeep<F> {
     ) -> io::Result<Self> {
         let oldest = shared.progress.lock().oldest;
         files.remove_if(|name| matches!(name, Name::Segment(number) if number < oldest))?;
-        let (identity, notes) = (files.directory.open(IDENTITY)?, Notes::open(&files)?);
+        let identity = files.directory.open(IDENTITY)?;
+        let notes = Notes::open(&files)?;
         Ok(Self { files, identity, notes, shared, oldest, former })
     }
 
@@ -71,8 +79,11 @@ impl<F: Files> Upkeep<F> {
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         // Deleting files can make room for a note that has to be retried.
-        if !matches!(noted, Err(WriteError::Failed(_))) && self.delete_next(&progress)? {
-            return Ok(true);
+        if !matches!(noted, Err(WriteError::Failed(_))) {
+            let has_deleted = self.delete_next(&progress)?;
+            if has_deleted {
+                return Ok(true);
+            }
         }
         noted?;
         self.shared.spare.lock().allocate(0)?;
@@ -91,13 +102,13 @@ impl<F: Files> Upkeep<F> {
     /// Deletes an old segment, or the files of a former member. Returns `false` if there are none.
     fn delete_next(&mut self, progress: &Progress<F>) -> io::Result<bool> {
         if self.oldest < progress.oldest {
+            assert!(self.oldest < progress.segment.number, "the log still writes this segment");
             self.files.remove(Name::Segment(self.oldest))?;
             self.oldest += 1;
             return Ok(true);
         }
-        let Some((own, &id)) = progress.promoted_in.zip(self.former.first()) else {
-            return Ok(false);
-        };
+        let Some(own) = progress.promoted_in else { return Ok(false) };
+        let Some(&id) = self.former.first() else { return Ok(false) };
         let files = MemberFiles::new(&self.files.directory, id);
         if recovery::find_cluster(&files)?.is_none_or(|cluster| cluster == own) {
             files.remove_if(|_| true)?;

@@ -56,7 +56,8 @@ impl SimulatedFiles {
         let mut state = self.state()?;
         let read = state.reads;
         state.reads += 1;
-        if state.read_errors.remove(&read) { Err(Errno::IO.into()) } else { Ok(state) }
+        let fails = state.read_errors.remove(&read);
+        if fails { Err(Errno::IO.into()) } else { Ok(state) }
     }
 
     fn file(&self, name: &str, content: &SharedContent) -> SimulatedFile {
@@ -70,7 +71,8 @@ impl Files for SimulatedFiles {
     fn create(&self, name: &str) -> io::Result<SimulatedFile> {
         self.state()?.check_descriptors()?;
         let content = SharedContent::default();
-        self.change()?.change_directory(vec![(name.into(), Some(Arc::clone(&content)))]);
+        let mut state = self.change()?;
+        state.change_directory(vec![(name.into(), Some(Arc::clone(&content)))]);
         Ok(self.file(name, &content))
     }
 
@@ -98,7 +100,8 @@ impl Files for SimulatedFiles {
         if !self.state()?.directory.contains_key(name) {
             return Err(ErrorKind::NotFound.into());
         }
-        self.change()?.change_directory(vec![(name.into(), None)]);
+        let mut state = self.change()?;
+        state.change_directory(vec![(name.into(), None)]);
         Ok(())
     }
 

@@ -104,12 +104,15 @@ fn a_crash_at_any_operation_loses_nothing() {
 fn any_operation_can_be_retried_after_a_full_disk() {
     let disk = SimulatedDisk::new(SEGMENT);
     let expected = work(&disk, &actions());
-    for change in Server::new(SEGMENT).0.changes()..disk.changes() {
+    let (started, _) = Server::new(SEGMENT);
+    for change in started.changes()..disk.changes() {
         println!("full at operation {change}");
         let (disk, mut server) = Server::new(SEGMENT);
         disk.inject(change, Fault::Full);
         for action in actions() {
-            server.do_action(&action).or_else(|_| server.do_action(&action)).unwrap();
+            if server.do_action(&action).is_err() {
+                server.do_action(&action).unwrap();
+            }
             assert!(!matches!(server.run_upkeep(), Err(WriteError::Failed(_))));
         }
         disk.cut_power(|_| false);
@@ -127,8 +130,10 @@ fn a_crash_during_a_restart_loses_nothing() {
     ];
     for actions in [small, actions()[..10].to_vec()] {
         let disk = SimulatedDisk::new(SEGMENT);
-        let mut server = Server::start(&disk).unwrap().0;
-        actions.iter().for_each(|action| server.do_action(action).unwrap());
+        let (mut server, _) = Server::start(&disk).unwrap();
+        for action in &actions {
+            server.do_action(action).unwrap();
+        }
         let last_sync = disk.changes() - 1;
         let worked = || {
             let disk = SimulatedDisk::new(SEGMENT);
@@ -224,7 +229,8 @@ pub(super) fn random_action(
 
 /// Returns entries from an index on. Some of them take several indexes.
 fn random_entries(random: &mut fastrand::Rng, term: u64, first: u64) -> Vec<LogEntry> {
-    let (mut entries, mut last) = (Vec::new(), first - 1);
+    let mut entries = Vec::new();
+    let mut last = first - 1;
     for _ in 0..random.u8(1..8) {
         let count = if random.u8(..4) == 0 { 3 } else { 1 };
         last += u64::from(count);

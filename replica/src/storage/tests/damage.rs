@@ -8,7 +8,8 @@ use crate::storage::segment::START;
 
 /// Checks all that follows from damage, and returns the damage.
 fn check_damage(disk: &SimulatedDisk) -> Damage {
-    let (changes, files) = (disk.changes(), contents(disk, &FIRST.to_string()));
+    let changes = disk.changes();
+    let files = contents(disk, &FIRST.to_string());
     let readable = inspect(disk.start_process()).unwrap().recovered;
     let alone = open(disk.start_process(), &Owner { listed_servers: 1, ..owner(1) });
     assert!(matches!(alone, Err(OpenError::OnlyCopy(_))));
@@ -16,7 +17,8 @@ fn check_damage(disk: &SimulatedDisk) -> Damage {
 
     let found = restart(disk);
     assert!(found.member != FIRST && found.is_join_only && found.entries.is_empty());
-    assert_eq!((found.state, found.snapshot), (HardState::default(), None));
+    assert_eq!(found.state, HardState::default());
+    assert_eq!(found.snapshot, None);
     assert_eq!(found.damage, readable.damage);
     disk.cut_power(|_| false);
     assert_eq!(restart(disk), Recovered { damage: None, ..found });
@@ -28,7 +30,9 @@ fn check_damage(disk: &SimulatedDisk) -> Damage {
 /// Returns a server that has written three batches with one entry each, and has noted none.
 fn with_three_batches() -> (SimulatedDisk, Server) {
     let (disk, mut server) = Server::new(1024);
-    (1..=3).for_each(|index| server.write(&entries(1, [index])).unwrap());
+    for index in 1..=3 {
+        server.write(&entries(1, [index])).unwrap();
+    }
     (disk, server)
 }
 
@@ -130,11 +134,14 @@ fn a_start_notes_the_last_batch() {
 
 #[test]
 fn any_flipped_bit_of_the_identity_is_damage() {
-    for bit in 0..8 * with_three_batches().0.content("identity").unwrap().len() {
+    let (intact, _) = with_three_batches();
+    let size = intact.content("identity").unwrap().len();
+    for bit in 0..8 * size {
         let (disk, _) = with_three_batches();
         disk.damage("identity", |content| content[bit / 8] ^= 1 << (bit % 8));
         let found = inspect(disk.start_process()).unwrap();
-        assert_eq!((found.pid, found.recovered.entries.len()), (None, 3));
+        assert_eq!(found.pid, None);
+        assert_eq!(found.recovered.entries.len(), 3);
         assert_eq!(check_damage(&disk).path.to_str(), Some("identity"));
     }
 }
@@ -174,7 +181,8 @@ fn a_missing_installed_snapshot_is_damage_and_leaves_the_old_log_readable() {
         server.upkeep.write_note().unwrap();
         disk.remove(&Name::Snapshot(at(2, 9)).of(FIRST));
         let found = inspect(disk.start_process()).unwrap();
-        assert_eq!((found.pid, found.recovered.entries), (Some(PID), entries(1, 1..=3)));
+        assert_eq!(found.pid, Some(PID));
+        assert_eq!(found.recovered.entries, entries(1, 1..=3));
         assert_eq!(check_damage(&disk).path.extension().unwrap(), "snapshot");
     }
 }
@@ -183,7 +191,8 @@ fn a_missing_installed_snapshot_is_damage_and_leaves_the_old_log_readable() {
 fn a_segment_from_a_clone_of_the_server_is_damage() {
     let (disk, mut server) = Server::new(1024);
     let clone = disk.copy();
-    Server::start(&clone).unwrap().0.write(&entries(1, [1])).unwrap();
+    let (mut cloned_server, _) = Server::start(&clone).unwrap();
+    cloned_server.write(&entries(1, [1])).unwrap();
     server.write(&entries(2, [1])).unwrap();
     server.run_upkeep().unwrap();
     disk.put(&segment(1), &clone.content(&segment(1)).unwrap());

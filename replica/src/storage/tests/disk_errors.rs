@@ -23,7 +23,8 @@ fn after_a_failed_sync_nothing_is_written() {
     let (_, found) = Server::start(&disk).unwrap();
     disk.cut_power(|_| false);
     let (_, again) = Server::start(&disk).unwrap();
-    assert_eq!((found.entries.len(), again.entries.len()), (4, 4));
+    assert_eq!(found.entries.len(), 4);
+    assert_eq!(again.entries.len(), 4);
 }
 
 #[test]
@@ -43,7 +44,9 @@ fn only_a_small_batch_in_unwritten_space_is_padded() {
     let is_last_padded = |batches: &[Range<u64>]| {
         let (disk, mut server) = Server::new(SEGMENT);
         let (last, earlier) = batches.split_last().unwrap();
-        earlier.iter().for_each(|batch| server.write(&entries(1, batch.clone())).unwrap());
+        for batch in earlier {
+            server.write(&entries(1, batch.clone())).unwrap();
+        }
         server.run_upkeep().unwrap();
         disk.inject(disk.changes() + 1, Fault::Crash);
         server.write(&entries(1, last.clone())).unwrap_err();

@@ -13,7 +13,9 @@ type Version = (Expected, Vec<(String, Vec<u8>)>);
 
 fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
     let (disk, mut server) = Server::new(1 << random.u64(9..13));
-    let (mut expected, mut term, mut history) = (Expected::default(), 1, Vec::new());
+    let mut expected = Expected::default();
+    let mut term = 1;
+    let mut history = Vec::new();
     for _ in 0..random.usize(1..12) {
         let action = random_action(random, &expected, &mut term);
         server.do_action(&action).unwrap();
@@ -28,12 +30,17 @@ fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
 fn recover(disk: &SimulatedDisk) -> Recovered {
     let inspection = inspect(disk.start_process()).unwrap();
     let Recovered { snapshot, entries, damage, .. } = inspection.recovered;
-    let base =
-        snapshot.map_or(0, |id| read_snapshot(&inspection.snapshots, id.last).unwrap().len());
-    let ends = [base as u64].into_iter().chain(entries.iter().map(|entry| entry.id.index));
-    assert!(entries.iter().zip(ends).all(|(entry, end)| entry.previous_index() == end));
+    let mut end = match snapshot {
+        Some(id) => read_snapshot(&inspection.snapshots, id.last).unwrap().len() as u64,
+        None => 0,
+    };
+    for entry in entries {
+        assert_eq!(entry.previous_index(), end);
+        end = entry.id.index;
+    }
     let (mut server, found) = Server::start(disk).unwrap();
-    assert_eq!((found.member != FIRST, found.is_join_only), (damage.is_some(), damage.is_some()));
+    assert_eq!(found.member != FIRST, damage.is_some());
+    assert_eq!(found.is_join_only, damage.is_some());
     server.run_upkeep().unwrap();
     disk.cut_power(|_| false);
     assert_eq!(restart(disk), Recovered { damage: None, ..found.clone() });
@@ -57,7 +64,9 @@ fn changed_files_lose_nothing_or_make_a_new_member() {
                 noted = then;
             }
         }
-        (0..random.usize(..4)).for_each(|_| mutate(&disk, random));
+        for _ in 0..random.usize(..4) {
+            mutate(&disk, random);
+        }
         let found = recover(&disk);
         if found.member == FIRST {
             let found = Expected::from(found);
@@ -83,7 +92,10 @@ fn mutate(disk: &SimulatedDisk, random: &mut Rng) {
         5 => content.copy_within(start..end, random.usize(..=start)),
         6 => content.extend(other),
         7 => content = other,
-        _ => disk.put(&other_name, &std::mem::replace(&mut content, other)),
+        _ => {
+            disk.put(&other_name, &content);
+            content = other;
+        }
     }
     disk.put(&name, &content);
 }

@@ -13,7 +13,8 @@ fn a_member_retires_on_a_full_disk() {
     disk.limit_space(None);
     let found = restart(&disk);
     assert!(found.member != FIRST && found.is_join_only);
-    assert_eq!((found.damage, found.entries), (None, vec![]));
+    assert_eq!(found.damage, None);
+    assert_eq!(found.entries, []);
 }
 
 #[test]
@@ -23,19 +24,23 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
         damaged.remove(&missing);
         let complete = damaged.copy();
         open(complete.start_process(), &owner(999)).unwrap();
-        for (change, power_cut) in
-            (0..complete.changes()).flat_map(|n| POWER_CUTS.map(|cut| (n, cut)))
-        {
-            let disk = damaged.copy();
-            disk.inject(change, Fault::Crash);
-            assert!(open(disk.start_process(), &owner(999)).is_err());
-            power_cut.into_iter().for_each(|survives| disk.cut_power(survives));
-            let found = restart(&disk);
-            assert!(found.member != FIRST && found.is_join_only);
-            assert_eq!(disk.names().len(), complete.names().len());
-            disk.cut_power(|_| false);
-            assert_eq!(restart(&disk).member, found.member);
-            assert!(contents(&disk, &FIRST.to_string()) == contents(&damaged, &FIRST.to_string()));
+        for change in 0..complete.changes() {
+            for power_cut in POWER_CUTS {
+                let disk = damaged.copy();
+                disk.inject(change, Fault::Crash);
+                assert!(open(disk.start_process(), &owner(999)).is_err());
+                if let Some(survives) = power_cut {
+                    disk.cut_power(survives);
+                }
+                let found = restart(&disk);
+                assert!(found.member != FIRST && found.is_join_only);
+                assert_eq!(disk.names().len(), complete.names().len());
+                disk.cut_power(|_| false);
+                assert_eq!(restart(&disk).member, found.member);
+                assert!(
+                    contents(&disk, &FIRST.to_string()) == contents(&damaged, &FIRST.to_string())
+                );
+            }
         }
     }
 }
@@ -43,7 +48,8 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
 #[test]
 fn repeated_crashes_of_the_first_start_are_no_damage() {
     for seed in 0..500 {
-        let (disk, mut random) = (SimulatedDisk::new(256), fastrand::Rng::with_seed(seed));
+        let disk = SimulatedDisk::new(256);
+        let mut random = fastrand::Rng::with_seed(seed);
         for _ in 0..4 {
             disk.inject(disk.changes() + random.u64(..20), Fault::Crash);
             assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))), "seed {seed}");
@@ -61,7 +67,8 @@ fn former_files_stay_until_the_promotion_in_their_cluster() {
         disk.remove(&missing);
         let count = || contents(&disk, &FIRST.to_string()).len();
         // The files also outlast a further member.
-        Server::start(&disk).unwrap().0.wal.retire().unwrap();
+        let (mut further, _) = Server::start(&disk).unwrap();
+        further.wal.retire().unwrap();
         for (cluster, left) in [(ClusterId(8), count()), (CLUSTER, 0)] {
             let (mut server, _) = Server::start(&disk).unwrap();
             server.run_upkeep().unwrap();
@@ -78,7 +85,9 @@ fn former_files_stay_until_the_promotion_in_their_cluster() {
 #[test]
 fn former_files_belong_to_the_cluster_of_their_last_batch() {
     let (disk, mut server) = Server::new(1024);
-    (1..=25).for_each(|term| server.wal.write(ClusterId(8), voted(term, 2), &[]).unwrap());
+    for term in 1..=25 {
+        server.wal.write(ClusterId(8), voted(term, 2), &[]).unwrap();
+    }
     server.wal.write(CLUSTER, voted(25, 2), &entries(1, [1])).unwrap();
     disk.remove(&Name::Notes.of(FIRST));
     for (cluster, is_deleted) in [(ClusterId(8), false), (CLUSTER, true)] {
@@ -175,8 +184,9 @@ fn the_directory_of_another_server_or_cluster_is_rejected() {
 
 #[test]
 fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
-    let [older, newer] =
-        [b"RAFTREPL", b"RAFTDATA"].map(|magic| [&magic[..], &record::to_vec(&2_u32, 0)].concat());
+    let version = record::to_vec(&2_u32, 0);
+    let older = [&b"RAFTREPL"[..], &version].concat();
+    let newer = [&b"RAFTDATA"[..], &version].concat();
     for (content, text) in [(older, "format 0"), (newer, "format 2"), (b"a key".into(), "move it")]
     {
         let disk = SimulatedDisk::new(1024);
@@ -191,7 +201,9 @@ fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
 fn foreign_files_are_kept() {
     let disk = SimulatedDisk::new(1024);
     let names = ["20261224.log", "0-1.log", "config.json.new", "cafe.new", "5-1.snapshot", "lock"];
-    names.iter().for_each(|name| disk.put(name, b"text"));
+    for name in names {
+        disk.put(name, b"text");
+    }
     let (mut server, found) = Server::start(&disk).unwrap();
     assert!(!found.is_join_only);
     server.wal.retire().unwrap();

@@ -68,7 +68,8 @@ fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
     let (server, found) = Server::start(&disk).unwrap();
     assert_eq!(found.snapshot, None);
     let mut incoming = server.snapshots.receive(id).unwrap();
-    assert_eq!((incoming.id(), incoming.received()), (id, SYNC_INTERVAL));
+    assert_eq!(incoming.id(), id);
+    assert_eq!(incoming.received(), SYNC_INTERVAL);
     incoming.write(&file[SYNC_INTERVAL as usize..]).unwrap();
     assert_eq!(incoming.write(&[0]).unwrap_err().kind(), ErrorKind::InvalidData);
     incoming.finish().unwrap();
@@ -80,13 +81,17 @@ fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
 fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
     // Two servers have the same state in another order, as with a `HashMap`.
     let create = |bytes: [u8; 2]| {
-        let snapshots = Server::new(1024).1.snapshots;
+        let (_, server) = Server::new(1024);
+        let snapshots = server.snapshots;
         let mut writer = snapshots.create(at(1, 5)).unwrap();
-        bytes.iter().for_each(|byte| writer.write_all(&[*byte; BLOCK]).unwrap());
+        for byte in bytes {
+            writer.write_all(&[byte; BLOCK]).unwrap();
+        }
         let id = writer.finish().unwrap();
         snapshots.read_chunk(id, 0, id.size).unwrap()
     };
-    let (first, second) = (create([1, 2]), create([2, 1]));
+    let first = create([1, 2]);
+    let second = create([2, 1]);
     let mixed = [&first[..BLOCK + 8], &second[BLOCK + 8..]].concat();
     for (last, file) in
         [(at(1, 5), &mixed[..]), (at(1, 5), &first[..BLOCK + 8]), (at(2, 5), &first)]
