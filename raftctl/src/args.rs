@@ -114,6 +114,9 @@ Examples:
         /// Replace the file if it exists
         #[arg(long)]
         force: bool,
+        /// Accept a stopped server that is no longer a member, although its data may be old
+        #[arg(long)]
+        allow_stale: bool,
     },
     /// Fill an empty data directory for the first server of a new cluster
     ///

@@ -21,30 +21,37 @@ const SYNC_BYTES: usize = 8 << 20;
 /// The beginning of the year 10000, in seconds since 1970. RFC 3339 ends there.
 const END_OF_RFC_3339: u64 = 253_402_300_800;
 
-pub fn write(client: &Client, to: &Location, existing: Existing) -> Result<Outcome> {
+/// What to do with the directory of a stopped server that is no longer a member.
+#[derive(Clone, Copy)]
+pub enum Stale {
+    Refuse,
+    Allow,
+}
+
+pub fn write(client: &Client, to: &Location, existing: Existing, stale: Stale) -> Result<Outcome> {
     match to {
-        Location::Standard => write_stdout(client),
-        Location::File(path) => write_file(client, path, existing),
+        Location::Standard => write_stdout(client, stale),
+        Location::File(path) => write_file(client, path, existing, stale),
     }
 }
 
-fn write_stdout(client: &Client) -> Result<Outcome> {
+fn write_stdout(client: &Client, stale: Stale) -> Result<Outcome> {
     let stdout = duplicate(io::stdout()).context("cannot write to stdout")?;
     ensure!(!stdout.is_terminal(), "stdout is a terminal; redirect it, or name a file");
     let info = if stdout.metadata()?.is_file() {
-        copy(client, SyncingWriter::new(&stdout))?
+        copy(client, SyncingWriter::new(&stdout), stale)?
     } else {
-        copy(client, &stdout)?
+        copy(client, &stdout, stale)?
     };
     describe(&info, "The backup is written. `raftctl inspect` verifies it where it arrives.")
 }
 
 /// Writes a file, reads it again, and only then gives it its name.
-fn write_file(client: &Client, path: &Path, existing: Existing) -> Result<Outcome> {
+fn write_file(client: &Client, path: &Path, existing: Existing, stale: Stale) -> Result<Outcome> {
     let cannot_write = || format!("cannot write {}", path.display());
     let new = NewFile::create(path, existing).with_context(cannot_write)?;
     let mut file = new.file();
-    copy(client, SyncingWriter::new(file))?;
+    copy(client, SyncingWriter::new(file), stale)?;
     file.sync_all().with_context(cannot_write)?;
     file.rewind()?;
     let reader = with_progress(file.try_clone()?, "verifying")?;
@@ -53,12 +60,15 @@ fn write_file(client: &Client, path: &Path, existing: Existing) -> Result<Outcom
     describe(&info, &format!("{} is written and verified.", path.display()))
 }
 
-fn copy(client: &Client, to: impl Write) -> Result<BackupInfo> {
+fn copy(client: &Client, to: impl Write, stale: Stale) -> Result<BackupInfo> {
     let progress = byte_bar("writing", None);
     let mut writer = progress.wrap_write(to);
     match client.backup(&mut writer) {
         Err(AdminError::NotRunning(directory)) => {
-            let info = backup::from_directory(&directory, writer)?;
+            let info = match stale {
+                Stale::Refuse => backup::from_directory(&directory, writer)?,
+                Stale::Allow => backup::from_stale_directory(&directory, writer)?,
+            };
             progress.finish_and_clear();
             note(format_args!(
                 "The server does not run. Other servers may have entries after {}.",

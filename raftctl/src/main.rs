@@ -25,6 +25,7 @@ use raft_replica::admin::{AdminError, Client};
 use serde_json::json;
 
 use crate::args::{Args, Command, Location, wrong_use};
+use crate::backup::Stale;
 use crate::new_file::Existing;
 use crate::output::{Outcome, note, spinner};
 use crate::reconfigure::Consent;
@@ -63,9 +64,10 @@ fn run(args: &Args) -> Result<ExitCode> {
             let consent = if *yes { Consent::Given } else { Consent::Ask };
             reconfigure::run(args, config, consent)?
         }
-        Command::Backup { file, force } => {
+        Command::Backup { file, force, allow_stale } => {
             let existing = if *force { Existing::Replace } else { Existing::Keep };
-            backup::write(&args.client()?, file, existing)?
+            let stale = if *allow_stale { Stale::Allow } else { Stale::Refuse };
+            backup::write(&args.client()?, file, existing, stale)?
         }
         Command::Restore { file, config, pid } => {
             backup::restore(file, args.directory()?, config, *pid)?

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use crate::site::Site;
+use crate::site::{Site, wait_until};
 
 #[test]
 fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
@@ -23,6 +23,22 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
         site.expect(&format!("-d 1 restore {file} --config config.json --pid 1"), 0, "Restored");
         assert_eq!(site.start(1).propose(0).unwrap(), sum);
     }
+}
+
+#[test]
+fn the_directory_of_a_removed_server_needs_allow_stale() {
+    let site = Site::new(&[1, 2]);
+    let servers = site.start_all();
+    servers[1].propose(1).unwrap();
+    site.expect("-d 1 member remove 2 --config config.json", 0, "does not list server 2");
+    wait_until(|| {
+        let mut files = fs::read_dir(site.path("2")).unwrap();
+        files.any(|file| file.unwrap().path().extension().is_some_and(|end| end == "retired"))
+    });
+    drop(servers);
+    site.expect("-d 2 backup stale", 1, "--allow-stale");
+    assert!(!site.path("stale").exists());
+    site.expect("-d 2 backup stale --allow-stale", 0, "written and verified");
 }
 
 #[test]
