@@ -25,6 +25,8 @@ pub enum Event {
     /// A snapshot could not be written, sent or received. The server tries again. Meanwhile its log grows up to
     /// its limit.
     SnapshotFailed(String),
+    /// The file of the latest snapshot is missing, damaged or unreadable. The server writes a new one. Check the disk.
+    SnapshotDamaged(String),
     /// The disk has no room for further entries. The server continues once it has room again. Until then,
     /// it neither leads nor acknowledges commands.
     DiskFull(String),
@@ -69,6 +71,9 @@ impl fmt::Display for Event {
                 write!(f, "the leader has sent a snapshot with all entries up to {index}")
             }
             Self::SnapshotFailed(cause) => write!(f, "cannot write or read a snapshot: {cause}"),
+            Self::SnapshotDamaged(cause) => {
+                write!(f, "the snapshot is damaged, so the server writes a new one: {cause}")
+            }
             Self::DiskFull(cause) => write!(f, "the disk is full: {cause}"),
             Self::WriteFailed(cause) => write!(f, "cannot write the log: {cause}"),
             Self::Damaged(cause) => write!(f, "{cause}; the server rejoins as a new member"),

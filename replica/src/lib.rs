@@ -237,7 +237,8 @@
 //! # Large states
 //!
 //! The state must fit in memory, and twice while a snapshot is written or restored. For a snapshot, the server clones the
-//! state, and another thread encodes the clone. Commands wait only for the clone.
+//! state, and another thread encodes the clone. Commands wait only for the clone. That thread then drops the clone, and
+//! decodes the file as a [check](State#failed-snapshots). If the second state may not fit, it skips the check with a warning.
 //!
 //! If that pause is too long, use collections whose clones share their memory, such as `imbl::OrdMap`. Keep large values in
 //! [`Bytes`]. For a file format of your own, implement [`State`] instead of deriving `Serialize`.
@@ -320,6 +321,9 @@
 //!
 //! The disk must honour `fsync`, and write each sector atomically. Damage goes unnoticed only if it looks like a power
 //! cut: the writes of about the last 100 ms before a crash turn into zeros, or their file disappears.
+//!
+//! A snapshot replaces the log only after the server has [read it back](State#failed-snapshots). A running server also
+//! verifies its snapshot file, at 1 MiB in five seconds, and replaces a damaged one. It does not verify its log.
 //!
 //! **Never copy a data directory, and never restore one**, not even by a snapshot of a virtual machine. The
 //! cluster cannot always recognize an old directory, and could lose answered commands. Delete it instead.

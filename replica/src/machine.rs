@@ -17,12 +17,12 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::applier::{Applied, Applier, Deadline, MachineError};
 pub(crate) use self::checksum::{Checksum, Checksums};
-pub(crate) use self::codec::{CodecError, UNIT, decode_response};
+pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
 pub(crate) use self::sessions::{Sessions, TooOld};
 pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
+pub(crate) use self::snapshot::{CapturedSnapshot, Header, SnapshotCheck, StoredSnapshot};
 use crate::entry::OpenBatch;
 
 /// The state of a service, and how commands change it.
@@ -55,7 +55,8 @@ use crate::entry::OpenBatch;
 /// them, but not rename them. Use [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
 ///
 /// As in JSON, `Some(None)` and `Some(())` have the same encoding as `None`. A command or response with such a value
-/// gets an error. Do not keep such values in the state.
+/// gets an error. In the state, it causes a [warning](crate::Warning::SnapshotChangesValue) at the next snapshot.
+/// [`State`] lists the other limits of a state.
 pub trait StateMachine: State + Send + Sync + 'static {
     /// A change of the state, usually an enum. Its encoding may have up to 8 MiB.
     type Command: Serialize + DeserializeOwned;
@@ -115,7 +116,28 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// thread encodes the clone. So clones must share nothing mutable, such as an `Arc<Mutex<_>>`. Commands wait for the
 /// clone: keep a large state in persistent collections, such as those of the crate `imbl`.
 ///
-/// Other types implement the trait themselves:
+/// # Failed snapshots
+///
+/// A snapshot replaces the log, so the server first reads it back. It drops the clone, and decodes the file. The
+/// snapshot fails if the state:
+///
+/// - cannot be encoded, such as a [`SystemTime`] before 1970.
+/// - cannot be decoded, such as a field with `skip_serializing_if` but without `default`, or a `u128` under `flatten`.
+/// - nests deeper than 1,024 levels. Each struct, enum, tuple, collection and `Some` is a level.
+///
+/// The server then keeps its log, reports a [warning](crate::Warning::SnapshotFailed), and tries again. A panic while
+/// it captures, writes or checks the snapshot has the same effect. Roll out a corrected program, or remove the value
+/// by a command before the log is full.
+///
+/// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`.
+/// The server [skips it](crate::Warning::SnapshotUnchecked) if a second state may not fit in memory.
+///
+/// `clone` and `drop` recurse without a limit. The server runs them on stacks of 256 MiB, or of 1/32 of a resource
+/// limit on its data or address space. An overflow aborts the process, so let `apply` limit the depth that clients cause.
+///
+/// # Your own format
+///
+/// Other types implement the trait themselves. Add a [check](Snapshot::with_check) if `restore` can reject a file.
 ///
 /// ```
 /// use std::io::{self, Read};
@@ -144,6 +166,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
 )]
 pub trait State {
     /// Captures the state. Another thread writes it to a file later. No command is applied until this returns.
+    ///
+    /// A panic fails the snapshot, and the server keeps running.
     fn snapshot(&self) -> Snapshot;
 
     /// Replaces the whole state by that of a snapshot. The reader is buffered.
@@ -157,7 +181,8 @@ pub trait State {
 impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
     fn snapshot(&self) -> Snapshot {
         let state = self.clone();
-        Snapshot::new(move |file| codec::write_state(&state, file))
+        let snapshot = Snapshot::encoded(move |file| codec::write_state(&state, file));
+        snapshot.with_check(|file| codec::read_state::<T>(file).map(drop))
     }
 
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {

@@ -25,7 +25,7 @@ use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
 use crate::event::Event;
 use crate::machine::{SharedMachine, StateMachine, assert_outside, encode_command};
-use crate::runtime::{Rejection, Shared, SnapshotError, Threads};
+use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 
 /// The largest command in bytes.
@@ -51,6 +51,8 @@ pub struct Replica<M: StateMachine> {
     timeout: Duration,
     #[cfg(feature = "prometheus")]
     pub(crate) metrics: (raft_cluster::Monitor, std::path::PathBuf),
+    /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
+    _last_reference: DropOnLargeStack<Arc<SharedMachine<M>>>,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -333,7 +335,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Takes a snapshot of this server now, and returns the index of its last entry. This needs no leader.
     ///
-    /// Servers take snapshots by themselves. An extra one shortens the next restart, or replaces a damaged file.
+    /// Servers take snapshots by themselves. An extra one shortens the next restart.
     ///
     /// # Errors
     ///

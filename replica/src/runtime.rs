@@ -5,7 +5,7 @@
 //! | engine | runs the engine. It never waits for a disk or the state machine |
 //! | log | writes the log, with one `fdatasync` for all entries that have gathered |
 //! | apply | runs the state machine |
-//! | snapshots | writes, reads and receives snapshots |
+//! | snapshots | writes, verifies, reads and receives snapshots |
 //! | upkeep | allocates, deletes and checks the files of the log |
 //! | admin | serves the admin socket, with one more thread for each request |
 //!
@@ -17,12 +17,14 @@ mod engine_thread;
 mod events;
 pub(crate) mod histogram;
 mod incidents;
+pub(crate) mod memory;
 mod network;
 pub(crate) mod reads;
 mod shared;
 pub(crate) mod signal;
 mod slot;
 mod snapshot_requests;
+mod stack;
 #[cfg(feature = "tracing")]
 mod trace;
 pub(crate) mod workers;
@@ -46,6 +48,7 @@ use self::shared::Failure;
 pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Claim;
 pub use self::snapshot_requests::SnapshotError;
+pub(crate) use self::stack::DropOnLargeStack;
 use self::workers::{LogWorker, Parts};
 use crate::engine::output::{LogJob, Report};
 use crate::storage::{Directory, Files, Upkeep, WriteError};
@@ -84,12 +87,13 @@ impl Threads {
         let (lanes, (logging, log_ended)) = (Arc::clone(network.lanes()), bounded::<()>(0));
         let engine = EngineThread::new(engine, network, inputs, jobs);
 
-        threads.spawn("engine", engine, EngineThread::run)?;
+        // A captured state passes through the engine, which drops it if the server stops.
+        threads.spawn_with(stack::large(), "engine", engine, EngineThread::run)?;
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs.1, &lanes, shared)
         })?;
         threads.spawn("upkeep", upkeep, move |upkeep, _| keep_up(upkeep, &log_ended))?;
-        threads.spawn("apply", apply_jobs.1, move |jobs, shared| {
+        threads.spawn_with(stack::large(), "apply", apply_jobs.1, move |jobs, shared| {
             while let (Ok(job), false) = (next_job(jobs), shared.has_stopped()) {
                 let (report, outcomes) = apply.run(job)?;
                 shared.report(report);
@@ -103,9 +107,9 @@ impl Threads {
             }
             Ok(())
         })?;
-        threads.spawn("snapshots", snapshot_jobs.1, move |jobs, shared| {
+        threads.spawn_with(stack::large(), "snapshots", snapshot_jobs.1, move |jobs, shared| {
             for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
-                shared.report(snapshots.run(job, &shared.has_stopped)?);
+                shared.report(snapshots.run(job, &shared.has_stopped));
             }
             Ok(())
         })?;
@@ -122,20 +126,29 @@ impl Threads {
     pub(crate) fn spawn<S: Send + 'static>(
         &mut self,
         name: &'static str,
+        state: S,
+        run: impl FnOnce(&mut S, &Shared) -> Result<(), Failure> + Send + 'static,
+    ) -> io::Result<()> {
+        self.spawn_with(thread::Builder::new(), name, state, run)
+    }
+
+    fn spawn_with<S: Send + 'static>(
+        &mut self,
+        builder: thread::Builder,
+        name: &'static str,
         mut state: S,
         run: impl FnOnce(&mut S, &Shared) -> Result<(), Failure> + Send + 'static,
     ) -> io::Result<()> {
         let (shared, alive) = (Arc::clone(&self.shared), self.running.0.clone());
         #[cfg(feature = "tracing")]
         let span = tracing::error_span!(target: trace::TARGET, "replica", pid = self.pid.as_u32());
-        let handle =
-            thread::Builder::new().name(format!("{name}-{}", self.pid)).spawn(move || {
-                #[cfg(feature = "tracing")]
-                let _entered = span.enter();
-                let result = catch_unwind(AssertUnwindSafe(|| run(&mut state, &shared)));
-                shared.stop(result.unwrap_or(Err(Failure::Panicked(name))));
-                drop((state, alive));
-            })?;
+        let handle = builder.name(format!("{name}-{}", self.pid)).spawn(move || {
+            #[cfg(feature = "tracing")]
+            let _entered = span.enter();
+            let result = catch_unwind(AssertUnwindSafe(|| run(&mut state, &shared)));
+            shared.stop(result.unwrap_or(Err(Failure::Panicked(name))));
+            drop((state, alive));
+        })?;
         self.handles.push(handle);
         Ok(())
     }

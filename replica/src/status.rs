@@ -178,8 +178,12 @@ pub enum Problem {
     Restoring,
     /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
     StateMachineStalled,
-    /// Commands wait for a snapshot that is not written yet, mostly because the log is full.
+    /// Commands wait for a slow snapshot, mostly because the log is full. A failed one is a
+    /// [warning](Warning::SnapshotFailed) instead.
     SnapshotOverdue,
+    /// The latest snapshot is damaged for this reason, so the server could not start again with its data. It writes a
+    /// new one.
+    SnapshotDamaged(String),
     /// The server has stopped for this reason.
     Stopped(String),
 }
@@ -331,8 +335,11 @@ impl fmt::Display for Problem {
                 "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",
             ),
             Self::SnapshotOverdue => f.write_str(
-                "commands wait until a snapshot is written; if this lasts, check the space on the disk",
+                "commands wait until a snapshot is written; if this lasts, the disk or the state machine is too slow",
             ),
+            Self::SnapshotDamaged(cause) => {
+                write!(f, "the snapshot is damaged; do not restart the server until it has written a new one: {cause}")
+            }
             Self::Stopped(reason) => write!(f, "stopped: {reason}"),
         }
     }

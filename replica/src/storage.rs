@@ -48,6 +48,6 @@ pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
-pub(crate) use snapshots::{IncomingSnapshot, Snapshots};
+pub(crate) use snapshots::{IncomingSnapshot, Snapshots, Verified};
 pub(crate) use upkeep::Upkeep;
 pub(crate) use wal::Wal;

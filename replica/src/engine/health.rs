@@ -107,13 +107,17 @@ impl Health {
     }
 
     /// Returns what is wrong with this server itself.
-    pub(super) fn own_problem(&self, cx: &Context) -> Option<Problem> {
+    pub(super) fn own_problem(&self, cx: &Context, snapshots: &Snapshots) -> Option<Problem> {
         if let Some(error) = &self.write_error {
             Some(Problem::WriteFailed(error.clone()))
         } else if self.is_stalled(cx.raft.disk_stalled_for()) {
             Some(Problem::DiskStalled)
+        } else if let Some(cause) = snapshots.damage() {
+            Some(Problem::SnapshotDamaged(cause.to_owned()))
         } else if !self.is_stalled(self.apply.time) {
-            self.is_snapshot_overdue().then_some(Problem::SnapshotOverdue)
+            // A failed snapshot is a warning with its own cause, since it often hits all servers.
+            let is_slow = self.is_snapshot_overdue() && !snapshots.are_failing();
+            is_slow.then_some(Problem::SnapshotOverdue)
         } else if cx.applying.is_restoring() {
             Some(Problem::Restoring)
         } else {

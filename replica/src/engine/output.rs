@@ -12,8 +12,9 @@ use super::settings::Settings;
 use crate::entry::{HardState, LogEntry};
 use crate::event::Event;
 use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
-use crate::machine::{Applied, CapturedSnapshot, StoredSnapshot};
+use crate::machine::{Applied, CapturedSnapshot, ChangedValue, StoredSnapshot};
 use crate::membership::Servers;
+use crate::storage::Verified;
 
 /// The result of a turn. Each list is in order.
 #[derive(Debug, Default)]
@@ -66,6 +67,7 @@ pub(crate) enum ApplyJob {
 #[derive(Debug)]
 pub(crate) enum SnapshotJob {
     Write(CapturedSnapshot),
+    Verify { snapshot: SnapshotId, offset: u64 },
     ReadChunk { to: MemberId, chunk: Chunk, length: u64 },
     WriteChunk { from: MemberId, chunk: Chunk, data: Bytes },
 }
@@ -87,10 +89,34 @@ pub(crate) enum Report {
 
 #[derive(Debug)]
 pub(crate) enum SnapshotReport {
-    Captured(CapturedSnapshot),
-    Written(io::Result<SnapshotId>),
-    ChunkRead { to: MemberId, chunk: Chunk, data: io::Result<Bytes> },
-    ChunkWritten { from: MemberId, chunk: Chunk, result: io::Result<Receipt> },
+    Captured(io::Result<CapturedSnapshot>),
+    Written(io::Result<WrittenSnapshot>),
+    Verified {
+        snapshot: SnapshotId,
+        offset: u64,
+        result: Verified,
+    },
+    /// A backup could not read the latest snapshot.
+    Unreadable,
+    ChunkRead {
+        to: MemberId,
+        chunk: Chunk,
+        data: io::Result<Bytes>,
+    },
+    ChunkWritten {
+        from: MemberId,
+        chunk: Chunk,
+        result: io::Result<Receipt>,
+    },
+}
+
+/// A durable snapshot of this server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WrittenSnapshot {
+    pub id: SnapshotId,
+    pub changed: Option<ChangedValue>,
+    /// The memory had no room for the check.
+    pub is_unchecked: bool,
 }
 
 #[derive(Debug)]

@@ -16,7 +16,7 @@ impl Engine {
     pub(crate) fn status(&self) -> Status {
         let Self { cx, members, health, .. } = self;
         let membership = cx.raft.log().membership();
-        let problem = health.own_problem(cx).or_else(|| members.problem());
+        let problem = health.own_problem(cx, &self.snapshots).or_else(|| members.problem());
         let faults = self.diagnosis.faults(cx);
         Status {
             snapshot: self.snapshots.compaction().latest_index(),
@@ -38,6 +38,7 @@ impl Engine {
         if !missing.is_empty() && !committed.awaits_voters {
             warnings.push(Warning::FewerVoters(missing));
         }
+        warnings.extend(self.snapshots.warnings());
         warnings
     }
 

@@ -13,7 +13,7 @@ use super::codec::{self, CodecError};
 use super::outcomes::{NoResponse, Outcomes};
 use super::sessions::TooOld;
 use super::shared::SharedMachine;
-use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot};
+use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot, catch_panic};
 use super::{Entry, StateMachine};
 use crate::entry::{Command, LogEntry, Payload, Timestamp};
 use crate::id::SessionId;
@@ -73,11 +73,7 @@ pub(crate) enum MachineError {
 
 impl MachineError {
     /// Runs code of the application, and turns a panic into an error.
-    pub(crate) fn catch<R>(
-        method: &'static str,
-        index: u64,
-        run: impl FnOnce() -> R,
-    ) -> Result<R, Self> {
+    fn catch<R>(method: &'static str, index: u64, run: impl FnOnce() -> R) -> Result<R, Self> {
         // The panic hook has reported the message.
         catch_unwind(AssertUnwindSafe(run)).map_err(|_| Self::Panicked { method, index })
     }
@@ -216,12 +212,9 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Captures the state after the last applied entry.
-    pub(crate) fn capture(&self) -> Result<CapturedSnapshot, MachineError> {
-        let (method, index) = ("snapshot", self.header.last.index);
-        let capture = || self.machine.read(Duration::MAX, M::snapshot);
-        // Only a panic makes the machine unreadable for this thread.
-        let state = MachineError::catch(method, index, capture)?
-            .map_err(|_| MachineError::Panicked { method, index })?;
+    pub(crate) fn capture(&self) -> io::Result<CapturedSnapshot> {
+        let state = catch_panic(|| self.machine.read(Duration::MAX, M::snapshot))?;
+        let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;
         Ok(CapturedSnapshot { header: self.header.clone(), state })
     }
 

@@ -1,10 +1,15 @@
 //! The encoding of the user's types: MessagePack with field names, so that the types can grow.
 
+mod guard;
+
 use std::io::{self, BufWriter, Read, Write};
 
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+
+pub(crate) use self::guard::ChangedValue;
+use self::guard::MAX_STATE_DEPTH;
 
 /// The encoding of `()` and `None`.
 const NIL: u8 = 0xc0;
@@ -67,18 +72,28 @@ pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Co
     Ok(T::deserialize(&mut from)?)
 }
 
-pub(super) fn write_state(state: &impl Serialize, file: &mut dyn Write) -> io::Result<()> {
+/// Writes a state. Returns a value that the encoding changes, if there is one.
+pub(super) fn write_state(
+    state: &impl Serialize,
+    file: &mut dyn Write,
+) -> io::Result<Option<ChangedValue>> {
     // The many tiny writes are faster without dynamic dispatch.
     let mut file = BufWriter::new(file);
-    rmp_serde::encode::write_named(&mut file, state).map_err(|error| match error {
+    let mut to = rmp_serde::Serializer::new(&mut file).with_struct_map();
+    let changed = guard::serialize(state, &mut to).map_err(|error| match error {
         rmp_serde::encode::Error::InvalidValueWrite(error) => error.into(),
-        error => io::Error::other(error),
+        error => io::Error::other(format!("the state cannot be encoded: {error}")),
     })?;
-    file.flush()
+    file.flush()?;
+    Ok(changed)
 }
 
+/// Reads a state. The limit of depth admits all that [`write_state`] writes.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
-    rmp_serde::from_read(file).map_err(io::Error::other)
+    let mut from = rmp_serde::Deserializer::new(file);
+    // A variant with fields is two levels in MessagePack, and the decoder's limit is exclusive.
+    from.set_max_depth(2 * MAX_STATE_DEPTH + 2);
+    T::deserialize(&mut from).map_err(io::Error::other)
 }
 
 fn append<'a>(value: &impl Serialize, to: &'a mut Vec<u8>) -> Result<&'a [u8], CodecError> {

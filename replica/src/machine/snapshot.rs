@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::ChangedValue;
 use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
@@ -18,21 +20,82 @@ use crate::storage::{Files, Snapshots};
 /// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
 pub struct Snapshot {
     write: Box<WriteState>,
+    check: Option<Box<CheckState>>,
 }
 
-type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
+type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send;
+type CheckState = dyn FnOnce(&mut dyn Read) -> io::Result<()> + Send;
 
 impl Snapshot {
     /// Returns a snapshot that this closure writes. The writer is buffered.
     ///
     /// If any write fails, the server discards the snapshot, even if the closure returns `Ok`.
     pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
-        Self { write: Box::new(write) }
+        Self::encoded(move |file| write(file).map(|()| None))
     }
 
-    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<()> {
-        (self.write)(file)
+    /// Adds a check that the written file must pass before it replaces the log. The reader is buffered.
+    ///
+    /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
+    /// closure that writes was dropped. The server assumes that it builds a second state, and
+    /// [skips it](crate::Warning::SnapshotUnchecked) if that may not fit in memory.
+    ///
+    /// ```
+    /// use raft_replica::Snapshot;
+    ///
+    /// let text = String::from("the state");
+    /// let snapshot = Snapshot::new(move |file| file.write_all(text.as_bytes()))
+    ///     .with_check(|file| std::io::read_to_string(file).map(drop));
+    /// ```
+    #[must_use]
+    pub fn with_check(
+        mut self,
+        check: impl FnOnce(&mut dyn Read) -> io::Result<()> + Send + 'static,
+    ) -> Self {
+        self.check = Some(Box::new(check));
+        self
     }
+
+    /// Returns a snapshot whose closure also reports a value that the encoding changes.
+    pub(super) fn encoded(
+        write: impl FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send + 'static,
+    ) -> Self {
+        Self { write: Box::new(write), check: None }
+    }
+
+    /// Writes the state, and drops it.
+    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<WrittenState> {
+        let changed = (self.write)(file)?;
+        Ok(WrittenState { changed, check: self.check.map(SnapshotCheck) })
+    }
+}
+
+/// The rest of a [`Snapshot`] after its state was written.
+pub(crate) struct WrittenState {
+    pub changed: Option<ChangedValue>,
+    pub check: Option<SnapshotCheck>,
+}
+
+/// The application's check of a file.
+pub(crate) struct SnapshotCheck(Box<CheckState>);
+
+impl SnapshotCheck {
+    /// Checks the content of a snapshot, from its header on.
+    pub(crate) fn run(self, content: &mut dyn Read) -> io::Result<()> {
+        Header::read(content)?;
+        catch_panic(|| (self.0)(content))?
+    }
+}
+
+/// Turns a panic of the application into an error. A snapshot only reads the state, so the server can continue.
+/// A stop would hit all servers at about the same entry.
+pub(super) fn catch_panic<R>(run: impl FnOnce() -> R) -> io::Result<R> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
+        let formatted = payload.downcast_ref::<String>().map(String::as_str);
+        let message = formatted.or(payload.downcast_ref::<&str>().copied());
+        let message = message.unwrap_or("no message");
+        io::Error::other(format!("the application has panicked: {message}"))
+    })
 }
 
 impl fmt::Debug for Snapshot {
@@ -68,6 +131,14 @@ impl Header {
         encode(self, &mut header);
         [&(header.len() as u64).to_le_bytes(), &header[..]].concat()
     }
+
+    fn read(file: &mut dyn Read) -> io::Result<Self> {
+        let mut length = [0; 8];
+        file.read_exact(&mut length)?;
+        let mut header = Vec::new();
+        file.take(u64::from_le_bytes(length)).read_to_end(&mut header)?;
+        decode(&header.into()).map_err(io::Error::other)
+    }
 }
 
 /// A snapshot that is not written yet.
@@ -78,9 +149,9 @@ pub(crate) struct CapturedSnapshot {
 }
 
 impl CapturedSnapshot {
-    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<WrittenState> {
         file.write_all(&self.header.encode())?;
-        self.state.write_to(file)
+        catch_panic(|| self.state.write_to(file))?
     }
 }
 
@@ -94,10 +165,7 @@ pub(crate) struct StoredSnapshot {
 impl StoredSnapshot {
     pub(crate) fn open(snapshots: &Snapshots<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut file = snapshots.open(id.last)?;
-        let (mut length, mut header) = ([0; 8], Vec::new());
-        file.read_exact(&mut length)?;
-        file.by_ref().take(u64::from_le_bytes(length)).read_to_end(&mut header)?;
-        let header = decode(&header.into()).map_err(io::Error::other)?;
+        let header = Header::read(&mut file)?;
         Ok(Self { id, header, state: Box::new(file) })
     }
 

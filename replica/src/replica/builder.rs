@@ -14,8 +14,8 @@ use crate::id::MemberId;
 use crate::machine::{SharedMachine, StateMachine};
 use crate::membership::{Key, servers_of};
 use crate::replica::{Replica, StartError, admin};
-use crate::runtime::workers::Parts;
-use crate::runtime::{Network, Threads};
+use crate::runtime::workers::{CheckPolicy, Parts};
+use crate::runtime::{DropOnLargeStack, Network, Threads, memory};
 use crate::storage::{self, Directory, OpenError, Opened, Owner};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
@@ -32,6 +32,7 @@ pub struct Builder<M> {
     listen: Option<String>,
     is_join_only: bool,
     settings: Settings,
+    snapshot_check: CheckPolicy,
     timeout: Duration,
     machine: PhantomData<fn(M)>,
 }
@@ -46,6 +47,7 @@ impl<M: StateMachine> Builder<M> {
             listen: None,
             is_join_only: false,
             settings: Settings::default(),
+            snapshot_check: CheckPolicy::IfItFits(memory::has_room_to_decode),
             timeout: Duration::from_secs(10),
             machine: PhantomData,
         }
@@ -95,6 +97,15 @@ impl<M: StateMachine> Builder<M> {
         self
     }
 
+    /// Turns off the [check](crate::State#failed-snapshots) that decodes each new snapshot before it replaces the log.
+    ///
+    /// This saves the time and the memory of a second state. But if the state cannot be decoded, all servers replace
+    /// their logs by such a snapshot, and none starts again. The server still verifies the checksums of the file.
+    pub fn skip_snapshot_check(mut self) -> Self {
+        self.snapshot_check = CheckPolicy::Never;
+        self
+    }
+
     /// Sets where the server listens, such as `0.0.0.0:4001`. The others still connect to its url in the
     /// configuration.
     pub fn listen(mut self, address: &str) -> Self {
@@ -137,6 +148,7 @@ impl<M: StateMachine> Builder<M> {
             threads.shared().events.publish(Event::AdminSocketFailed(error.to_string()));
         }
         Ok(Replica {
+            _last_reference: DropOnLargeStack::new(Arc::clone(&machine)),
             machine,
             shared: Arc::clone(threads.shared()),
             threads: Mutex::new(Some(threads)),
@@ -161,7 +173,7 @@ impl<M: StateMachine> Builder<M> {
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
         let settings = self.settings.clone();
         let setup = Setup { pid, key, version: M::VERSION, listed, is_join_only, settings, seed };
-        Ok((directory, Parts::new(setup, opened, machine)?))
+        Ok((directory, Parts::new(setup, opened, machine, self.snapshot_check)?))
     }
 
     fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {

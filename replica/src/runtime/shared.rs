@@ -18,7 +18,7 @@ use super::reads::Reads;
 use super::signal::Signal;
 use super::snapshot_requests::{SnapshotError, SnapshotReply};
 use crate::backup::{BackupError, BackupInfo, Excerpt, Source};
-use crate::engine::output::Report;
+use crate::engine::output::{Report, SnapshotReport};
 use crate::engine::{Answer, Call, CallError, Question, Settings, Stop};
 use crate::machine::MachineError;
 use crate::membership::Servers;
@@ -183,10 +183,14 @@ impl Shared {
             .map_err(|_| BackupError::TimedOut)?;
         let snapshots = self.snapshots.lock().clone().ok_or(BackupError::Stopped)?;
         let excerpt = |after| self.request(|reply| Request::Excerpt(after, reply));
-        let source = Source::running(self.pid, &snapshots, excerpt)?;
+        let source = Source::running(self.pid, &snapshots, excerpt);
         // A blocked writer must not keep the directory locked.
         drop(snapshots);
-        source.write(to)
+        let result = source.and_then(|source| source.write(to));
+        if let Err(BackupError::Directory(_)) = result {
+            self.report(Report::Snapshot(SnapshotReport::Unreadable));
+        }
+        result
     }
 
     pub(crate) fn failure(&self) -> Option<&Failure> {

@@ -71,7 +71,9 @@ pub(super) fn event(event: &Event) {
         Event::Leader(_) | Event::Snapshot(_) | Event::SnapshotReceived(_) => {
             info!(target: TARGET, "{event}");
         }
-        Event::Damaged(_) | Event::Divergence { .. } => error!(target: TARGET, "{event}"),
+        Event::Damaged(_) | Event::SnapshotDamaged(_) | Event::Divergence { .. } => {
+            error!(target: TARGET, "{event}");
+        }
         _ => warn!(target: TARGET, "{event}"),
     }
 }

@@ -1,20 +1,20 @@
 //! Does the jobs of the engine. The threads and the simulation run the same workers.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_cluster::Pid;
 
 use crate::engine::output::{
-    ApplyJob, LogJob, LogWrite, Receipt, Report, SnapshotJob, SnapshotReport,
+    ApplyJob, LogJob, LogWrite, Receipt, Report, SnapshotJob, SnapshotReport, WrittenSnapshot,
 };
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
-use crate::id::SnapshotId;
 use crate::machine::{
-    Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, StateMachine, StoredSnapshot,
+    Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, SnapshotCheck, StateMachine,
+    StoredSnapshot,
 };
 use crate::storage::{Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError};
 
@@ -32,6 +32,7 @@ impl<F: Files> Parts<F> {
         setup: Setup,
         opened: Opened<F>,
         machine: Arc<SharedMachine<M>>,
+        check: CheckPolicy,
     ) -> io::Result<Self> {
         let Opened { wal, upkeep, snapshots, recovered } = opened;
         let snapshot =
@@ -42,7 +43,7 @@ impl<F: Files> Parts<F> {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
             apply: Box::new(Applier::new(machine, engine.session(), response_bytes)),
-            snapshots: SnapshotWorker { snapshots, incoming: None, completed: 0 },
+            snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: 0 },
             engine,
         })
     }
@@ -126,7 +127,7 @@ impl<M: StateMachine> ApplyWorker for Applier<M> {
             ApplyJob::Apply(entries) => self.apply(&entries)?,
             ApplyJob::Restore(snapshot) => self.restore(snapshot)?,
             ApplyJob::Capture => {
-                let captured = SnapshotReport::Captured(self.capture()?);
+                let captured = SnapshotReport::Captured(self.capture());
                 return Ok((Report::Snapshot(captured), Vec::new()));
             }
         };
@@ -134,9 +135,18 @@ impl<M: StateMachine> ApplyWorker for Applier<M> {
     }
 }
 
+/// Says when the application's check of a new snapshot runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CheckPolicy {
+    Never,
+    /// The function gets the size of the file, and returns whether the memory has room to decode it.
+    IfItFits(fn(u64) -> bool),
+}
+
 /// Writes, reads and receives the files of snapshots.
 pub(crate) struct SnapshotWorker<F: Files> {
     snapshots: Snapshots<F>,
+    pub check: CheckPolicy,
     incoming: Option<IncomingSnapshot<F>>,
     /// The last entry of the latest snapshot that has arrived.
     completed: u64,
@@ -148,16 +158,14 @@ impl<F: Files> SnapshotWorker<F> {
     }
 
     /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
-    pub(crate) fn run(
-        &mut self,
-        job: SnapshotJob,
-        has_stopped: &AtomicBool,
-    ) -> Result<Report, MachineError> {
-        Ok(Report::Snapshot(match job {
+    pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> Report {
+        Report::Snapshot(match job {
             SnapshotJob::Write(snapshot) => {
-                let index = snapshot.header.last.index;
-                let write = || self.write(snapshot, has_stopped);
-                SnapshotReport::Written(MachineError::catch("snapshot", index, write)?)
+                SnapshotReport::Written(self.write(snapshot, has_stopped))
+            }
+            SnapshotJob::Verify { snapshot, offset } => {
+                let result = self.snapshots.verify_part(snapshot, offset);
+                SnapshotReport::Verified { snapshot, offset, result }
             }
             SnapshotJob::ReadChunk { to, chunk, length } => {
                 let data = self.snapshots.read_chunk(chunk.snapshot, chunk.offset, length);
@@ -166,20 +174,29 @@ impl<F: Files> SnapshotWorker<F> {
             SnapshotJob::WriteChunk { from, chunk, data } => {
                 SnapshotReport::ChunkWritten { from, chunk, result: self.write_chunk(chunk, &data) }
             }
-        }))
+        })
     }
 
+    /// Writes a snapshot, and reads it back before it replaces the older one.
     fn write(
         &self,
         snapshot: CapturedSnapshot,
         has_stopped: &AtomicBool,
-    ) -> io::Result<SnapshotId> {
+    ) -> io::Result<WrittenSnapshot> {
         let mut writer =
             Cancellable { file: self.snapshots.create(snapshot.header.last)?, has_stopped };
-        snapshot.write_to(&mut writer)?;
+        let state = snapshot.write_to(&mut writer)?;
         // The application may have ignored a cancelled write, as a `BufWriter` does when it is dropped.
         writer.check()?;
-        writer.file.finish()
+        let mut is_unchecked = false;
+        let id = writer.file.finish_with_check(|content, file_bytes| {
+            let (Some(check), CheckPolicy::IfItFits(fits)) = (state.check, self.check) else {
+                return Ok(());
+            };
+            is_unchecked = !fits(file_bytes);
+            if is_unchecked { Ok(()) } else { read_back(check, content, has_stopped) }
+        })?;
+        Ok(WrittenSnapshot { id, changed: state.changed, is_unchecked })
     }
 
     fn write_chunk(&mut self, chunk: Chunk, data: &[u8]) -> io::Result<Receipt> {
@@ -214,7 +231,17 @@ impl<F: Files> SnapshotWorker<F> {
     }
 }
 
-/// A file whose writes fail once the server has stopped.
+fn read_back(
+    check: SnapshotCheck,
+    file: &mut dyn Read,
+    has_stopped: &AtomicBool,
+) -> io::Result<()> {
+    check.run(&mut Cancellable { file, has_stopped }).map_err(|error| {
+        io::Error::new(error.kind(), format!("the state cannot be read back: {error}"))
+    })
+}
+
+/// A file whose reads and writes fail once the server has stopped.
 struct Cancellable<'a, W> {
     file: W,
     has_stopped: &'a AtomicBool,
@@ -226,6 +253,13 @@ impl<W> Cancellable<'_, W> {
             return Err(io::Error::other("the server has stopped"));
         }
         Ok(())
+    }
+}
+
+impl<R: Read> Read for Cancellable<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.check()?;
+        self.file.read(buffer)
     }
 }
 

@@ -18,6 +18,15 @@ pub enum Warning {
     /// These listed voters have no vote yet, since they join or rejoin. A response means only that a majority of the
     /// other voters has the command on disk.
     FewerVoters(Vec<Pid>),
+    /// The last snapshot has failed for this reason: see [`State`](crate::State#failed-snapshots). The server keeps its
+    /// log, which grows up to its limit. It tries again after ten election timeouts, and a good snapshot ends the warning.
+    SnapshotFailed(String),
+    /// The last snapshot of this process was not decoded, since a second state might not have fit in memory. So it is
+    /// unknown whether the server can start from it.
+    SnapshotUnchecked,
+    /// The last snapshot of this process has turned `Some(None)` or `Some(())` into `None`, within this field or type.
+    /// A server that restores the snapshot has another state than the others.
+    SnapshotChangesValue(String),
 }
 
 impl Warning {
@@ -25,6 +34,9 @@ impl Warning {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::FewerVoters(_) => "fewer_voters",
+            Self::SnapshotFailed(_) => "snapshot_failed",
+            Self::SnapshotUnchecked => "snapshot_unchecked",
+            Self::SnapshotChangesValue(_) => "snapshot_changes_value",
         }
     }
 }
@@ -36,6 +48,14 @@ impl fmt::Display for Warning {
                 f,
                 "fewer voters than listed: commands are committed without {}, so fewer disks have them",
                 list(pids)
+            ),
+            Self::SnapshotFailed(cause) => write!(f, "snapshots fail, so the log grows: {cause}"),
+            Self::SnapshotUnchecked => f.write_str(
+                "the last snapshot was not checked, since a second state may not fit in memory; add memory",
+            ),
+            Self::SnapshotChangesValue(within) => write!(
+                f,
+                "snapshots turn `Some(None)` or `Some(())` in `{within}` into `None`; use an enum of your own"
             ),
         }
     }

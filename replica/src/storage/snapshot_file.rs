@@ -21,6 +21,9 @@ use crate::id::LogId;
 pub(super) const BLOCK: usize = 256 << 10;
 const CHECKSUM: usize = 8;
 
+/// How many blocks a running server verifies at a time.
+const BLOCKS_PER_PART: usize = 4;
+
 /// A file is synced at each multiple of this size. Otherwise the log would have to wait for all of it.
 pub(super) const SYNC_INTERVAL: u64 = 4 << 20;
 
@@ -120,6 +123,30 @@ impl<F: Files> SnapshotReader<F> {
             self.read_block()?;
         }
         Ok(self.size)
+    }
+
+    /// Fails unless the file has this size in bytes.
+    pub(super) fn check_size(&self, expected: u64) -> io::Result<()> {
+        if self.size == expected {
+            return Ok(());
+        }
+        Err(Damage { path: self.path.clone(), offset: self.size.min(expected) }.into())
+    }
+
+    /// Verifies some blocks from the one at `offset` on. Returns where the next one begins, or `None` at the end.
+    pub(super) fn verify_part(mut self, offset: u64) -> io::Result<Option<u64>> {
+        // The page cache would hide damage on the disk.
+        self.file.drop_cache(self.size);
+        if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
+            let mut checksum = [0; CHECKSUM];
+            self.file.read_at(&mut checksum, before)?;
+            self.checksums = Checksums(u64::from_le_bytes(checksum));
+            self.next = Some(offset);
+        }
+        for _ in 0..BLOCKS_PER_PART {
+            self.read_block()?;
+        }
+        Ok(self.next)
     }
 
     fn read_block(&mut self) -> io::Result<()> {

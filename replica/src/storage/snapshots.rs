@@ -2,17 +2,17 @@
 //!
 //! # Invariants
 //!
-//! - **A file with the name of a snapshot is complete and synced.** It is written under another name. A failed write is
-//!   remembered, and prevents the rename.
+//! - **A file with the name of a snapshot is complete, synced and read back.** It is written under another name. A failed
+//!   write is remembered, and prevents the rename.
 //! - **The latest snapshot is never removed.** Older ones go only after the rename of their successor is durable.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::error::if_found;
+use super::error::{if_found, is_shortage};
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
 use super::snapshot_file::{Appender, BLOCK, Checksums, SnapshotReader};
@@ -67,6 +67,22 @@ impl<F: Files> Snapshots<F> {
         }
     }
 
+    /// Verifies a part of the file. `offset` is 0, or the end of the part before.
+    pub(crate) fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified {
+        let verify = || {
+            let file = self.open(id.last)?;
+            file.check_size(id.size)?;
+            file.verify_part(offset)
+        };
+        match verify() {
+            Ok(Some(end)) => Verified::UpTo(end),
+            Ok(None) => Verified::ToEnd,
+            Err(error) if is_shortage(&error) => Verified::Postponed,
+            // btrfs and ZFS report a wrong bit as an I/O error.
+            Err(error) => Verified::Damaged(error.to_string()),
+        }
+    }
+
     /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
     pub(crate) fn receive(&self, id: SnapshotId) -> io::Result<IncomingSnapshot<F>> {
         let name = Name::Incoming(id.last, id.size);
@@ -77,6 +93,19 @@ impl<F: Files> Snapshots<F> {
         };
         Ok(IncomingSnapshot { files: self.files.clone(), id, file: Appender::new(file)? })
     }
+}
+
+/// The result for a part of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verified {
+    /// The part is intact, and ends at this offset.
+    UpTo(u64),
+    /// The part is intact, and the last one.
+    ToEnd,
+    /// The file is missing, damaged or unreadable.
+    Damaged(String),
+    /// The process has no file descriptor left.
+    Postponed,
 }
 
 /// Writes the content of a snapshot. After an error, the snapshot cannot be finished.
@@ -92,11 +121,24 @@ pub(crate) struct SnapshotWriter<F: Files> {
 
 impl<F: Files> SnapshotWriter<F> {
     /// Makes the snapshot durable, and removes older ones.
-    pub(crate) fn finish(mut self) -> io::Result<SnapshotId> {
+    pub(crate) fn finish(self) -> io::Result<SnapshotId> {
+        self.finish_with_check(|_, _| Ok(()))
+    }
+
+    /// Finishes the snapshot only if it passes a check, which gets the content and the size of the file.
+    pub(crate) fn finish_with_check(
+        mut self,
+        check: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
+    ) -> io::Result<SnapshotId> {
         self.end_block()?;
         self.file.sync()?;
+        let size = self.file.size();
+        let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
+        check(&mut content, size)?;
+        // This verifies the rest, and repeats an error that the check has ignored.
+        io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
-        Ok(SnapshotId { last: self.last, size: self.file.size() })
+        Ok(SnapshotId { last: self.last, size })
     }
 
     fn end_block(&mut self) -> io::Result<()> {

@@ -21,7 +21,7 @@ use crate::membership::{Key, Servers};
 use crate::runtime::commands::{BATCH_BYTES, Commands};
 use crate::runtime::reads::Reads;
 use crate::runtime::signal::Signal;
-use crate::runtime::workers::Parts;
+use crate::runtime::workers::{CheckPolicy, Parts};
 use crate::runtime::{UPKEEP_INTERVAL, WRITE_RETRY};
 use crate::storage::{self, OpenError, Owner, SimulatedFiles, WriteError};
 
@@ -130,11 +130,13 @@ impl Process {
         let machine = Arc::new(SharedMachine::new(machine));
         let (engine, signal) = Signal::new();
         let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
+        // The memory of the real machine must not affect a simulation.
+        let check = CheckPolicy::IfItFits(|_| true);
         Ok(Self {
             url: setup.listed.get(&pid).expect("the file lists its server").url.clone(),
             key: setup.key.clone(),
             file: setup.listed.clone(),
-            parts: Parts::new(setup, storage::open(files, &owner)?, Arc::clone(&machine))?,
+            parts: Parts::new(setup, storage::open(files, &owner)?, Arc::clone(&machine), check)?,
             machine,
             peers: Servers::new(),
             connecting_until: BTreeMap::new(),
@@ -263,7 +265,7 @@ impl Process {
             Worker::Snapshots => {
                 let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
                 let has_stopped = AtomicBool::new(false);
-                report = self.parts.snapshots.run(job, &has_stopped).map_err(machine_failed)?;
+                report = self.parts.snapshots.run(job, &has_stopped);
             }
             Worker::Upkeep => {
                 work.pause = match self.parts.upkeep.run() {

@@ -10,5 +10,6 @@ mod membership;
 mod metrics;
 mod options;
 mod programs;
+mod snapshots;
 mod state_machine;
 mod waiting;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crossbeam_channel::{Sender, bounded};
 use raft_replica::{
     Builder, Entry, Problem, ProposeError, ReadError, Replica, Snapshot, State, StateMachine,
+    Warning,
 };
 
 use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status, wait_for_stop};
@@ -90,11 +91,12 @@ fn a_shutdown_discards_a_snapshot_whose_last_write_fails_unnoticed() {
 }
 
 #[test]
-fn a_panic_in_the_snapshot_closure_names_the_application() {
+fn a_panic_in_the_snapshot_closure_is_a_warning() {
     let cluster = Cluster::new(1);
     let (server, writing) = start_snapshot(&cluster);
     writing.panic();
-    wait_for_stop(&server, "the application's `snapshot` has panicked");
+    let cause = "the application has panicked: a mistake of the application";
+    wait_for_status(&server, |status| status.warnings == [Warning::SnapshotFailed(cause.into())]);
 }
 
 #[test]

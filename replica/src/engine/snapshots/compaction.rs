@@ -16,8 +16,6 @@ pub(in crate::engine) struct Compaction {
     state: State,
     /// The only snapshot that the disk keeps.
     latest: Option<SnapshotId>,
-    /// That snapshot could not be read, so the server needs a new one.
-    is_damaged: bool,
     /// The next snapshot does not wait for more entries.
     is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
@@ -34,7 +32,7 @@ enum State {
 impl Compaction {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        Self { settings, state, latest, is_damaged: false, is_requested: false, committed_bytes: 0 }
+        Self { settings, state, latest, is_requested: false, committed_bytes: 0 }
     }
 
     pub(in crate::engine) fn latest(&self) -> Option<SnapshotId> {
@@ -56,7 +54,7 @@ impl Compaction {
 
     /// Returns the latest snapshot, unless another one will soon replace it.
     pub(super) fn sendable(&self) -> Option<SnapshotId> {
-        self.latest.filter(|_| !self.is_writing() && !self.is_damaged)
+        self.latest.filter(|_| !self.is_writing())
     }
 
     /// Returns whether a leader has no room for further commands.
@@ -98,7 +96,7 @@ impl Compaction {
             if lag_bytes > self.settings.trailing_bytes { self.snapshot_bytes() } else { 0 };
         let is_due = self.committed_bytes > self.interval_bytes().saturating_add(delay);
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
-        let begins = is_ready && (is_due || self.is_damaged || self.is_requested);
+        let begins = is_ready && (is_due || self.is_requested);
         if begins {
             (self.state, self.is_requested) = (State::Writing, false);
         }
@@ -112,23 +110,21 @@ impl Compaction {
         self.handle_stored(snapshot);
     }
 
+    /// Plans the next attempt, even if no snapshot is due. Only a good snapshot ends the warning.
     pub(super) fn handle_failed(&mut self) {
+        self.is_requested = true;
         self.state = State::Idle(Timer::after(self.settings.election_timeouts(RETRY)));
     }
 
     /// Notes a durable snapshot. A snapshot of this server may end after a newer one from the leader.
     pub(super) fn handle_stored(&mut self, snapshot: SnapshotId) {
         if self.latest.is_none_or(|latest| latest.last.index <= snapshot.last.index) {
-            (self.latest, self.is_damaged) = (Some(snapshot), false);
+            self.latest = Some(snapshot);
         }
     }
 
     pub(super) fn handle_installed(&mut self) {
         self.committed_bytes = 0;
-    }
-
-    pub(super) fn handle_damaged(&mut self, snapshot: SnapshotId) {
-        self.is_damaged |= self.latest == Some(snapshot);
     }
 
     /// After the latest moment for a snapshot, the log has room for one more interval.
@@ -185,10 +181,10 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_snapshot_is_written_again_with_a_pause_after_a_failure() {
+    fn a_failed_snapshot_is_written_again_after_a_pause() {
         let mut compaction = after(snapshot(2, 40));
-        compaction.handle_damaged(snapshot(2, 40));
-        assert!(compaction.sendable().is_none() && compaction.poll_capture(0));
+        compaction.request();
+        assert!(compaction.poll_capture(0));
         compaction.handle_failed();
         for (time, begins) in [(election_timeouts(RETRY) - INSTANT, false), (INSTANT, true)] {
             compaction.tick(time);
@@ -202,7 +198,6 @@ mod tests {
     fn reports_about_an_older_snapshot_do_not_affect_the_latest() {
         let mut compaction = after(snapshot(2, 40));
         compaction.handle_written(snapshot(1, 40), 0);
-        compaction.handle_damaged(snapshot(1, 40));
         assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));
     }
 }

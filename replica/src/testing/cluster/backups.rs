@@ -7,6 +7,7 @@ use raft_cluster::Pid;
 use super::Cluster;
 use crate::backup::{BackupError, BackupInfo, NewCluster, Reader, Source};
 use crate::engine::Call;
+use crate::engine::output::{Report, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
 use crate::machine::StateMachine;
 use crate::membership::Servers;
@@ -16,12 +17,17 @@ impl<M: StateMachine> Cluster<M> {
     /// Backs up a server. If it does not run, reads its directory.
     pub(in crate::testing) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
         let source = match self.process(pid) {
-            Some(_) => self.running_source(pid)?,
-            None => Source::stopped(self.disk(pid).start_process())?.require_data()?,
+            Some(_) => self.running_source(pid),
+            None => Source::stopped(self.disk(pid).start_process())?.require_data(),
         };
         let mut backup = Vec::new();
-        source.write(&mut backup)?;
-        Ok(backup)
+        let result = source.and_then(|source| source.write(&mut backup));
+        if let (Err(BackupError::Directory(_)), Some(process)) =
+            (&result, &mut self.server(pid).process)
+        {
+            process.parts.engine.handle_report(Report::Snapshot(SnapshotReport::Unreadable));
+        }
+        result.map(|_| backup)
     }
 
     fn running_source(&mut self, pid: Pid) -> Result<Source, BackupError> {

@@ -57,6 +57,12 @@ impl<M: StateMachine> Cluster<M> {
         self.process(pid).unwrap().answers[&inquiry].clone()
     }
 
+    /// Asks a server for a snapshot, if it runs and has committed an entry. Returns the index that it will reach.
+    pub(in crate::testing) fn request_snapshot(&mut self, pid: Pid) -> Option<u64> {
+        self.wake(pid);
+        self.server(pid).process.as_mut()?.parts.engine.snapshot()
+    }
+
     /// Delivers any bytes, if the receiver accepts the pid and the key of the sender.
     pub(in crate::testing) fn inject(&mut self, from: Pid, to: Pid, bytes: Bytes) {
         let key = self.servers.get(&from).and_then(|server| server.key.clone());

@@ -182,6 +182,6 @@ pub(super) fn restore(
     check: Check,
 ) -> Result<(), Finding> {
     let mut file = Vec::new();
-    let result = snapshot.write_to(&mut file).and_then(|()| machine.restore(&mut &file[..]));
+    let result = snapshot.write_to(&mut file).and_then(|_| machine.restore(&mut &file[..]));
     result.map_err(|error| check.failed(format_args!("the snapshot cannot be restored: {error}")))
 }

@@ -1,5 +1,7 @@
 //! A state machine that remembers every command, has an alarm, and comes in two versions.
 
+mod flaw;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -10,6 +12,8 @@ use parking_lot::Mutex;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::flaw::Flaw;
+use self::flaw::FlawedValue;
 use crate::machine::{Entry, Snapshot, State, StateMachine};
 use crate::testing::Cluster;
 
@@ -26,6 +30,7 @@ pub(super) struct Content {
     pub alarm: Option<SystemTime>,
     /// How often `apply` and `on_deadline` were called.
     calls: u64,
+    pub flaw: FlawedValue,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -43,6 +48,10 @@ impl<const VERSION: u32> Journal<VERSION> {
     pub(super) fn factory(record: &Record) -> impl FnMut() -> Self + use<VERSION> {
         let record = Arc::clone(record);
         move || Self { content: Content::default(), record: Arc::clone(&record) }
+    }
+
+    pub(super) fn content(&self) -> &Content {
+        &self.content
     }
 
     fn check_call(&mut self, entry: &Entry) {

@@ -20,6 +20,7 @@ mod recovery;
 mod releases;
 mod safety;
 mod site;
+mod snapshots;
 mod storm;
 
 use std::fmt;
@@ -34,6 +35,7 @@ use self::operator::Operator;
 use self::recovery::await_recovery;
 use self::releases::Releases;
 use self::site::Site;
+use self::snapshots::{SnapshotFaults, check_restarts};
 use self::storm::Storm;
 use super::journal::{Journal, Record};
 use super::{NameSeed, run_all, setting};
@@ -87,6 +89,7 @@ fn exercise(
     let mut faults = Faults::new(seed);
     let mut releases = Releases::new(&mut site.cluster, record.clone(), random.fork());
     let mut storm = Storm::new(site, random.fork());
+    let mut snapshot_faults = SnapshotFaults::new(Rng::with_seed(seed.rotate_left(32)));
     let has_alarms = random.u8(..3) == 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
@@ -97,6 +100,7 @@ fn exercise(
     for _ in 0..if seed % 100 == 99 { 600 } else { 60 } {
         operator.step(site);
         releases.step(&mut site.cluster);
+        snapshot_faults.step(site);
         if has_alarms && random.u8(..4) == 0 {
             alarms::set(&mut site.cluster, random);
         }
@@ -114,8 +118,10 @@ fn exercise(
     releases.end(&mut site.cluster);
     Storm::end(site);
     Faults::end(&mut site.cluster);
+    snapshot_faults.end(&mut site.cluster);
     let victim = operator.is_idle().then(|| disable_a_server(site, random)).flatten();
     await_recovery(site, victim);
+    check_restarts(site, record);
     if has_alarms {
         alarms::await_ring(site, victim);
     }

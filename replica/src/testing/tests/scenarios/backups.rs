@@ -61,16 +61,17 @@ fn snapshots_during_a_backup_leave_no_gap() {
 }
 
 #[test]
-fn a_damaged_or_missing_snapshot_fails_the_backup_until_a_new_one_is_taken() {
+fn a_damaged_or_missing_snapshot_fails_the_backup_until_the_server_has_replaced_it() {
     let mut cluster = Scenario::new(1);
     cluster.write(ONE, 0..3);
     take_snapshot(&mut cluster);
     let name = cluster.files(ONE, ".snapshot").remove(0);
     cluster.disk(ONE).damage(&name, |content| content[20] ^= 1);
     assert!(matches!(cluster.backup(ONE), Err(BackupError::Directory(_))));
+    cluster.run(millis(500));
     cluster.disk(ONE).remove(&name);
     assert!(matches!(cluster.backup(ONE), Err(BackupError::Directory(_))));
-    take_snapshot(&mut cluster);
+    cluster.run(millis(500));
     assert_restores(&cluster.backup(ONE).unwrap(), 3);
 }
 

@@ -16,6 +16,7 @@ pub(super) struct Recorder {
     /// The id of a command that gets a wrong response.
     pub diverges_at: Option<u64>,
     pub fails_to_restore: bool,
+    pub panics_in_snapshot: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -63,6 +64,7 @@ impl StateMachine for Recorder {
 
 impl State for Recorder {
     fn snapshot(&self) -> Snapshot {
+        assert!(!self.panics_in_snapshot, "no snapshot today");
         let bytes: Vec<u8> = self.ids.iter().flat_map(|id| id.to_le_bytes()).collect();
         Snapshot::new(move |file| file.write_all(&bytes))
     }

@@ -36,6 +36,8 @@ pub(super) struct Checks {
     pub history: History,
     durability: Durability,
     protocol: Protocol,
+    /// The server whose snapshot is damaged on purpose.
+    pub rotten: Option<Pid>,
 }
 
 impl Checks {
@@ -47,8 +49,10 @@ impl Checks {
             trace(cluster, format_args!("{pid}>{hop} ({origin} {member} to {to}) {content:?}"));
         }
         self.safety.check(cluster, pid, raft);
-        self.durability.check(cluster, pid, raft, packets);
         self.protocol.check(cluster, raft, packets);
+        if self.rotten != Some(pid) {
+            self.durability.check(cluster, pid, raft, packets);
+        }
         self.members.check(cluster, pid, self.safety.memberships());
         self.history.check(cluster, pid);
     }

@@ -1,0 +1,106 @@
+//! Verifies the latest snapshot in the background. Otherwise only the next start would find its damage.
+
+use std::time::Duration;
+
+use crate::engine::output::SnapshotJob;
+use crate::engine::settings::Settings;
+use crate::engine::timer::Timer;
+use crate::id::SnapshotId;
+use crate::storage::Verified;
+
+/// How many election timeouts pass between two parts of the file.
+const INTERVAL: u32 = 10;
+
+/// Reads the file part by part, again and again. Only this decides whether the file is damaged.
+#[derive(Debug)]
+pub(super) struct Scrub {
+    interval: Duration,
+    condition: Condition,
+    /// Where the next part begins.
+    offset: u64,
+    pause: Timer,
+    is_reading: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Condition {
+    Intact,
+    /// A reader of the file has failed. The cause may be elsewhere, such as on the disk of a follower.
+    Suspect,
+    Damaged(String),
+}
+
+impl Scrub {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let interval = settings.election_timeouts(INTERVAL);
+        let pause = Timer::after(interval);
+        Self { interval, condition: Condition::Intact, offset: 0, pause, is_reading: false }
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.condition == Condition::Intact
+    }
+
+    pub(super) fn damage(&self) -> Option<&str> {
+        match &self.condition {
+            Condition::Damaged(cause) => Some(cause),
+            Condition::Intact | Condition::Suspect => None,
+        }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.pause.tick(elapsed);
+    }
+
+    /// Begins with a new file, which its writer has just verified.
+    pub(super) fn handle_replaced(&mut self) {
+        self.condition = Condition::Intact;
+        self.offset = 0;
+        self.pause = Timer::after(self.interval);
+    }
+
+    /// Verifies the whole file without pauses.
+    pub(super) fn suspect(&mut self) {
+        if self.is_intact() {
+            self.condition = Condition::Suspect;
+            self.offset = 0;
+            self.pause = Timer::default();
+        }
+    }
+
+    pub(super) fn poll(&mut self, latest: Option<SnapshotId>) -> Option<SnapshotJob> {
+        let snapshot = latest?;
+        if self.is_reading || !self.pause.has_expired() {
+            return None;
+        }
+        self.is_reading = true;
+        Some(SnapshotJob::Verify { snapshot, offset: self.offset })
+    }
+
+    /// Handles the result for a part of a snapshot.
+    pub(super) fn handle_verified(
+        &mut self,
+        snapshot: SnapshotId,
+        offset: u64,
+        result: Verified,
+        latest: Option<SnapshotId>,
+    ) {
+        self.is_reading = false;
+        if latest != Some(snapshot) || offset != self.offset {
+            return;
+        }
+        self.pause = Timer::after(self.interval);
+        match result {
+            Verified::UpTo(end) => {
+                self.offset = end;
+                if self.condition == Condition::Suspect {
+                    self.pause = Timer::default();
+                }
+            }
+            // This also ends damage that was a passing read error.
+            Verified::ToEnd => self.handle_replaced(),
+            Verified::Damaged(cause) => self.condition = Condition::Damaged(cause),
+            Verified::Postponed => {}
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Watches a state while it is encoded. `rmp-serde` has no limit of depth when it writes, and drops `Some` silently.
+
+use std::cell::Cell;
+
+use serde::ser::{
+    Error, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
+    SerializeTupleStruct, SerializeTupleVariant,
+};
+use serde::{Serialize, Serializer};
+
+/// How deeply a state may nest. Each struct, enum, tuple, collection and `Some` is a level.
+pub(super) const MAX_STATE_DEPTH: usize = 1_024;
+
+/// A value in the state that decodes as another one, such as `Some(None)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ChangedValue {
+    /// The innermost named field that contains the value, or else the type of the state.
+    pub within: &'static str,
+}
+
+/// Serializes a state. Returns a value that the encoding changes, if there is one.
+pub(super) fn serialize<T: Serialize, S: Serializer>(
+    state: &T,
+    serializer: S,
+) -> Result<Option<ChangedValue>, S::Error> {
+    let changed = Cell::new(None);
+    let within = std::any::type_name::<T>();
+    let root = Place { depth: 0, within, is_in_some: false, changed: &changed };
+    root.guard(state).serialize(serializer)?;
+    Ok(changed.get())
+}
+
+/// The place of a value in the state.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    depth: usize,
+    within: &'static str,
+    /// The value shares its encoding with a `Some` around it.
+    is_in_some: bool,
+    changed: &'a Cell<Option<ChangedValue>>,
+}
+
+impl<'a> Place<'a> {
+    fn guard<T>(self, inner: T) -> Guard<'a, T> {
+        Guard { inner, place: self }
+    }
+
+    /// Returns the place of the values that the one at this place contains.
+    fn descend<E: Error>(self) -> Result<Self, E> {
+        if self.depth == MAX_STATE_DEPTH {
+            let within = self.within;
+            return Err(E::custom(format_args!(
+                "it nests deeper than {MAX_STATE_DEPTH} levels in `{within}`"
+            )));
+        }
+        Ok(Self { depth: self.depth + 1, is_in_some: false, ..self })
+    }
+
+    /// Notes a value that has the encoding of `None`.
+    fn handle_nil(self) {
+        if self.is_in_some {
+            self.changed.set(Some(ChangedValue { within: self.within }));
+        }
+    }
+}
+
+/// Wraps a value or a serializer, and passes the place on to each nested value.
+struct Guard<'a, T> {
+    inner: T,
+    place: Place<'a>,
+}
+
+impl<T: Serialize + ?Sized> Serialize for Guard<'_, &T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.inner.serialize(self.place.guard(serializer))
+    }
+}
+
+/// Forwards the methods for values that contain no others.
+macro_rules! forward {
+    ($($method:ident($($name:ident: $type:ty),*);)*) => {$(
+        fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
+            self.inner.$method($($name),*)
+        }
+    )*};
+}
+
+/// Forwards the methods that begin a compound value, one level deeper.
+macro_rules! begin {
+    ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident;)*) => {$(
+        type $compound = Guard<'a, S::$compound>;
+
+        fn $method(self, $($name: $type),*) -> Result<Self::$compound, S::Error> {
+            let place = self.place.descend()?;
+            let compound = self.inner.$method($($name),*)?;
+            Ok(place.guard(compound))
+        }
+    )*};
+}
+
+type Name = &'static str;
+
+impl<'a, S: Serializer> Serializer for Guard<'a, S> {
+    type Ok = S::Ok;
+    type Error = S::Error;
+
+    forward! {
+        serialize_bool(value: bool);
+        serialize_i8(value: i8);
+        serialize_i16(value: i16);
+        serialize_i32(value: i32);
+        serialize_i64(value: i64);
+        serialize_i128(value: i128);
+        serialize_u8(value: u8);
+        serialize_u16(value: u16);
+        serialize_u32(value: u32);
+        serialize_u64(value: u64);
+        serialize_u128(value: u128);
+        serialize_f32(value: f32);
+        serialize_f64(value: f64);
+        serialize_char(value: char);
+        serialize_str(value: &str);
+        serialize_bytes(value: &[u8]);
+        serialize_unit_struct(name: Name);
+        serialize_unit_variant(name: Name, index: u32, variant: Name);
+    }
+
+    begin! {
+        serialize_seq(len: Option<usize>) -> SerializeSeq;
+        serialize_tuple(len: usize) -> SerializeTuple;
+        serialize_tuple_struct(name: Name, len: usize) -> SerializeTupleStruct;
+        serialize_tuple_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeTupleVariant;
+        serialize_map(len: Option<usize>) -> SerializeMap;
+        serialize_struct(name: Name, len: usize) -> SerializeStruct;
+        serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeStructVariant;
+    }
+
+    fn serialize_none(self) -> Result<S::Ok, S::Error> {
+        self.place.handle_nil();
+        self.inner.serialize_none()
+    }
+
+    fn serialize_unit(self) -> Result<S::Ok, S::Error> {
+        self.place.handle_nil();
+        self.inner.serialize_unit()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        let place = Place { is_in_some: true, ..self.place.descend()? };
+        self.inner.serialize_some(&place.guard(value))
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        value: &T,
+    ) -> Result<S::Ok, S::Error> {
+        // A newtype has the encoding of its content.
+        let place = Place { is_in_some: self.place.is_in_some, ..self.place.descend()? };
+        self.inner.serialize_newtype_struct(name, &place.guard(value))
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        index: u32,
+        variant: Name,
+        value: &T,
+    ) -> Result<S::Ok, S::Error> {
+        let place = self.place.descend()?;
+        self.inner.serialize_newtype_variant(name, index, variant, &place.guard(value))
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.inner.is_human_readable()
+    }
+}
+
+/// Implements the traits for compound values whose parts have no names.
+macro_rules! unnamed_parts {
+    ($($compound:ident: $($method:ident),*;)*) => {$(
+        impl<C: $compound> $compound for Guard<'_, C> {
+            type Ok = C::Ok;
+            type Error = C::Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+                self.inner.$method(&self.place.guard(value))
+            })*
+
+            fn end(self) -> Result<C::Ok, C::Error> {
+                self.inner.end()
+            }
+        }
+    )*};
+}
+
+unnamed_parts! {
+    SerializeSeq: serialize_element;
+    SerializeTuple: serialize_element;
+    SerializeTupleStruct: serialize_field;
+    SerializeTupleVariant: serialize_field;
+    SerializeMap: serialize_key, serialize_value;
+}
+
+/// Implements the traits for compound values with named fields.
+macro_rules! named_fields {
+    ($($compound:ident),*) => {$(
+        impl<C: $compound> $compound for Guard<'_, C> {
+            type Ok = C::Ok;
+            type Error = C::Error;
+
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<(), C::Error> {
+                let place = Place { within: name, ..self.place };
+                self.inner.serialize_field(name, &place.guard(value))
+            }
+
+            fn skip_field(&mut self, name: Name) -> Result<(), C::Error> {
+                self.inner.skip_field(name)
+            }
+
+            fn end(self) -> Result<C::Ok, C::Error> {
+                self.inner.end()
+            }
+        }
+    )*};
+}
+
+named_fields!(SerializeStruct, SerializeStructVariant);
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::thread;
+
+    use serde::Deserialize;
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+    use crate::machine::codec::{read_state, write_state};
+
+    #[derive(Serialize, Deserialize)]
+    enum Tree {
+        Leaf,
+        Newtype(Box<Tree>),
+        Tuple(Box<Tree>, u8),
+        Struct { child: Box<Tree> },
+    }
+
+    /// Its decoder buffers the content, and so counts two levels for a variant with fields.
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Buffered {
+        Tree(Tree),
+    }
+
+    /// Has no level in MessagePack.
+    #[derive(Serialize, Deserialize)]
+    struct Chain(Option<Box<Chain>>);
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Folder(BTreeMap<u8, Vec<(Folder,)>>);
+
+    /// Checks that the deepest value that can be written can be read.
+    fn assert_limit<T: Serialize + DeserializeOwned>(limit: usize, nest: impl Fn(usize) -> T) {
+        let mut file = Vec::new();
+        write_state(&nest(limit), &mut file).unwrap();
+        read_state::<T>(&mut &file[..]).unwrap();
+        let error = write_state(&nest(limit + 1), &mut file).unwrap_err();
+        assert!(error.to_string().contains("deeper than 1024 levels"), "{error}");
+    }
+
+    fn assert_limits() {
+        let variants: [fn(Box<Tree>) -> Tree; 3] =
+            [Tree::Newtype, |child| Tree::Tuple(child, 0), |child| Tree::Struct { child }];
+        for variant in variants {
+            let tree = |levels| (0..levels).fold(Tree::Leaf, |child, _| variant(child.into()));
+            assert_limit(MAX_STATE_DEPTH, tree);
+            assert_limit(MAX_STATE_DEPTH, |levels| Buffered::Tree(tree(levels)));
+        }
+        let link = |next: Chain, _| Chain(Some(next.into()));
+        assert_limit(MAX_STATE_DEPTH / 2 - 1, |links| (0..links).fold(Chain(None), link));
+        let parent = |child, _| Folder([(0, vec![(child,)])].into());
+        assert_limit(MAX_STATE_DEPTH / 4 - 1, |levels| (0..levels).fold(Folder::default(), parent));
+    }
+
+    #[test]
+    fn each_kind_of_nesting_has_a_limit_within_which_it_can_be_read() {
+        let thread = thread::Builder::new().stack_size(64 << 20).spawn(assert_limits);
+        thread.unwrap().join().unwrap();
+    }
+
+    #[derive(Serialize)]
+    struct Newtype<T>(T);
+
+    #[derive(Serialize)]
+    struct Named<T> {
+        field: T,
+    }
+
+    fn find_changed(field: impl Serialize) -> Option<ChangedValue> {
+        write_state(&Named { field }, &mut Vec::new()).unwrap()
+    }
+
+    #[test]
+    fn only_a_nil_right_inside_a_some_is_changed() {
+        let changed = Some(ChangedValue { within: "field" });
+        assert_eq!(find_changed([Some(None::<u8>)]), changed);
+        assert_eq!(find_changed(Some(Newtype(()))), changed);
+        assert_eq!(find_changed(Some(Some(0))), None);
+        assert_eq!(find_changed(Some([None::<u8>])), None);
+        assert_eq!(find_changed(Some(Ok::<(), ()>(()))), None);
+        assert_eq!(find_changed(Newtype(None::<u8>)), None);
+    }
+}
