@@ -96,9 +96,36 @@ impl Command {
             }
         }
     }
+
+    /// Returns whether the command only deletes or reads. Such a command works while the disks are full.
+    pub fn frees_space(&self) -> bool {
+        match self {
+            Self::Single(operation) => operation.frees_space(),
+            Self::Transaction { operations, .. } => operations.iter().all(Operation::frees_space),
+        }
+    }
 }
 
 impl Operation {
+    /// Reads free nothing, but clients expect that they keep working.
+    fn frees_space(&self) -> bool {
+        match self {
+            Self::Delete(_)
+            | Self::DeleteIf(..)
+            | Self::GetDelete(_)
+            | Self::Flush
+            | Self::Expire(..)
+            | Self::Constant(_)
+            | Self::Query(_)
+            | Self::Ttl(..) => true,
+            Self::Set(_)
+            | Self::SetAll(_)
+            | Self::SetAllIfAbsent(_)
+            | Self::Increment(..)
+            | Self::Persist(_) => false,
+        }
+    }
+
     fn returns_values(&self) -> bool {
         matches!(self, Self::Query(_) | Self::GetDelete(_) | Self::Set(Set { get: true, .. }))
     }

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_replica::{Pending, Replica};
+use raft_replica::{Pending, ProposeError, Replica};
 use wildmatch::WildMatch;
 
 use crate::command::{Command, Operation};
@@ -162,7 +162,7 @@ impl<'a, W: Write> Connection<'a, W> {
         let limit = if command.returns_values() { 0 } else { MAX_IN_FLIGHT - 1 };
         match self.replica.submit(command) {
             Ok(pending) => self.in_flight.push_back((pending, Instant::now() + TIMEOUT)),
-            Err(error) => self.reply(Err(explain(self.replica, error)))?,
+            Err(error) => self.reply(Err(explain_command(self.replica, error)))?,
         }
         self.await_in_flight(limit)
     }
@@ -172,7 +172,8 @@ impl<'a, W: Write> Connection<'a, W> {
         let excess = self.in_flight.len().saturating_sub(limit);
         for (pending, deadline) in self.in_flight.drain(..excess) {
             let response = pending.wait(deadline.saturating_duration_since(Instant::now()));
-            let reply = response.unwrap_or_else(|error| explain(self.replica, error).into());
+            let reply =
+                response.unwrap_or_else(|error| explain_command(self.replica, error).into());
             self.protocol.encode(&reply, &mut self.output)?;
         }
         Ok(())
@@ -187,6 +188,13 @@ impl<'a, W: Write> Connection<'a, W> {
     fn close(&mut self, last: Reply) -> io::Result<()> {
         self.is_closing = true;
         self.reply(Ok(last))
+    }
+}
+
+fn explain_command(replica: &Replica<Store>, error: ProposeError<Reply>) -> Error {
+    match error {
+        ProposeError::NoSpace => Error::NoSpace,
+        error => explain(replica, error),
     }
 }
 

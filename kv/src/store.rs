@@ -35,6 +35,10 @@ impl StateMachine for Store {
         }
     }
 
+    fn frees_space(command: &Command) -> bool {
+        command.frees_space()
+    }
+
     fn deadline(&self) -> Option<SystemTime> {
         self.keys.next_expiry()?.to_system_time()
     }

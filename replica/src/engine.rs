@@ -20,6 +20,7 @@ mod proposals;
 mod routing;
 mod settings;
 mod snapshots;
+mod space;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -51,9 +52,11 @@ use self::membership::Members;
 use self::output::{ApplyJob, LogJob, Output, Report};
 use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit, Versions};
 use self::proposals::{Admission, Proposer};
+pub(crate) use self::proposals::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
+use self::space::Space;
 use self::timer::Timer;
 use crate::backup::Excerpt;
 use crate::consensus::{Body, Log, Message, Raft};
@@ -72,6 +75,7 @@ pub(crate) struct Engine {
     cx: Context,
     members: Members,
     snapshots: Snapshots,
+    space: Space,
     proposer: Proposer,
     admission: Admission,
     calls: Calls,
@@ -119,6 +123,7 @@ impl Engine {
             lifecycle: Lifecycle::start(&setup, cx.raft.log(), cx.applying.sessions().clone()),
             members: Members::new(&setup, &cx.raft, random),
             snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
+            space: Space::new(settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: Admission::default(),
             calls: Calls::default(),
@@ -164,10 +169,11 @@ impl Engine {
         self.lifecycle.tick(elapsed);
         self.members.tick(elapsed, cx);
         self.snapshots.tick(elapsed);
+        self.space.tick(elapsed);
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
-        self.health.tick(elapsed, cx, &self.snapshots, self.proposer.pending());
+        self.health.tick(elapsed, cx, &self.snapshots, &self.space, self.proposer.pending());
     }
 
     /// Proposes the next commands of this process.
@@ -208,6 +214,9 @@ impl Engine {
     }
 
     pub(crate) fn handle_link(&mut self, pid: Pid, link: Link) {
+        if link == Link::Up {
+            self.space.handle_link_up();
+        }
         self.diagnosis.handle_link(pid, link);
         self.members.handle_link(pid, link, &mut self.cx);
     }
@@ -235,8 +244,11 @@ impl Engine {
         }
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
-            Content::Deadline(_) if self.snapshots.compaction().is_log_full(cx.raft.log()) => {}
-            Content::Deadline(deadline) => self.deadlines.handle_deadline(deadline, cx),
+            Content::Deadline(deadline) => {
+                if self.has_room_for_commands() {
+                    self.deadlines.handle_deadline(deadline, &mut self.cx);
+                }
+            }
             Content::Proposal(proposal) => {
                 if let Some(response) = self.handle_proposal(proposal) {
                     self.cx.router.respond(from, Content::Retransmit(response));
@@ -259,6 +271,7 @@ impl Engine {
             Content::JoinResponse(response) => {
                 self.members.handle_join_response(from, response, cx);
             }
+            Content::Room(room) => self.space.handle_report(from.member, room, &cx.raft),
             Content::Evict(eviction) => self.retire(eviction),
             Content::StatusRequest(request) => self.handle_status_request(from, request),
             Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
@@ -267,8 +280,13 @@ impl Engine {
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
         let has_room = match message.body {
-            Body::AppendEntries { .. } => self.snapshots.compaction().accepts_entries(),
-            Body::TimeoutNow => !self.snapshots.compaction().blocks(self.raft().log()),
+            Body::AppendEntries { .. } => {
+                self.snapshots.compaction().accepts_entries(self.raft().log())
+            }
+            // A short server can lead with its reserve.
+            Body::TimeoutNow => {
+                self.space.is_short() || !self.snapshots.compaction().blocks(self.raft().log())
+            }
             _ => true,
         };
         if has_room {
@@ -277,7 +295,14 @@ impl Engine {
     }
 
     fn handle_proposal(&mut self, proposal: Proposal) -> Option<Retransmit> {
-        let now = self.accepts_proposals().then(|| self.cx.entry_time())?;
+        let is_accepted = match proposal {
+            Proposal::OpenSession(_) => self.accepts_proposals(),
+            Proposal::Commands(_) | Proposal::Acknowledge { .. } => self.accepts_commands(),
+        };
+        if !is_accepted {
+            return None;
+        }
+        let now = self.cx.entry_time();
         self.admission.handle_proposal(proposal, &mut self.cx.raft, &self.cx.applying, now)
     }
 
@@ -291,6 +316,7 @@ impl Engine {
                 self.cx.output.events.extend(self.health.handle_write_error(&error));
             }
             Report::Retired => self.lifecycle.end_waiting(),
+            Report::Measured(space) => self.space.handle_measured(space),
             Report::Applied(applied) => {
                 self.cx.applying.handle_applied(applied.index);
                 self.cx.router.handle_applied(applied.index);
@@ -312,9 +338,11 @@ impl Engine {
             self.apply_committed();
             self.calls.poll(&mut self.cx);
             self.members.poll(&mut self.cx);
+            self.space.poll(&mut self.snapshots, &mut self.cx);
+            self.cx.output.gate = self.proposer.poll_gate(self.refusal());
             self.send_proposals();
             self.poll_inquiries();
-            if !self.is_log_full() {
+            if self.has_room_for_commands() {
                 self.deadlines.poll(&mut self.cx);
             }
             if let Some(successor) = self.health.poll_successor(&self.cx.raft) {
@@ -322,6 +350,7 @@ impl Engine {
             }
             self.cx.flush_raft();
             self.snapshots.poll(&mut self.cx);
+            self.space.handle_log_jobs(&self.cx.output.log);
             self.send_checksums();
             self.check_lifecycle();
         }
@@ -340,7 +369,8 @@ impl Engine {
         if !self.lifecycle.takes_part() {
             return longest;
         }
-        let deadline = self.deadlines.poll_timeout(&self.cx).filter(|_| !self.is_log_full());
+        let deadline =
+            self.deadlines.poll_timeout(&self.cx).filter(|_| self.has_room_for_commands());
         longest.min(self.raft().poll_timeout()).min(deadline.unwrap_or(longest))
     }
 
@@ -352,9 +382,14 @@ impl Engine {
         self.proposer.handle_committed(self.cx.applying.sessions());
     }
 
+    /// Returns why this server fails commands instead of proposing them.
+    fn refusal(&self) -> Option<Refusal> {
+        self.space.refuses_commands(&self.cx).then_some(Refusal::NoSpace)
+    }
+
     fn send_proposals(&mut self) {
         let Some(leader) = self.raft().leader() else { return };
-        while !self.raft().is_leader() || self.accepts_proposals() {
+        while !self.raft().is_leader() || self.accepts_own_proposal() {
             let Some(proposal) = self.proposer.poll_proposal(self.cx.raft.term()) else { return };
             if !self.raft().is_leader() {
                 self.cx.router.send(leader, Content::Proposal(proposal));
@@ -389,12 +424,28 @@ impl Engine {
         self.cx.output.log.push(LogJob::Retire);
     }
 
+    /// Returns whether this server leads, and can append a probe or the opening of a session.
     fn accepts_proposals(&self) -> bool {
         let raft = self.raft();
-        raft.accepts_proposals() && !raft.log().membership().awaits_voters && !self.is_log_full()
+        let has_room = self.snapshots.compaction().has_reserve(raft.log());
+        raft.accepts_proposals() && !raft.log().membership().awaits_voters && has_room
     }
 
-    fn is_log_full(&self) -> bool {
-        self.snapshots.compaction().is_log_full(self.raft().log())
+    fn accepts_commands(&self) -> bool {
+        self.accepts_proposals() && self.has_room_for_commands()
+    }
+
+    fn accepts_own_proposal(&self) -> bool {
+        if self.proposer.is_opening() { self.accepts_proposals() } else { self.accepts_commands() }
+    }
+
+    /// The reserve of the log opens only when this server is short, since the proposers then spare it.
+    fn has_room_for_commands(&self) -> bool {
+        let compaction = self.snapshots.compaction();
+        if self.space.is_short() {
+            compaction.has_reserve_for_commands(self.raft().log())
+        } else {
+            !compaction.is_log_full(self.raft().log())
+        }
     }
 }

@@ -331,6 +331,15 @@
 //! The disk needs room for four times the size of a snapshot, and 300 MB. The log is also in memory. It usually
 //! takes up to 80 MB or a quarter of a snapshot. While a follower catches up, it can grow by one more snapshot.
 //!
+//! # Full disks
+//!
+//! All disks tend to fill up together. So each server keeps a reserve, and [warns](Warning) before it reaches that. Once too
+//! many voters have reached it, commands fail with [`NoSpace`](ProposeError::NoSpace). The same happens when their logs are
+//! full because snapshots fail. Reads, backups and membership changes still work.
+//!
+//! Name the commands that delete data in [`frees_space`](StateMachine::frees_space). They still pass, and normal work
+//! resumes after the next snapshot. Without such a command, only larger disks or a corrected program help.
+//!
 //! # Monitoring
 //!
 //! [`Replica::status`] returns who leads and how far each server is. If nothing moves, it says why.

@@ -93,6 +93,20 @@ pub trait StateMachine: State + Send + Sync + 'static {
         0
     }
 
+    /// Returns whether a command makes the state smaller, or repairs a state whose snapshots fail.
+    ///
+    /// All disks tend to fill up together, and a deletion is a write too. So each server keeps a reserve, on its disk
+    /// and in the limit of its log. A server that has reached it is *short*. If a voter is short, and the answering
+    /// voters with room are no quorum, other commands fail with [`NoSpace`](crate::ProposeError::NoSpace).
+    ///
+    /// These commands still pass. A short server tries a snapshot soon afterwards, and so normal work resumes by itself.
+    ///
+    /// Only the proposing server asks, so the result may change between versions. Each such command takes a part of the
+    /// reserve until a snapshot succeeds, even if it frees nothing. Once the reserve is gone, all commands wait.
+    fn frees_space(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) has work, such as the end of a lease.
     ///
     /// The result must follow from the state alone. The server asks before each entry, so this must be quick: keep
@@ -127,7 +141,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
 ///
 /// The server then keeps its log, reports a [warning](crate::Warning::SnapshotFailed), and tries again. A panic while
 /// it captures, writes or checks the snapshot has the same effect. Roll out a corrected program, or remove the value
-/// by a command before the log is full.
+/// by a command. Once the log is full, that must be a command that [frees space](StateMachine::frees_space).
 ///
 /// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`.
 /// The server [skips it](crate::Warning::SnapshotUnchecked) if a second state may not fit in memory.
@@ -218,6 +232,19 @@ pub struct Entry {
 impl Default for Entry {
     fn default() -> Self {
         Self { index: 0, time: SystemTime::UNIX_EPOCH, seed: 0, version: 0 }
+    }
+}
+
+/// What a command does to the size of the state, according to [`StateMachine::frees_space`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SpaceUse {
+    Frees,
+    MayGrow,
+}
+
+impl SpaceUse {
+    pub(crate) fn of<M: StateMachine>(command: &M::Command) -> Self {
+        if M::frees_space(command) { Self::Frees } else { Self::MayGrow }
     }
 }
 

@@ -101,7 +101,7 @@ fn gauges(
     status: &Status,
     tolerance: usize,
     disk: Samples,
-) -> [(&'static str, &'static str, Samples); 13] {
+) -> [(&'static str, &'static str, Samples); 14] {
     let one = |value: u64| vec![(Vec::new(), value as f64)];
     let role =
         |role: Role| (vec![("role", role.to_string())], f64::from(u8::from(status.role == role)));
@@ -110,6 +110,7 @@ fn gauges(
     let diverged = status.diverged.iter().map(|pid| (vec![("server", pid.to_string())], 1.0));
     let kinds: BTreeSet<&str> = status.warnings.iter().map(Warning::kind).collect();
     let warnings = kinds.into_iter().map(|kind| (vec![("kind", kind.to_owned())], 1.0));
+    let free = status.free_bytes.map_or_else(Vec::new, one);
     let leader = status.leader.map_or(-1.0, |pid| f64::from(pid.as_u32()));
     [
         ("role", "1 for the role of the server, 0 for the others.", ROLES.map(role).into()),
@@ -125,6 +126,7 @@ fn gauges(
         ("warning", "1 for each kind of warning that the server has.", warnings.collect()),
         ("diverged", "1 for a server that responds differently.", diverged.collect()),
         ("disk_bytes", "Size of the files in the data directory.", disk),
+        ("disk_free_bytes", "Free space on the disk of the data directory.", free),
     ]
 }
 

@@ -24,7 +24,7 @@ pub(crate) use self::pending::into_result;
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
 use crate::event::Event;
-use crate::machine::{SharedMachine, StateMachine, assert_outside, encode_command};
+use crate::machine::{SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command};
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 
@@ -115,8 +115,11 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// `Busy`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy, wait for an
-    /// earlier command before you repeat the call.
+    /// `Busy`, `NoSpace`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy,
+    /// wait for an earlier command before you repeat the call.
+    ///
+    /// A command that still waits in this server can get `NoSpace` later, instead of its response. Later commands may
+    /// be applied without it.
     ///
     /// # Panics
     ///
@@ -127,15 +130,17 @@ impl<M: StateMachine> Replica<M> {
         command: M::Command,
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
+        let space_use = SpaceUse::of::<M>(&command);
         let command = encode_command::<M>(&command)
             .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
         let size = command.content_size();
         if size > MAX_COMMAND {
             return Err(ProposeError::TooLarge { size, limit: MAX_COMMAND });
         }
-        match self.shared.commands.submit(command) {
+        match self.shared.commands.submit(command, space_use) {
             Ok(claim) => Ok(Pending::new(claim)),
             Err(Rejection::Busy) => Err(ProposeError::Busy),
+            Err(Rejection::Refused(refusal)) => Err(refusal.into()),
             Err(Rejection::Stopped) => Err(ProposeError::Stopped),
         }
     }

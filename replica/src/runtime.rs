@@ -6,7 +6,7 @@
 //! | log | writes the log, with one `fdatasync` for all entries that have gathered |
 //! | apply | runs the state machine |
 //! | snapshots | writes, verifies, reads and receives snapshots |
-//! | upkeep | allocates, deletes and checks the files of the log |
+//! | upkeep | allocates, deletes and checks the files of the log, and measures the free space |
 //! | admin | serves the admin socket, with one more thread for each request |
 //!
 //! The engine bounds the queues of jobs: it accepts no entries while the log is full.
@@ -49,15 +49,12 @@ pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Claim;
 pub use self::snapshot_requests::SnapshotError;
 pub(crate) use self::stack::DropOnLargeStack;
-use self::workers::{LogWorker, Parts};
+use self::workers::{LogWorker, Parts, run_upkeep};
 use crate::engine::output::{LogJob, Report};
-use crate::storage::{Directory, Files, Upkeep, WriteError};
+use crate::storage::{Directory, Files, Upkeep};
 
 /// The pause before the log tries a delayed write again.
 pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
-
-/// The time between two runs of the upkeep.
-pub(crate) const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The running threads. Dropping this shuts them down.
 #[derive(Debug)]
@@ -92,7 +89,8 @@ impl Threads {
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs.1, &lanes, shared)
         })?;
-        threads.spawn("upkeep", upkeep, move |upkeep, _| keep_up(upkeep, &log_ended))?;
+        threads
+            .spawn("upkeep", upkeep, move |upkeep, shared| keep_up(upkeep, &log_ended, shared))?;
         threads.spawn_with(stack::large(), "apply", apply_jobs.1, move |jobs, shared| {
             while let (Ok(job), false) = (next_job(jobs), shared.has_stopped()) {
                 let (report, outcomes) = apply.run(job)?;
@@ -208,16 +206,19 @@ fn write_log<F: Files>(
 }
 
 /// Runs the upkeep regularly, and once more after the last write.
-fn keep_up<F: Files>(upkeep: &mut Upkeep<F>, log_ended: &Receiver<()>) -> Result<(), Failure> {
+fn keep_up<F: Files>(
+    upkeep: &mut Upkeep<F>,
+    log_ended: &Receiver<()>,
+    shared: &Shared,
+) -> Result<(), Failure> {
     let mut pause = Duration::ZERO;
     loop {
         let is_last = log_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected);
-        pause = match upkeep.run() {
-            Err(WriteError::Failed(error)) => return Err(error.into()),
-            _ if is_last => return Ok(()),
-            Ok(true) => Duration::ZERO,
-            // The log reports a full disk when it needs the room.
-            Ok(false) | Err(WriteError::Retry(_)) => UPKEEP_INTERVAL,
-        };
+        let (report, next_pause) = run_upkeep(upkeep)?;
+        if is_last {
+            return Ok(());
+        }
+        shared.report(report);
+        pause = next_pause;
     }
 }

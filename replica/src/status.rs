@@ -38,6 +38,8 @@ pub struct Status {
     pub snapshot: u64,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
+    /// About how many bytes are free on the disk of the data directory, if its file system tells that.
+    pub free_bytes: Option<u64>,
     /// The other servers. Only a leader knows them; on other servers, the list is empty.
     pub peers: Vec<PeerStatus>,
     /// The committed members, in the order of their pids.
@@ -179,7 +181,7 @@ pub enum Problem {
     /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
     StateMachineStalled,
     /// Commands wait for a slow snapshot, mostly because the log is full. A failed one is a
-    /// [warning](Warning::SnapshotFailed) instead.
+    /// [warning](Warning::SnapshotFailed) instead, and so is a [full log](Warning::LogFull) that lasts.
     SnapshotOverdue,
     /// The latest snapshot is damaged for this reason, so the server could not start again with its data. It writes a
     /// new one.
@@ -198,6 +200,7 @@ impl Status {
             applied: 0,
             snapshot: 0,
             pending: 0,
+            free_bytes: None,
             peers: Vec::new(),
             members: Vec::new(),
             target: Vec::new(),

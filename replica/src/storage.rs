@@ -42,7 +42,7 @@ mod wal;
 
 pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
-pub(crate) use files::Files;
+pub(crate) use files::{DiskSpace, Files};
 pub(crate) use import::Import;
 pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use open::{Opened, Owner, Recovered, open};

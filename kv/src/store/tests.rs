@@ -37,6 +37,19 @@ fn check(cases: &[(&str, &str)]) -> Store {
 }
 
 #[test]
+fn a_transaction_passes_on_full_disks_only_if_it_adds_nothing() {
+    let passes = |texts: &[&str]| {
+        let operations = texts.iter().map(|text| operation(text)).collect();
+        Store::frees_space(&Command::Transaction { watched: Vec::new(), operations })
+    };
+    assert!(passes(&["DEL a", "UNLINK a", "GETDEL a", "DELEX a IFEQ 1", "FLUSHALL", "FLUSHDB"]));
+    assert!(passes(&["GET a", "TTL a", "EXPIRE a 1", "PING"]));
+    for write in ["SET a 1", "MSET a 1", "MSETNX a 1", "INCR a", "PERSIST a"] {
+        assert!(!passes(&["DEL a", write]), "{write}");
+    }
+}
+
+#[test]
 fn conditional_writes_need_their_condition() {
     check(&[
         ("SET a 1 IFEQ 1", "$-1"),

@@ -8,6 +8,7 @@ use raft_cluster::Pid;
 use super::context::Context;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
+use super::space::Space;
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::event::Event;
@@ -59,13 +60,16 @@ impl Health {
         elapsed: Duration,
         cx: &Context,
         snapshots: &Snapshots,
+        space: &Space,
         pending: usize,
     ) {
         let (commit, applied) = (cx.raft.commit(), cx.applying.applied());
         let is_commit_awaited = commit < cx.raft.log().last().index || pending > 0;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit));
         self.apply.tick(elapsed, (applied < commit).then_some(applied));
-        self.snapshot.tick(elapsed, snapshots.awaited(&cx.raft));
+        // A short server has a warning instead, and chooses its successor by the room of the others.
+        let awaited = if space.is_short() { None } else { snapshots.awaited(&cx.raft) };
+        self.snapshot.tick(elapsed, awaited);
         self.next_transfer.tick(elapsed);
         let is_log_full = snapshots.compaction().is_log_full(cx.raft.log());
         self.snapshot_limit = if is_log_full || self.is_stalled(self.commit.time) {

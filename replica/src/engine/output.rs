@@ -8,13 +8,14 @@ use raft_cluster::Pid;
 use super::calls::{CallError, CallId};
 use super::inquiries::Answer;
 use super::packet::{Chunk, ChunkResult, Packet};
+use super::proposals::GateChange;
 use super::settings::Settings;
 use crate::entry::{HardState, LogEntry};
 use crate::event::Event;
 use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
 use crate::machine::{Applied, CapturedSnapshot, ChangedValue, StoredSnapshot};
 use crate::membership::Servers;
-use crate::storage::Verified;
+use crate::storage::{DiskSpace, Verified};
 
 /// The result of a turn. Each list is in order.
 #[derive(Debug, Default)]
@@ -32,6 +33,8 @@ pub(crate) struct Output {
     /// The inquiries that have ended, by their ids.
     pub answers: Vec<(u64, Answer)>,
     pub events: Vec<Event>,
+    /// The queue of commands must get this before the engine gets another batch.
+    pub gate: Option<GateChange>,
 }
 
 #[derive(Debug)]
@@ -83,6 +86,8 @@ pub(crate) enum Report {
     /// A write has failed, and the worker tries it again.
     WriteDelayed(io::Error),
     Retired,
+    /// The upkeep has measured the disk. Some file systems do not tell their space.
+    Measured(Option<DiskSpace>),
     Applied(Applied),
     Snapshot(SnapshotReport),
 }
@@ -132,6 +137,7 @@ impl Report {
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
+            Self::Measured(_) => false,
             // The engine wakes up for a heartbeat well before a later deadline.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {
                 deadline.time.since_epoch() < time.since_epoch() + settings.election_timeouts(2)

@@ -92,6 +92,15 @@ pub(crate) enum Content {
     Evict(Eviction),
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
+    /// The voters repeat this while any of them is short.
+    Room(Room),
+}
+
+/// Whether a server has reached its reserve, on its disk or in the limit of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Room {
+    Enough,
+    Short,
 }
 
 /// Asks the leader to append entries.

@@ -2,6 +2,8 @@
 
 mod admission;
 mod proposer;
+mod refusal;
 
+pub(crate) use self::refusal::{GateChange, Refusal};
 pub(super) use admission::Admission;
 pub(super) use proposer::Proposer;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus;
-use crate::membership::{Key, Servers};
+use crate::membership::{Key, Membership, Servers};
 
 /// Everything that a process is started with, apart from its data directory.
 #[derive(Clone, Debug)]
@@ -37,6 +37,9 @@ pub(crate) struct Settings {
     pub chunk_bytes: u64,
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
+    /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member has
+    /// sent before it learns of a shortage: one window, or one command of the largest size.
+    pub reserve_bytes_per_member: usize,
 }
 
 impl Settings {
@@ -53,6 +56,12 @@ impl Settings {
     pub(crate) fn peer_timeout(&self) -> Duration {
         self.election_timeouts(2)
     }
+
+    /// Returns the space that a server keeps for the time when it is short. The share of one more member is for
+    /// commands that free space, and for the entries of sessions, elections, probes and membership changes.
+    pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
+        self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
+    }
 }
 
 impl Default for Settings {
@@ -63,6 +72,7 @@ impl Default for Settings {
             trailing_bytes: 16 << 20,
             chunk_bytes: 256 << 10,
             response_bytes: 16 << 20,
+            reserve_bytes_per_member: 8 << 20,
         }
     }
 }

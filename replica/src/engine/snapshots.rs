@@ -106,6 +106,14 @@ impl Snapshots {
         self.compaction.request();
     }
 
+    /// Takes a snapshot early, since space is scarce. That waits while a follower receives the latest one, because its
+    /// transfer would begin again.
+    pub(super) fn hurry(&mut self) {
+        if !self.sender.is_advancing() {
+            self.compaction.hurry();
+        }
+    }
+
     pub(super) fn handle_committed(&mut self, entries: &[LogEntry]) {
         self.compaction.handle_committed(entries.iter().map(LogEntry::size).sum());
     }

@@ -21,6 +21,7 @@ impl Engine {
         Status {
             snapshot: self.snapshots.compaction().latest_index(),
             pending: self.proposer.pending(),
+            free_bytes: self.space.free_bytes(),
             waiting: members.waiting(&cx.raft),
             config_mismatches: members.addresses().mismatches(),
             diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
@@ -39,6 +40,7 @@ impl Engine {
             warnings.push(Warning::FewerVoters(missing));
         }
         warnings.extend(self.snapshots.warnings());
+        warnings.extend(self.space.warnings(&self.cx));
         warnings
     }
 

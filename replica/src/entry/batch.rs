@@ -39,6 +39,28 @@ impl Batch {
         let mut rest = &self.bytes[..];
         (0..self.count()).map(move |_| take_command(&mut rest).unwrap_or(&[]))
     }
+
+    /// Returns how many bytes the commands have.
+    pub(crate) fn content_size(&self) -> usize {
+        self.commands().map(<[u8]>::len).sum()
+    }
+
+    /// Returns a batch of only the commands at these sorted positions, or `None` if it would be empty.
+    pub(crate) fn select(&self, positions: &[usize]) -> Option<Self> {
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        let mut start = 0;
+        for (position, command) in self.commands().enumerate() {
+            let end = start + PREFIX + command.len();
+            if positions.binary_search(&position).is_ok() {
+                bytes.extend_from_slice(self.bytes.get(start..end)?);
+                count += 1;
+            }
+            start = end;
+        }
+        let count = NonZeroU16::new(count)?;
+        Some(OpenBatch { version: self.version, count, bytes }.close())
+    }
 }
 
 /// A batch that can still grow.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use raft_cluster::Pid;
 
+use crate::engine::Refusal;
 use crate::machine::Unreadable;
 use crate::replica::Pending;
 use crate::status::{ReconfigureError, list};
@@ -54,6 +55,14 @@ pub enum ProposeError<R> {
     /// Too many commands wait for their responses. Nothing was proposed. Try again later.
     #[error("too many commands wait for their responses; nothing was proposed")]
     Busy,
+    /// Too many voters are short of space, on their disks or in their logs. Nothing was proposed.
+    ///
+    /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership changes still work.
+    /// [`Replica::status`](crate::Replica::status) names the servers.
+    #[error(
+        "the cluster is short of space, and accepts only commands that free some; nothing was proposed"
+    )]
+    NoSpace,
     /// The command is too large. Nothing was proposed.
     #[error("the command has {size} bytes, and the limit is {limit}; nothing was proposed")]
     TooLarge {
@@ -119,6 +128,14 @@ pub enum TransferError {
     /// This server has stopped.
     #[error("the server has stopped")]
     Stopped,
+}
+
+impl<R> From<Refusal> for ProposeError<R> {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::NoSpace => Self::NoSpace,
+        }
+    }
 }
 
 impl From<Unreadable> for ReadError {

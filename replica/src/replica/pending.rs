@@ -44,9 +44,14 @@ impl<R: DeserializeOwned> Pending<R> {
     }
 
     fn result(&self) -> Option<Result<R, ProposeError<R>>> {
-        self.claim
-            .is_ready()
-            .then(|| into_result(self.claim.outcome().ok_or(ProposeError::Stopped)?))
+        if !self.claim.is_ready() {
+            return None;
+        }
+        Some(match (self.claim.outcome(), self.claim.refusal()) {
+            (Some(outcome), _) => into_result(outcome),
+            (None, Some(refusal)) => Err(refusal.into()),
+            (None, None) => Err(ProposeError::Stopped),
+        })
     }
 }
 

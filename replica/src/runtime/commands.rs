@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 
 use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
+use crate::engine::{GateChange, Refusal};
 use crate::entry::{Batch, OpenBatch};
-use crate::machine::Outcomes;
+use crate::machine::{Outcomes, SpaceUse};
 
 /// How many commands may wait, and how many bytes they may have.
 const MAX_COUNT: u32 = 1 << 18;
@@ -44,6 +45,8 @@ struct State {
     expected: u32,
     count: u32,
     bytes: usize,
+    /// Why the engine refuses commands at present.
+    refusal: Option<Refusal>,
     is_closed: bool,
 }
 
@@ -53,12 +56,17 @@ struct Waiting {
     count: u32,
     bytes: usize,
     since: Instant,
+    /// The positions of the commands that free space. They share batches with the others, since that is faster.
+    freeing: Vec<usize>,
+    /// Why the batch has lost its other commands.
+    refusal: Option<Refusal>,
 }
 
 /// Why a command was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
     Busy,
+    Refused(Refusal),
     Stopped,
 }
 
@@ -68,15 +76,22 @@ impl Commands {
     }
 
     /// Queues one command.
-    pub(crate) fn submit(&self, command: OpenBatch) -> Result<Claim, Rejection> {
+    pub(crate) fn submit(
+        &self,
+        command: OpenBatch,
+        space_use: SpaceUse,
+    ) -> Result<Claim, Rejection> {
         let (mut state, bytes) = (self.state.lock(), command.content_size());
         if state.is_closed {
             return Err(Rejection::Stopped);
         }
+        if let Some(refusal) = state.refusal.filter(|refusal| refusal.applies_to(space_use)) {
+            return Err(Rejection::Refused(refusal));
+        }
         if state.count >= MAX_COUNT || state.bytes + bytes > MAX_BYTES {
             return Err(Rejection::Busy);
         }
-        let claim = state.push(command, self.batch_bytes);
+        let claim = state.push(command, space_use, self.batch_bytes);
         let ends_hold = state.proposed.is_empty()
             && state.count >= state.expected
             && state.held_until.take().is_some();
@@ -101,6 +116,35 @@ impl Commands {
         batches
     }
 
+    /// Begins or ends to refuse commands, including those that wait. Returns the batches to propose now.
+    pub(crate) fn change_gate(&self, change: GateChange) -> Vec<Batch> {
+        let mut state = self.state.lock();
+        state.refusal = change.refusal;
+        let Some(refusal) = change.refusal else { return Vec::new() };
+        let mut batches = Vec::new();
+        let mut refused = Vec::new();
+        for (batch, mut waiting) in state.take_unsent(change.withdrawn) {
+            state.count -= waiting.count;
+            state.bytes -= waiting.bytes;
+            let Some(rest) = waiting.refuse(batch, refusal) else {
+                refused.push(waiting.slot);
+                continue;
+            };
+            state.count += waiting.count;
+            state.bytes += waiting.bytes;
+            state.proposed.push_back(waiting);
+            batches.push(rest);
+        }
+        drop(state);
+        for slot in refused {
+            slot.fill(Completion::Refused(refusal));
+        }
+        if !batches.is_empty() {
+            self.engine.notify();
+        }
+        batches
+    }
+
     /// Returns when the next batch is due.
     pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Duration> {
         let state = self.state.lock();
@@ -111,7 +155,7 @@ impl Commands {
     /// Completes the oldest batch. Returns when its first command was submitted, unless the queue is closed.
     pub(crate) fn complete(&self, outcomes: Arc<Outcomes>, now: Instant) -> Option<Instant> {
         let mut state = self.state.lock();
-        let Waiting { slot, count, bytes, since } = state.proposed.pop_front()?;
+        let Waiting { slot, count, bytes, since, freeing, refusal } = state.proposed.pop_front()?;
         state.expected = state.count;
         state.count -= count;
         state.bytes -= bytes;
@@ -120,7 +164,10 @@ impl Commands {
         }
         let has_new_timeout = state.proposed.is_empty() && !state.fresh.is_empty();
         drop(state);
-        slot.fill(Completion::Applied(outcomes));
+        slot.fill(match refusal {
+            None => Completion::Applied(outcomes),
+            Some(refusal) => Completion::PartlyApplied { outcomes, kept: freeing, refusal },
+        });
         if has_new_timeout {
             self.engine.notify();
         }
@@ -139,21 +186,66 @@ impl Commands {
 
 impl State {
     /// Adds a command to the last batch, or begins a new one.
-    fn push(&mut self, command: OpenBatch, batch_bytes: usize) -> Claim {
+    fn push(&mut self, command: OpenBatch, space_use: SpaceUse, batch_bytes: usize) -> Claim {
         let bytes = command.content_size();
         self.count += 1;
         self.bytes += bytes;
         if let Some((batch, waiting)) = self.fresh.last_mut() {
             if let Some(position) = batch.append(&command, batch_bytes) {
-                waiting.count += 1;
-                waiting.bytes += bytes;
-                return waiting.slot.claim(position);
+                return waiting.add(position, bytes, space_use);
             }
         }
-        let waiting = Waiting { slot: Arc::default(), count: 1, bytes, since: Instant::now() };
-        let claim = waiting.slot.claim(0);
+        let mut waiting = Waiting::new();
+        let claim = waiting.add(0, bytes, space_use);
         self.fresh.push((command, waiting));
         claim
+    }
+
+    /// Takes all batches that have not left this process, in order. The withdrawn ones are the last proposed ones.
+    fn take_unsent(&mut self, withdrawn: Vec<Batch>) -> Vec<(Batch, Waiting)> {
+        // A closed queue has forgotten its batches.
+        let first = self.proposed.len().saturating_sub(withdrawn.len());
+        let withdrawn = withdrawn.into_iter().zip(self.proposed.drain(first..));
+        let fresh = self.fresh.drain(..).map(|(batch, waiting)| (batch.close(), waiting));
+        withdrawn.chain(fresh).collect()
+    }
+}
+
+impl Waiting {
+    fn new() -> Self {
+        Self {
+            slot: Arc::default(),
+            count: 0,
+            bytes: 0,
+            since: Instant::now(),
+            freeing: Vec::new(),
+            refusal: None,
+        }
+    }
+
+    fn add(&mut self, position: usize, bytes: usize, space_use: SpaceUse) -> Claim {
+        self.count += 1;
+        self.bytes += bytes;
+        if space_use == SpaceUse::Frees {
+            self.freeing.push(position);
+        }
+        self.slot.claim(position)
+    }
+
+    /// Removes the refused commands from the batch. Returns the rest, if there is any.
+    fn refuse(&mut self, batch: Batch, refusal: Refusal) -> Option<Batch> {
+        if refusal.applies_to(SpaceUse::Frees) {
+            return None;
+        }
+        // This also holds after an earlier refusal, which has moved the commands to other positions.
+        if self.freeing.len() == usize::from(batch.count()) {
+            return Some(batch);
+        }
+        let rest = batch.select(&self.freeing)?;
+        self.count = rest.count().into();
+        self.bytes = rest.content_size();
+        self.refusal = Some(refusal);
+        Some(rest)
     }
 }
 
@@ -161,10 +253,11 @@ impl State {
 mod tests {
     use super::*;
     use crate::entry::INDEX_OVERHEAD;
+    use crate::machine::SpaceUse::{Frees, MayGrow};
 
     /// Submits commands, and returns the sizes of the batches that are due then.
     fn submit(commands: &Commands, count: usize, now: Instant) -> Vec<u16> {
-        (0..count).for_each(|_| drop(commands.submit("".into()).unwrap()));
+        (0..count).for_each(|_| drop(commands.submit("".into(), MayGrow).unwrap()));
         commands.poll(now).iter().map(Batch::count).collect()
     }
 
@@ -195,7 +288,7 @@ mod tests {
     #[test]
     fn a_full_queue_rejects_commands_until_one_is_complete() {
         let commands = Commands::new(Signal::new().0, BATCH_BYTES);
-        let submit = |size| commands.submit(vec![0; size].into());
+        let submit = |size| commands.submit(vec![0; size].into(), MayGrow);
         let [first, second] = [MAX_BYTES / 2; 2].map(|size| submit(size).unwrap());
         assert_eq!(submit(1).unwrap_err(), Rejection::Busy);
         commands.poll(Instant::now());
@@ -208,10 +301,37 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_spares_sent_and_freeing_commands_and_gives_the_room_of_the_others_back() {
+        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let submit = |text: &str, space_use| commands.submit(text.into(), space_use).unwrap();
+        let refuse = |withdrawn| {
+            commands.change_gate(GateChange { refusal: Some(Refusal::NoSpace), withdrawn })
+        };
+        let now = Instant::now();
+        let sent = submit("sent", MayGrow);
+        commands.poll(now);
+        let mixed = [submit("set", MayGrow), submit("delete", Frees)];
+        let withdrawn = commands.poll(now + MAX_HOLD);
+        let fresh = submit("fresh", MayGrow);
+
+        let rest = refuse(withdrawn);
+        assert_eq!(refuse(rest), [Batch::from("delete")]);
+        assert_eq!(fresh.refusal(), Some(Refusal::NoSpace));
+        let rejection = commands.submit("late".into(), MayGrow).unwrap_err();
+        assert_eq!(rejection, Rejection::Refused(Refusal::NoSpace));
+
+        while commands.complete(Arc::default(), now).is_some() {}
+        assert!(sent.outcome().is_some() && mixed[1].outcome().is_some());
+        assert_eq!(mixed.map(|claim| claim.refusal()), [Some(Refusal::NoSpace), None]);
+        let state = commands.state.lock();
+        assert_eq!((state.count, state.bytes), (0, 0));
+    }
+
+    #[test]
     fn small_commands_are_limited_by_count_and_give_all_their_room_back() {
         let (commands, now) = (Commands::new(Signal::new().0, BATCH_BYTES), Instant::now());
-        (0..MAX_COUNT).for_each(|_| drop(commands.submit("x".into()).unwrap()));
-        assert_eq!(commands.submit("x".into()).unwrap_err(), Rejection::Busy);
+        (0..MAX_COUNT).for_each(|_| drop(commands.submit("x".into(), MayGrow).unwrap()));
+        assert_eq!(commands.submit("x".into(), MayGrow).unwrap_err(), Rejection::Busy);
         commands.poll(now);
         while commands.complete(Arc::default(), now).is_some() {}
         let state = commands.state.lock();

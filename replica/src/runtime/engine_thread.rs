@@ -147,6 +147,11 @@ impl EngineThread {
 
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
+        if let Some(change) = output.gate.take() {
+            for batch in shared.commands.change_gate(change) {
+                self.engine.propose(batch);
+            }
+        }
         if let Some(peers) = &output.peers {
             let events = self.network.set_peers(peers);
             output.events.extend(events.map_err(|error| Failure::Network(error.to_string()))?);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use crate::engine::Refusal;
 use crate::machine::{Outcome, Outcomes, UNIT};
 
 /// How long a batch of commands or reads may wait for the one before it.
@@ -24,6 +25,13 @@ pub(super) struct Slot {
 #[derive(Debug)]
 pub(super) enum Completion {
     Applied(Arc<Outcomes>),
+    /// The commands at the `kept` positions were applied, and the others were refused.
+    PartlyApplied {
+        outcomes: Arc<Outcomes>,
+        kept: Vec<usize>,
+        refusal: Refusal,
+    },
+    Refused(Refusal),
     Readable,
     Stopped,
 }
@@ -54,6 +62,14 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
+    /// Returns the claim of a command that was refused at once.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn refused(refusal: Refusal) -> Self {
+        let slot = Arc::<Slot>::default();
+        slot.fill(Completion::Refused(refusal));
+        slot.claim(0)
+    }
+
     pub(super) fn is_first(&self) -> bool {
         self.position == 0
     }
@@ -62,12 +78,27 @@ impl Claim {
         self.slot.result.get().is_some()
     }
 
-    /// Returns the outcome. A claim that is ready lacks one only if the server has stopped.
+    /// Returns the outcome. A claim that is ready lacks one if it was refused, or if the server has stopped.
     pub(crate) fn outcome(&self) -> Option<Outcome<'_>> {
         match self.slot.result.get()? {
             Completion::Applied(outcomes) => Some(outcomes.get(self.position)),
+            Completion::PartlyApplied { outcomes, kept, .. } => {
+                match kept.binary_search(&self.position) {
+                    Ok(position) => Some(outcomes.get(position)),
+                    Err(_) => None,
+                }
+            }
             Completion::Readable => Some(Ok(UNIT)),
-            Completion::Stopped => None,
+            Completion::Refused(_) | Completion::Stopped => None,
+        }
+    }
+
+    /// Returns why the command has never left this process.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        match self.slot.result.get()? {
+            Completion::Refused(refusal) => Some(*refusal),
+            Completion::PartlyApplied { refusal, .. } if self.outcome().is_none() => Some(*refusal),
+            _ => None,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use raft_cluster::Pid;
 
@@ -16,7 +17,12 @@ use crate::machine::{
     Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, SnapshotCheck, StateMachine,
     StoredSnapshot,
 };
-use crate::storage::{Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError};
+use crate::storage::{
+    DiskSpace, Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError,
+};
+
+/// The time between two runs of the upkeep.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts of a process, one for each thread.
 pub(crate) struct Parts<F: Files> {
@@ -113,6 +119,26 @@ impl<F: Files> LogWorker<F> {
             }
         }
     }
+}
+
+/// Runs the upkeep once. Returns the space on the disk, and the pause before the next run.
+pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<(Report, Duration)> {
+    let result = upkeep.run();
+    let mut space = upkeep.disk_space();
+    let pause = match result {
+        Ok(true) => Duration::ZERO,
+        Ok(false) => UPKEEP_INTERVAL,
+        Err(WriteError::Failed(error)) => return Err(error),
+        // The log reports the error when it needs the room.
+        Err(WriteError::Retry(error)) => {
+            if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+                // The file system does not tell the quota of a user.
+                space = space.map(|space| DiskSpace { free_bytes: 0, ..space });
+            }
+            UPKEEP_INTERVAL
+        }
+    };
+    Ok((Report::Measured(space), pause))
 }
 
 /// Runs the state machine, and hides its type.

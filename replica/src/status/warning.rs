@@ -27,6 +27,15 @@ pub enum Warning {
     /// The last snapshot of this process has turned `Some(None)` or `Some(())` into `None`, within this field or type.
     /// A server that restores the snapshot has another state than the others.
     SnapshotChangesValue(String),
+    /// The disk of this server is close to its reserve. The server takes snapshots more often.
+    DiskLow,
+    /// The disk of this server has reached its reserve, which includes the room for the next snapshot.
+    DiskShort,
+    /// The log of this server has reached its reserve, since snapshots fail or take too long.
+    LogFull,
+    /// These voters are short of space, and the answering voters with room are no quorum. Commands fail with
+    /// [`NoSpace`](crate::ProposeError::NoSpace), unless they [free space](crate::StateMachine::frees_space).
+    NoSpace(Vec<Pid>),
 }
 
 impl Warning {
@@ -37,6 +46,10 @@ impl Warning {
             Self::SnapshotFailed(_) => "snapshot_failed",
             Self::SnapshotUnchecked => "snapshot_unchecked",
             Self::SnapshotChangesValue(_) => "snapshot_changes_value",
+            Self::DiskLow => "disk_low",
+            Self::DiskShort => "disk_short",
+            Self::LogFull => "log_full",
+            Self::NoSpace(_) => "no_space",
         }
     }
 }
@@ -57,6 +70,10 @@ impl fmt::Display for Warning {
                 f,
                 "snapshots turn `Some(None)` or `Some(())` in `{within}` into `None`; use an enum of your own"
             ),
+            Self::DiskLow => f.write_str("the space on the disk runs low; enlarge it, or delete data"),
+            Self::DiskShort => f.write_str("the disk is short of space, and has only its reserve left; enlarge it, or delete data"),
+            Self::LogFull => f.write_str("the log is short of space, since snapshots fail or take too long"),
+            Self::NoSpace(pids) => write!(f, "commands fail unless they free space, because of the shortage on {}", list(pids)),
         }
     }
 }

@@ -13,13 +13,13 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use rustix::fs::{
-    AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, fallocate, flock, openat, renameat,
-    unlinkat,
+    AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, fallocate, flock, fstatvfs, openat,
+    renameat, unlinkat,
 };
 use rustix::io::{Errno, retry_on_intr};
 
 use super::error::{OpenError, if_found, with_path};
-use super::files::{File, Files};
+use super::files::{DiskSpace, File, Files};
 
 /// A process that was just killed still holds its lock for a moment, and `flock` has no timeout.
 const LOCK_INTERVAL: Duration = Duration::from_millis(100);
@@ -124,6 +124,15 @@ impl Files for Directory {
 
     fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        // Some file systems fail this call, or report no size. A broken disk fails its writes too.
+        let stats = fstatvfs(&self.handle).ok().filter(|stats| stats.f_blocks > 0)?;
+        Some(DiskSpace {
+            total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+            free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+        })
     }
 }
 

@@ -36,6 +36,9 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     /// Returns the path of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
 
+    /// Returns the space of the file system, if it tells that.
+    fn disk_space(&self) -> Option<DiskSpace>;
+
     /// Returns the size of a segment of the log in bytes.
     fn segment_size(&self) -> u64 {
         16 << 20
@@ -45,6 +48,13 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     fn padded_size(&self) -> u64 {
         256 << 10
     }
+}
+
+/// The size of a file system, and how much of it the server can still use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DiskSpace {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
 }
 
 /// An open file. It stays readable after it was removed.

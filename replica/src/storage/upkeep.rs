@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::error::WriteError;
-use super::files::{File, Files};
+use super::files::{DiskSpace, File, Files};
 use super::identity::IDENTITY;
 use super::names::{MemberFiles, Name};
 use super::notes::{Note, Notes};
@@ -88,6 +88,10 @@ impl<F: Files> Upkeep<F> {
         noted?;
         self.shared.spare.lock().allocate(0)?;
         Ok(false)
+    }
+
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        self.files.directory.disk_space()
     }
 
     pub(super) fn write_note(&mut self) -> io::Result<()> {

@@ -18,12 +18,12 @@ use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::machine::{MachineError, Outcomes, SharedMachine, StateMachine};
 use crate::membership::{Key, Servers};
+use crate::runtime::WRITE_RETRY;
 use crate::runtime::commands::{BATCH_BYTES, Commands};
 use crate::runtime::reads::Reads;
 use crate::runtime::signal::Signal;
-use crate::runtime::workers::{CheckPolicy, Parts};
-use crate::runtime::{UPKEEP_INTERVAL, WRITE_RETRY};
-use crate::storage::{self, OpenError, Owner, SimulatedFiles, WriteError};
+use crate::runtime::workers::{CheckPolicy, Parts, run_upkeep};
+use crate::storage::{self, OpenError, Owner, SimulatedFiles};
 
 /// The threads of a process, beside that of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,6 +183,11 @@ impl Process {
             }
         }
         let mut output = engine.poll_output();
+        if let Some(change) = output.gate.take() {
+            for batch in self.commands.change_gate(change) {
+                engine.propose(batch);
+            }
+        }
         self.last_turn = now;
         self.reads.complete(output.ready_reads);
         let batches = [self.commands.poll_timeout(self.epoch + now), self.reads.poll_timeout()];
@@ -268,12 +273,7 @@ impl Process {
                 report = self.parts.snapshots.run(job, &has_stopped);
             }
             Worker::Upkeep => {
-                work.pause = match self.parts.upkeep.run() {
-                    Err(WriteError::Failed(error)) => return Err(disk_failed(error)),
-                    Ok(true) => Duration::ZERO,
-                    Ok(false) | Err(WriteError::Retry(_)) => UPKEEP_INTERVAL,
-                };
-                return Ok(None);
+                (report, work.pause) = run_upkeep(&mut self.parts.upkeep).map_err(disk_failed)?;
             }
         }
         Ok(Some(report))

@@ -39,6 +39,7 @@ fn small_log() -> Settings {
         snapshot_after_bytes: 4_000,
         trailing_bytes: 1_000,
         chunk_bytes: 1_000,
+        reserve_bytes_per_member: 1_000,
         ..Settings::default()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::refusal::{GateChange, Refusal};
 use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
@@ -26,6 +27,10 @@ pub(in crate::engine) struct Proposer {
     pending_commands: usize,
     /// How many of the batches were sent.
     sent: usize,
+    /// How many were sent in any attempt. Only these can be in a log.
+    ever_sent: usize,
+    /// The refusal that the queue of commands knows.
+    refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
     /// This process has the responses up to this sequence number.
@@ -58,6 +63,8 @@ impl Proposer {
             pending: VecDeque::new(),
             pending_commands: 0,
             sent: 0,
+            ever_sent: 0,
+            refusal: None,
             in_flight_bytes: 0,
             attempt: 0,
             answered: 0,
@@ -78,6 +85,10 @@ impl Proposer {
         matches!(self.state, State::Ended)
     }
 
+    pub(in crate::engine) fn is_opening(&self) -> bool {
+        matches!(self.state, State::Opening(_))
+    }
+
     /// Returns how many commands are not committed.
     pub(in crate::engine) fn pending(&self) -> usize {
         self.pending_commands
@@ -86,6 +97,22 @@ impl Proposer {
     pub(in crate::engine) fn push(&mut self, batch: Batch) {
         self.pending_commands += usize::from(batch.count());
         self.pending.push_back(batch);
+    }
+
+    /// Takes the current reason to refuse commands. If it is new, gives back the batches that were never sent.
+    pub(in crate::engine) fn poll_gate(&mut self, refusal: Option<Refusal>) -> Option<GateChange> {
+        if self.refusal == refusal {
+            return None;
+        }
+        self.refusal = refusal;
+        let mut withdrawn = Vec::new();
+        if refusal.is_some() {
+            withdrawn.extend(self.pending.drain(self.ever_sent..));
+        }
+        for batch in &withdrawn {
+            self.pending_commands -= usize::from(batch.count());
+        }
+        Some(GateChange { refusal, withdrawn })
     }
 
     pub(in crate::engine) fn tick(&mut self, elapsed: Duration) {
@@ -118,6 +145,7 @@ impl Proposer {
         self.committed += 1;
         let Some(batch) = self.pending.pop_front() else { return };
         self.pending_commands -= usize::from(batch.count());
+        self.ever_sent = self.ever_sent.saturating_sub(1);
         if self.sent > 0 {
             self.sent -= 1;
             self.in_flight_bytes -= batch.size();
@@ -176,6 +204,7 @@ impl Proposer {
             commands.push(batch.clone());
         }
         self.sent += commands.len();
+        self.ever_sent = self.ever_sent.max(self.sent);
         let Self { session, attempt, answered: acknowledged, .. } = *self;
         Commands { session, attempt, previous, acknowledged, commands }
     }
@@ -257,6 +286,17 @@ mod tests {
         proposer.handle_committed(&committed(OWN, 1));
         proposer.tick(election_timeouts(1));
         assert_eq!(packets(&mut proposer, 2), [(2, 0)]);
+    }
+
+    #[test]
+    fn a_batch_that_waits_for_its_retransmission_is_not_withdrawn() {
+        let mut proposer = proposer(5);
+        packets(&mut proposer, 1);
+        proposer.handle_retransmit(Retransmit { session: OWN, attempt: 0, last: 0 });
+        proposer.handle_committed(&committed(OWN, 1));
+        let change = proposer.poll_gate(Some(Refusal::NoSpace)).unwrap();
+        assert_eq!(change.withdrawn.len(), 2);
+        assert_eq!(proposer.pending(), 2);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(in crate::engine) struct Compaction {
     is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
     committed_bytes: usize,
+    /// Their size when the last snapshot began.
+    attempted_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +34,14 @@ enum State {
 impl Compaction {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        Self { settings, state, latest, is_requested: false, committed_bytes: 0 }
+        Self {
+            settings,
+            state,
+            latest,
+            is_requested: false,
+            committed_bytes: 0,
+            attempted_bytes: 0,
+        }
     }
 
     pub(in crate::engine) fn latest(&self) -> Option<SnapshotId> {
@@ -44,7 +53,7 @@ impl Compaction {
         self.latest.map_or(0, |latest| latest.last.index)
     }
 
-    pub(super) fn is_writing(&self) -> bool {
+    pub(in crate::engine) fn is_writing(&self) -> bool {
         self.state == State::Writing
     }
 
@@ -52,20 +61,48 @@ impl Compaction {
         self.is_requested = true;
     }
 
+    /// Requests a snapshot if it would replace any entry. New entries end the pause after a failure, since they may
+    /// have removed its cause.
+    pub(super) fn hurry(&mut self) {
+        if self.is_writing() || self.committed_bytes == 0 {
+            return;
+        }
+        self.request();
+        if self.committed_bytes != self.attempted_bytes {
+            self.state = State::Idle(Timer::default());
+        }
+    }
+
     /// Returns the latest snapshot, unless another one will soon replace it.
     pub(super) fn sendable(&self) -> Option<SnapshotId> {
         self.latest.filter(|_| !self.is_writing())
     }
 
-    /// Returns whether a leader has no room for further commands.
+    /// Returns whether the log has reached its reserve. A leader then accepts commands only while it is short.
     pub(in crate::engine) fn is_log_full(&self, log: &Log) -> bool {
         log.size() > self.max_log_bytes()
     }
 
+    /// Returns whether the reserve of the log has room for further commands.
+    pub(in crate::engine) fn has_reserve_for_commands(&self, log: &Log) -> bool {
+        let reserve = self.settings.reserve_bytes(log.membership());
+        log.size() <= self.max_log_bytes().saturating_add(reserve)
+    }
+
+    /// Returns whether a leader has room to open a session, or for a probe. Commands cannot use up that room.
+    pub(in crate::engine) fn has_reserve(&self, log: &Log) -> bool {
+        log.size() <= self.hard_limit_bytes(log)
+    }
+
     /// Returns whether a follower has room for further entries. Uncommitted entries do not count, since the next
     /// entry may be the one that commits them.
-    pub(in crate::engine) fn accepts_entries(&self) -> bool {
-        self.committed_bytes <= self.max_log_bytes()
+    pub(in crate::engine) fn accepts_entries(&self, log: &Log) -> bool {
+        self.committed_bytes <= self.hard_limit_bytes(log)
+    }
+
+    /// Returns the size of the committed entries that the next snapshot would replace.
+    pub(in crate::engine) fn committed_bytes(&self) -> usize {
+        self.committed_bytes
     }
 
     /// Returns whether a full log waits for a snapshot. A log full of uncommitted entries waits for a quorum instead.
@@ -98,7 +135,9 @@ impl Compaction {
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
         let begins = is_ready && (is_due || self.is_requested);
         if begins {
-            (self.state, self.is_requested) = (State::Writing, false);
+            self.state = State::Writing;
+            self.is_requested = false;
+            self.attempted_bytes = self.committed_bytes;
         }
         begins
     }
@@ -127,17 +166,22 @@ impl Compaction {
         self.committed_bytes = 0;
     }
 
+    fn hard_limit_bytes(&self, log: &Log) -> usize {
+        let reserve = self.settings.reserve_bytes(log.membership());
+        self.max_log_bytes().saturating_add(reserve + reserve / 2)
+    }
+
     /// After the latest moment for a snapshot, the log has room for one more interval.
     fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes).saturating_add(self.snapshot_bytes())
     }
 
-    fn interval_bytes(&self) -> usize {
+    pub(in crate::engine) fn interval_bytes(&self) -> usize {
         self.settings.snapshot_after_bytes.max(self.snapshot_bytes() / 4)
     }
 
-    fn snapshot_bytes(&self) -> usize {
+    pub(in crate::engine) fn snapshot_bytes(&self) -> usize {
         self.latest.map_or(0, |latest| usize::try_from(latest.size).unwrap_or(usize::MAX))
     }
 }
@@ -153,8 +197,12 @@ mod tests {
     }
 
     fn after(latest: SnapshotId) -> Compaction {
-        let settings =
-            Settings { snapshot_after_bytes: 100, trailing_bytes: 10, ..Settings::default() };
+        let settings = Settings {
+            snapshot_after_bytes: 100,
+            trailing_bytes: 10,
+            reserve_bytes_per_member: 5,
+            ..Settings::default()
+        };
         Compaction::new(Some(latest), settings)
     }
 
@@ -172,12 +220,12 @@ mod tests {
     #[test]
     fn a_follower_with_a_full_log_accepts_no_entries_until_the_next_snapshot() {
         let mut compaction = after(snapshot(1, 40));
-        for (bytes, accepts) in [(250, true), (1, false)] {
+        for (bytes, accepts) in [(280, true), (1, false)] {
             compaction.handle_committed(bytes);
-            assert_eq!(compaction.accepts_entries(), accepts);
+            assert_eq!(compaction.accepts_entries(&Log::default()), accepts);
         }
         compaction.handle_written(snapshot(2, 40), 101);
-        assert!(compaction.accepts_entries() && compaction.is_due());
+        assert!(compaction.accepts_entries(&Log::default()) && compaction.is_due());
     }
 
     #[test]

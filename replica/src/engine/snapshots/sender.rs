@@ -27,6 +27,8 @@ struct Transfer {
     /// How many bytes the follower has. The first probe asks for that, so an interrupted transfer resumes.
     received: Option<u64>,
     probe: Timer,
+    /// Expires if the follower stores no further bytes.
+    advance: Timer,
 }
 
 /// How a transfer has ended.
@@ -49,15 +51,28 @@ impl SnapshotSender {
         self.chunks_read < self.chunks_requested
     }
 
+    /// Returns whether a follower has recently stored a further chunk.
+    pub(super) fn is_advancing(&self) -> bool {
+        self.transfers.values().any(|transfer| !transfer.advance.has_expired())
+    }
+
     pub(super) fn tick(&mut self, elapsed: Duration) {
-        self.transfers.values_mut().for_each(|transfer| transfer.probe.tick(elapsed));
+        for transfer in self.transfers.values_mut() {
+            transfer.probe.tick(elapsed);
+            transfer.advance.tick(elapsed);
+        }
     }
 
     /// Begins a transfer to each of these followers that has none.
     pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
         for &id in followers {
             let next = Chunk { snapshot, attempt: 0, offset: 0 };
-            let transfer = Transfer { next, received: None, probe: Timer::default() };
+            let transfer = Transfer {
+                next,
+                received: None,
+                probe: Timer::default(),
+                advance: Timer::default(),
+            };
             self.transfers.entry(id).or_insert(transfer);
         }
     }
@@ -85,7 +100,11 @@ impl SnapshotSender {
             ChunkResult::Done => Transferred::Intact,
             ChunkResult::Damaged => Transferred::Damaged,
             ChunkResult::Received(bytes) => {
+                let before = transfer.received;
                 transfer.handle_received(chunk, bytes.min(chunk.snapshot.size));
+                if transfer.received > before {
+                    transfer.advance = Timer::after(self.settings.peer_timeout());
+                }
                 return None;
             }
         };
@@ -96,7 +115,7 @@ impl SnapshotSender {
     /// Returns the chunks to read and send.
     pub(super) fn poll_reads(&mut self) -> Vec<SnapshotJob> {
         let (mut jobs, chunk_bytes) = (Vec::new(), self.settings.chunk_bytes);
-        for (&to, Transfer { next, received, probe }) in &mut self.transfers {
+        for (&to, Transfer { next, received, probe, .. }) in &mut self.transfers {
             let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
                 let length = chunk_bytes.min(next.snapshot.size - next.offset);

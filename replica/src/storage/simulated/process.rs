@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use super::{Fault, SharedContent, SimulatedDisk, State, write};
 use crate::storage::error::with_path;
-use crate::storage::files::{File, Files, SECTOR};
+use crate::storage::files::{DiskSpace, File, Files, SECTOR};
 
 /// The files of a [`SimulatedDisk`], for one process.
 #[derive(Clone, Debug)]
@@ -114,6 +114,13 @@ impl Files for SimulatedFiles {
 
     fn path(&self, name: &str) -> PathBuf {
         name.into()
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        let state = self.disk.state.lock();
+        let total = state.space?;
+        let free = total.saturating_sub(state.used_space());
+        Some(DiskSpace { total_bytes: total as u64, free_bytes: free as u64 })
     }
 
     fn segment_size(&self) -> u64 {

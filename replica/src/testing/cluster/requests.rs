@@ -5,10 +5,10 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::Cluster;
-use crate::engine::Call;
-use crate::machine::{Outcome, SharedMachine, StateMachine, encode_command};
+use crate::engine::{Call, Refusal};
+use crate::machine::{Outcome, SharedMachine, SpaceUse, StateMachine, encode_command};
 use crate::replica::{ProposeError, into_result};
-use crate::runtime::Claim;
+use crate::runtime::{Claim, Rejection};
 use crate::testing::process::{Input, Process};
 
 /// How long a request waits, in virtual time.
@@ -38,9 +38,12 @@ impl<M: StateMachine> Cluster<M> {
     /// Panics if the server does not run or is [busy](ProposeError::Busy), or if the command does not survive encoding.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
+        let space_use = SpaceUse::of::<M>(&command);
         let command = encode_command::<M>(&command).expect("the command survives encoding");
-        let submit =
-            |process: &Process| process.commands.submit(command).expect("the server has room");
+        let submit = |process: &Process| match process.commands.submit(command, space_use) {
+            Err(Rejection::Refused(refusal)) => Claim::refused(refusal),
+            result => result.expect("the server has room"),
+        };
         self.submit_with(server, submit).unwrap_or_else(|| panic!("server {server} does not run"))
     }
 
@@ -50,9 +53,18 @@ impl<M: StateMachine> Cluster<M> {
         into_result(self.outcome(ticket)?).ok()
     }
 
-    /// Returns the error that has arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded).
+    /// Returns the error that has arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded) or
+    /// [`NoSpace`](ProposeError::NoSpace).
     pub fn error(&self, ticket: Ticket) -> Option<ProposeError<M::Response>> {
-        into_result(self.outcome(ticket)?).err()
+        match self.refusal(ticket) {
+            Some(refusal) => Some(refusal.into()),
+            None => into_result(self.outcome(ticket)?).err(),
+        }
+    }
+
+    /// Returns why a command has never left its server. Such a command has no outcome.
+    pub(in crate::testing) fn refusal(&self, ticket: Ticket) -> Option<Refusal> {
+        self.claims.get(&ticket.number)?.refusal()
     }
 
     pub(in crate::testing) fn outcome(&self, ticket: Ticket) -> Option<Outcome<'_>> {
@@ -62,7 +74,9 @@ impl<M: StateMachine> Cluster<M> {
     /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
     pub fn wait(&mut self, ticket: Ticket) -> Option<M::Response> {
         self.run_until(TIMEOUT, |cluster| {
-            cluster.outcome(ticket).is_some() || !cluster.can_answer(ticket)
+            cluster.outcome(ticket).is_some()
+                || cluster.refusal(ticket).is_some()
+                || !cluster.can_answer(ticket)
         });
         self.response(ticket)
     }

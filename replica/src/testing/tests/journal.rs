@@ -28,6 +28,8 @@ pub(super) struct Content {
     /// The ids of the appended commands, in order.
     pub ids: Vec<u64>,
     pub alarm: Option<SystemTime>,
+    /// Makes the snapshots larger.
+    pub ballast: Bytes,
     /// How often `apply` and `on_deadline` were called.
     calls: u64,
     pub flaw: FlawedValue,
@@ -39,6 +41,8 @@ pub(super) enum Command {
     Append(u64, Bytes),
     SetAlarm(Duration),
     RaiseVersion,
+    AddBallast(Bytes),
+    DropBallast,
 }
 
 /// The entry of each call that any copy has got, by the number of the call.
@@ -75,6 +79,10 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
         match command {
             Command::Append(id, _) => self.content.ids.push(id),
             Command::SetAlarm(delay) => self.content.alarm = Some(entry.time + delay),
+            Command::AddBallast(more) => {
+                self.content.ballast = [&self.content.ballast[..], &more].concat().into();
+            }
+            Command::DropBallast => self.content.ballast.clear(),
             Command::RaiseVersion => assert_eq!(entry.version, 1),
         }
         self.content.ids.len()
@@ -82,6 +90,10 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
 
     fn required_version(command: &Command) -> u32 {
         matches!(command, Command::RaiseVersion).into()
+    }
+
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::DropBallast)
     }
 
     fn deadline(&self) -> Option<SystemTime> {

@@ -23,6 +23,7 @@ mod recorder;
 mod restores;
 mod sessions;
 mod snapshots;
+mod space;
 mod speed;
 mod status;
 mod time;

@@ -21,6 +21,7 @@ mod releases;
 mod safety;
 mod site;
 mod snapshots;
+mod space;
 mod storm;
 
 use std::fmt;
@@ -125,6 +126,9 @@ fn exercise(
     if has_alarms {
         alarms::await_ring(site, victim);
     }
+    if victim.is_none() && operator.is_idle() && random.u8(..8) == 0 {
+        space::fill_all_disks(site, random);
+    }
     if random.u8(..16) == 0 {
         destroy_a_majority(site, random);
     }
@@ -143,6 +147,7 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journa
         trailing_bytes: random.usize(..1_000),
         chunk_bytes: random.u64(100..1_000),
         response_bytes: 1 << random.u8(6..14),
+        reserve_bytes_per_member: 1 << random.u8(8..14),
     };
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));

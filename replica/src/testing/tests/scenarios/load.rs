@@ -86,7 +86,7 @@ fn a_hanging_disk_does_not_fill_the_log_with_copies() {
 fn a_backlog_drains_at_the_speed_of_the_links_and_without_copies() {
     let mut cluster = Scenario::new(3);
     cluster.network.rate = Some(5 << 20);
-    [ONE, TWO].into_iter().for_each(|pid| cluster.disk(pid).limit_space(Some(0)));
+    [ONE, TWO].into_iter().for_each(|pid| cluster.disk(pid).exhaust_descriptors());
     for id in 0..250 {
         for server in cluster.pids() {
             cluster.submit(server, Command::sized(id, 8 << 10));

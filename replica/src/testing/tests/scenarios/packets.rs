@@ -12,7 +12,7 @@ use crate::engine::packet::{Content, Packet, PeerIdentity};
 use crate::engine::{Call, Question};
 use crate::entry::Timestamp;
 use crate::id::{ClusterId, LogId, MemberId};
-use crate::machine::encode_command;
+use crate::machine::{SpaceUse, encode_command};
 use crate::testing::process::{Input, Process, Worker};
 use crate::testing::server::EPOCH;
 use crate::testing::tests::{run_all, setting};
@@ -60,7 +60,8 @@ fn request(process: &mut Process, step: u64, random: &mut Rng) {
         80 => process.inputs.push(call(Call::Reconfigure(file([TWO, THREE, FOUR])))),
         _ if step % 50 == 20 => _ = process.parts.engine.inquire(Question::CanStop, FOREVER),
         _ if random.bool() => _ = process.reads.submit(),
-        _ => (0..=step % 3).for_each(|_| _ = process.commands.submit(command()).unwrap()),
+        _ => (0..=step % 3)
+            .for_each(|_| _ = process.commands.submit(command(), SpaceUse::MayGrow).unwrap()),
     }
 }
 

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::{Entry, Snapshot, State, StateMachine};
 
+/// The id of the commands that count as freeing space.
+pub(super) const FREEING: u64 = 1 << 40;
+
 /// Records the ids of all commands.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorder {
@@ -59,6 +62,10 @@ impl StateMachine for Recorder {
         self.ids.push(command.id);
         self.entries.push(entry.clone());
         if self.diverges_at == Some(command.id) { Bytes::new() } else { command.response() }
+    }
+
+    fn frees_space(command: &Bytes) -> bool {
+        matches!(postcard::take_from_bytes(command), Ok((FREEING, _)))
     }
 }
 

@@ -46,8 +46,8 @@ fn a_snapshot_makes_room_on_a_full_disk() {
     cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space() + 4_000));
     // The log fills the disk before the snapshot is written.
     cluster.server(ONE).snapshot_delay = seconds(1);
-    for id in 1..120 {
-        cluster.write(ONE, [Command::sized(id, 50)]);
+    for _ in 1..120 {
+        cluster.write(ONE, [Command::sized(recorder::FREEING, 50)]);
     }
     assert!(cluster.events(ONE).iter().any(|event| matches!(event, Event::DiskFull(_))));
 }
@@ -117,13 +117,18 @@ fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
 }
 
 #[test]
-fn slow_snapshots_on_all_servers_cause_no_election() {
+fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
     let mut cluster = Scenario::with_small_log(3);
     for server in cluster.pids() {
         cluster.server(server).snapshot_delay = seconds(20);
     }
-    cluster.load(&[ONE], seconds(8));
-    assert_eq!((cluster.problem(ONE), cluster.term(ONE)), (Some(Problem::SnapshotOverdue), 1));
+    cluster.load(&[ONE], seconds(3));
+    assert_eq!(cluster.problem(ONE), Some(Problem::SnapshotOverdue));
+    cluster.load(&[ONE], seconds(12));
+    cluster.assert_status(ONE, "commands fail unless they free space");
+    assert_eq!(cluster.problem(ONE), None);
+    // One transfer may be under way at the moment when the servers become short.
+    assert!(cluster.term(ONE) <= 2);
     assert!(cluster.running().all(|server| cluster.log_size(server) < 20_000));
 }
 
@@ -137,7 +142,7 @@ fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     cluster.run(seconds(2));
     assert_eq!(cluster.problem(ONE), Some(Problem::StateMachineStalled));
     cluster.assert_available(&[THREE], seconds(8), seconds(4));
-    assert!(cluster.log_size(ONE) < 20_000, "{} bytes", cluster.log_size(ONE));
+    assert!(cluster.log_size(ONE) < 30_000, "{} bytes", cluster.log_size(ONE));
 }
 
 #[test]

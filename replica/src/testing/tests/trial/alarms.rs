@@ -19,6 +19,7 @@ pub(super) fn await_ring(site: &mut Site, victim: Option<Pid>) {
     let has_ended = |cluster: &Journals| {
         // A late change may remove the server.
         !cluster.can_answer(ticket)
+            || cluster.refusal(ticket).is_some()
             || cluster.outcome(ticket).is_some()
                 && journal::read(cluster, server, |it| it.alarm.is_none())
     };

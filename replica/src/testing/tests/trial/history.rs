@@ -31,6 +31,7 @@ struct Command {
     /// The command that the same process has submitted before, unless that had ended.
     previous: Option<usize>,
     position: Option<usize>,
+    is_refused: bool,
 }
 
 impl History {
@@ -61,7 +62,13 @@ impl History {
         let previous =
             open.back().copied().filter(|id| self.commands[*id].ticket.start == ticket.start);
         open.push_back(id);
-        self.commands.push(Command { ticket, seen_before: self.seen, previous, position: None });
+        self.commands.push(Command {
+            ticket,
+            seen_before: self.seen,
+            previous,
+            position: None,
+            is_refused: false,
+        });
         ticket
     }
 
@@ -76,6 +83,8 @@ impl History {
             let ticket = self.commands[id].ticket;
             if cluster.outcome(ticket).is_some() {
                 self.check_outcome(cluster, id);
+            } else if cluster.refusal(ticket).is_some() {
+                self.check_refusal(id);
             } else if cluster.can_answer(ticket) {
                 break;
             }
@@ -84,7 +93,8 @@ impl History {
         while let Some(&(ticket, seen_before)) = self.open_reads.get(&pid).and_then(VecDeque::front)
         {
             if cluster.is_read_ready(ticket) {
-                let length = journal::read(cluster, pid, |content| self.compare(&content.ids));
+                let length =
+                    journal::read(cluster, pid, |content| self.compare(&content.ids, cluster));
                 assert!(length >= seen_before, "a read at server {pid} is stale");
                 self.seen = self.seen.max(length);
             } else if cluster.can_answer(ticket.0) {
@@ -96,7 +106,7 @@ impl History {
 
     fn check_outcome(&mut self, cluster: &Journals, id: usize) {
         let ticket = self.commands[id].ticket;
-        journal::read(cluster, ticket.server, |content| self.compare(&content.ids));
+        journal::read(cluster, ticket.server, |content| self.compare(&content.ids, cluster));
         let Some(position) = self.commands[id].position else {
             panic!("command {id} was answered, but not applied")
         };
@@ -106,8 +116,14 @@ impl History {
         self.seen = self.seen.max(position);
     }
 
+    fn check_refusal(&mut self, id: usize) {
+        let command = &mut self.commands[id];
+        assert_eq!(command.position, None, "command {id} was applied, but refused");
+        command.is_refused = true;
+    }
+
     /// Checks that a journal agrees with all others, and checks its new commands. Returns its length.
-    fn compare(&mut self, journal: &[u64]) -> usize {
+    fn compare(&mut self, journal: &[u64], cluster: &Journals) -> usize {
         let common = self.journal.len().min(journal.len());
         assert_eq!(self.journal[..common], journal[..common], "two journals differ");
         for &id in &journal[common..] {
@@ -115,11 +131,19 @@ impl History {
             let (command, position) = (&mut self.commands[id as usize], self.journal.len());
             assert_eq!(command.position.replace(position), None, "command {id} was applied twice");
             assert!(position > command.seen_before, "command {id} was applied before it began");
-            if let Some(previous) = command.previous {
+            assert!(!command.is_refused, "command {id} was refused, but applied");
+            if let Some(previous) = self.accepted_before(id as usize, cluster) {
                 let is_in_order = self.commands[previous].position.is_some();
                 assert!(is_in_order, "command {id} has overtaken {previous}");
             }
         }
         journal.len()
+    }
+
+    /// Returns the last command that the same process has submitted before, apart from refused ones.
+    fn accepted_before(&self, id: usize, cluster: &Journals) -> Option<usize> {
+        let previous = |id: &usize| self.commands[*id].previous;
+        let mut earlier = std::iter::successors(previous(&id), previous);
+        earlier.find(|id| cluster.refusal(self.commands[*id].ticket).is_none())
     }
 }

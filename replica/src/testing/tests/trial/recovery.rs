@@ -55,6 +55,9 @@ fn has_answered(
     let probe = probes.entry((pid, cluster.server(pid).starts));
     let (command, read) =
         *probe.or_insert_with(|| (history.propose(cluster, pid, 0), history.read(cluster, pid)));
+    if cluster.refusal(command).is_some() {
+        probes.remove(&(pid, cluster.server(pid).starts));
+    }
     cluster.outcome(command).is_some() && cluster.is_read_ready(read)
 }
 

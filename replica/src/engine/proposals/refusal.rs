@@ -1,0 +1,27 @@
+//! Why a server fails commands instead of proposing them.
+
+use crate::entry::Batch;
+use crate::machine::SpaceUse;
+
+/// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    NoSpace,
+}
+
+impl Refusal {
+    /// Returns whether such a command fails. Each refusal applies to commands that may grow the state.
+    pub(crate) fn applies_to(self, space_use: SpaceUse) -> bool {
+        match self {
+            Self::NoSpace => space_use == SpaceUse::MayGrow,
+        }
+    }
+}
+
+/// Tells the queue of commands that a refusal begins or ends.
+#[derive(Debug)]
+pub(crate) struct GateChange {
+    pub refusal: Option<Refusal>,
+    /// The last proposed batches. They were never sent, and the engine has forgotten them.
+    pub withdrawn: Vec<Batch>,
+}

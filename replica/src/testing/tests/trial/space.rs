@@ -1,0 +1,68 @@
+//! Lets the state grow until all disks are full. The history checks that no refused command is applied.
+
+use super::*;
+use crate::testing::cluster::Ticket;
+use crate::testing::tests::journal::Command;
+
+/// How many commands of ballast fit into the reserve of one member.
+const COMMANDS_PER_RESERVE: usize = 4;
+
+/// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
+pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
+    let membership = site.membership().unwrap();
+    let settings = site.cluster.settings.clone();
+    // As in production, the reserve must cover the commands in flight.
+    let is_covered =
+        settings.reserve_bytes_per_member >= (2 * settings.raft.max_inflight_bytes).max(2_048);
+    if !is_covered {
+        return;
+    }
+    let members: Vec<Pid> = membership.target.keys().copied().collect();
+    let used = members.iter().map(|pid| site.cluster.disk(*pid).used_space()).max().unwrap();
+    let size = 3 * used + settings.reserve_bytes(&membership) * random.usize(4..8);
+    trace(&site.cluster, format_args!("operator: limits all disks to {size} bytes"));
+    for &pid in &members {
+        site.cluster.disk(pid).limit_space(Some(size));
+    }
+
+    let ballast = settings.reserve_bytes_per_member / COMMANDS_PER_RESERVE;
+    let is_refused = (0..1_000).any(|_| {
+        let ticket = add_ballast(site, &members, ballast, random);
+        site.cluster.refusal(ticket).is_some()
+    });
+    assert!(is_refused, "the cluster refuses nothing");
+    for &pid in &members {
+        if random.u8(..3) == 0 {
+            site.cluster.cut_power(pid);
+        }
+        site.cluster.supervise(pid);
+    }
+
+    let server = random.choice(&members).copied().unwrap();
+    let deletion = site.cluster.propose(server, Command::DropBallast);
+    await_end(&mut site.cluster, deletion);
+    assert_eq!(site.cluster.refusal(deletion), None);
+    await_recovery(site, None);
+    for pid in members {
+        site.cluster.repair_disk(pid);
+    }
+}
+
+/// Proposes a burst at one server, and waits for its last command.
+fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng) -> Ticket {
+    let server = random.choice(members).copied().unwrap();
+    site.cluster.supervise(server);
+    for _ in 0..random.u8(..8) {
+        site.cluster.propose(server, Command::AddBallast(vec![0; bytes].into()));
+    }
+    let ticket = site.checks.borrow_mut().history.propose(&mut site.cluster, server, 0);
+    await_end(&mut site.cluster, ticket);
+    ticket
+}
+
+fn await_end(cluster: &mut Journals, ticket: Ticket) {
+    cluster.wait(ticket);
+    let has_ended = cluster.outcome(ticket).is_some() || cluster.refusal(ticket).is_some();
+    // A shutdown that began during the faults may have ended only now.
+    assert!(has_ended || !cluster.can_answer(ticket), "a command waits for space: {cluster:#?}");
+}
