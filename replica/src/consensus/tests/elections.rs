@@ -1,9 +1,13 @@
 //! Who leads, and when.
 
 use super::SECOND;
-use super::cluster::{Cluster, id};
+use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::message::{Body, VoteKind};
+use crate::consensus::{Config, Log, Raft};
+use crate::entry::{HardState, Timestamp};
+use crate::id::LogId;
+use crate::membership::Suffrage;
 
 #[test]
 fn a_short_new_log_beats_a_long_old_one() {
@@ -129,4 +133,55 @@ fn a_rival_that_cannot_win_does_not_prevent_an_election() {
         cluster.settle();
     }
     assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+fn earlier_votes_pre_votes_and_the_votes_of_learners_elect_nobody() {
+    let mut cluster = Cluster::with_seed(3, 4, 0);
+    let mut membership = voters(&[1, 2, 3, 4]);
+    membership.members.get_mut(&id(4)).unwrap().suffrage = Suffrage::Learner;
+    cluster.act(1, |server| server.change_membership(membership, Timestamp(1)));
+    cluster.pass(SECOND / 5);
+    cluster.isolate(&[3]);
+    cluster.elect(3);
+    cluster.elect(3);
+    let nonce = cluster.at(3).nonce();
+    let vote = |kind, term| Body::RequestVoteResponse { kind, term, nonce, is_granted: true };
+    let cases = [(2, VoteKind::Transfer, 2), (2, VoteKind::PreVote, 3), (4, VoteKind::Transfer, 3)];
+    for (voter, kind, term) in cases {
+        cluster.inject(voter, 3, term, vote(kind, term));
+        assert!(cluster.at(3).is_candidate(), "{kind:?} of server {voter} in term {term}");
+    }
+    cluster.inject(2, 3, 3, vote(VoteKind::Transfer, 3));
+    assert!(cluster.at(3).is_leader());
+}
+
+#[test]
+fn a_member_does_not_follow_the_leader_of_an_earlier_term() {
+    let mut cluster = Cluster::with_different_logs();
+    cluster.crash(3);
+    cluster.start(3);
+    let previous = LogId { term: 1, index: 1 };
+    let entries = cluster.at(1).log().entries_from(2).cloned().collect();
+    cluster.inject(1, 3, 1, Body::AppendEntries { attempt: 0, previous, entries, commit: 1 });
+    assert_eq!(cluster.at(3).leader(), None);
+    assert_eq!(cluster.at(3).log().last(), cluster.at(2).log().last());
+}
+
+#[test]
+fn a_snapshot_ends_a_campaign_for_the_log_that_it_replaces() {
+    let mut cluster = Cluster::with_different_logs();
+    cluster.take_snapshot(2);
+    let mut server = cluster.at(1).clone();
+    server.campaign_now();
+    assert!(server.is_candidate());
+    server.install_snapshot(cluster.server(2).disk.snapshot.clone());
+    assert!(!server.is_candidate());
+}
+
+#[test]
+fn a_process_starts_in_the_term_of_its_snapshot_if_that_is_later() {
+    let log = Log::after(LogId { term: 2, index: 3 }, Timestamp(0), voters(&[1, 2, 3]).into());
+    let state = HardState { term: 1, vote: Some(id(1)) };
+    assert_eq!(Raft::new(id(1), Config::default(), state, log, 0).term(), 2);
 }

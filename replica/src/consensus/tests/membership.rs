@@ -149,3 +149,13 @@ fn requests_for_a_transfer_do_not_go_in_circles() {
     cluster.act(2, |server| server.transfer_leadership(id(2)));
     cluster.settle();
 }
+
+#[test]
+fn a_change_needs_a_quorum_of_the_new_voters() {
+    let mut cluster = Cluster::with_seed(3, 4, 0);
+    cluster.isolate(&[3, 4]);
+    assert!(cluster.change(1, &[1, 2, 3, 4]));
+    cluster.pass(SECOND / 5);
+    assert_eq!(cluster.progress(1, 2).matched(), 2);
+    assert_eq!(cluster.at(1).commit(), 1);
+}

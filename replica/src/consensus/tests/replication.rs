@@ -3,7 +3,7 @@
 use super::SECOND;
 use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::Config;
-use crate::consensus::message::Body;
+use crate::consensus::message::{Body, Message};
 use crate::entry::{Payload, Timestamp};
 use crate::id::LogId;
 
@@ -271,4 +271,52 @@ fn a_new_leader_needs_no_rejection_from_followers_with_its_log() {
     cluster.loses = |body| matches!(body, Body::AppendEntriesRejected { .. });
     cluster.elect(2);
     assert_eq!(cluster.at(2).commit(), 2);
+}
+
+#[test]
+fn a_write_of_replaced_entries_does_not_count_for_the_new_ones() {
+    let cluster = Cluster::with_different_logs();
+    let mut server = cluster.at(1).clone();
+    server.propose(Payload::Noop, Timestamp(1));
+    let replaced = server.poll_output().write.unwrap();
+    let previous = LogId { term: 1, index: 1 };
+    let entries = cluster.at(2).log().entries_from(2).cloned().collect();
+    let body = Body::AppendEntries { attempt: 0, previous, entries, commit: 1 };
+    server.handle_message(id(2), Message { term: 2, body });
+    assert_eq!(server.poll_output().write.unwrap().entries.len(), 2);
+    server.handle_written(replaced.number);
+    assert_eq!(server.durable(), 1);
+}
+
+#[test]
+fn a_sent_snapshot_is_no_acknowledgement() {
+    let mut cluster = Cluster::with_different_logs();
+    cluster.take_snapshot(2);
+    cluster.act(2, |server| server.tick(Config::default().heartbeat_interval()));
+    assert!(cluster.progress(2, 1).needs_snapshot());
+    cluster.act(2, |server| server.handle_snapshot_sent(id(1), server.commit()));
+    assert!(!cluster.progress(2, 1).needs_snapshot());
+    assert_eq!(cluster.progress(2, 1).matched(), 0);
+}
+
+#[test]
+fn lost_entries_do_not_shrink_the_window() {
+    let mut cluster = Cluster::new(3);
+    let small = Config { max_inflight_bytes: 1_000, max_append_bytes: 100, ..Config::default() };
+    cluster.act(1, |server| server.node.config = small);
+    let propose_many = |cluster: &mut Cluster| {
+        for _ in 0..30 {
+            cluster.propose(1);
+        }
+        cluster.pass(SECOND / 2);
+    };
+    cluster.loses = carries_entries;
+    propose_many(&mut cluster);
+    cluster.heal();
+    cluster.pass(SECOND);
+    assert_eq!(cluster.at(3).commit(), 31);
+    cluster.server(3).hangs = true;
+    propose_many(&mut cluster);
+    let received = cluster.at(3).log().last().index - 31;
+    assert!(received >= 9, "it has received {received} entries");
 }

@@ -58,6 +58,8 @@ struct State {
     start: LogId,
     last: LogId,
     commit: u64,
+    /// The last entry on the disk, unless it is compacted.
+    durable: Option<LogId>,
     membership: Arc<Membership>,
     begun_read: u64,
     confirmed_read: u64,
@@ -108,12 +110,14 @@ impl State {
 
     fn of(raft: &Raft) -> Self {
         let (confirmed_read, _) = raft.confirmed_read();
+        let index = raft.durable();
         Self {
             term: raft.term(),
             leader: raft.leader(),
             start: raft.log().start(),
             last: raft.log().last(),
             commit: raft.commit(),
+            durable: raft.log().term(index).map(|term| LogId { term, index }),
             membership: Arc::clone(raft.log().membership()),
             begun_read: raft.next_read() - 1,
             confirmed_read,

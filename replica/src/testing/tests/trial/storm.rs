@@ -191,6 +191,21 @@ impl Storm {
             }
             self.wait_briefly(&mut site.cluster);
         }
+        if self.random.u8(..4) == 0 {
+            self.replay_at_next_role(site, victim);
+        }
+    }
+
+    /// Waits until a server begins to campaign or to lead. Old responses then look like those that it waits for.
+    fn replay_at_next_role(&mut self, site: &mut Site, server: Pid) {
+        let role = |cluster: &Journals| {
+            cluster.raft(server).map(|raft| (raft.is_candidate(), raft.is_leader()))
+        };
+        let before = role(&site.cluster);
+        let limit = site.cluster.settings.election_timeouts(2);
+        if site.cluster.run_until(limit, |cluster| role(cluster) != before) {
+            self.replay(site, server);
+        }
     }
 
     /// Delivers old packets to a server, in any order.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{ProcessId, Step};
-use crate::consensus::{Body, VoteKind};
+use crate::consensus::{Body, Raft, VoteKind};
 use crate::id::{LogId, MemberId};
 use crate::testing::tests::trial::safety::contains;
 
@@ -17,6 +17,8 @@ pub(super) struct Elections {
     /// The candidate that each member has voted for, by term.
     votes: BTreeMap<(u64, MemberId), MemberId>,
     campaigns: BTreeMap<(u64, ProcessId), Campaign>,
+    /// The best log with which each process has asked for a `PreVote`, by term.
+    pre_vote_logs: BTreeMap<(u64, ProcessId), LogId>,
     /// The members that have granted a `PreVote` to a process, by the term of the request.
     pre_votes: BTreeSet<(u64, ProcessId, MemberId)>,
     /// The members that were sent a `TimeoutNow`, by its term.
@@ -35,6 +37,10 @@ impl Elections {
     pub(super) fn check(&mut self, step: &Step) {
         let raft = step.raft;
         assert!(raft.term() >= step.before.term, "the term of {} goes back", raft.id());
+        assert!(raft.term() >= raft.log().last().term, "{} is behind its log's term", raft.id());
+        if is_bootstrapping(raft) {
+            assert!(step.sent.is_empty(), "{} leads a term that it can still forget", raft.id());
+        }
         self.check_messages(step);
         if step.keeps_leading() {
             check_contact(step);
@@ -51,13 +57,18 @@ impl Elections {
         let sender = step.raft.id();
         for &(to, message) in &step.sent {
             match message.body {
-                Body::RequestVote { kind, last, .. } if kind != VoteKind::PreVote => {
+                Body::RequestVote { kind: VoteKind::PreVote, last, .. } => {
+                    let best = self.pre_vote_logs.entry((message.term, step.process)).or_default();
+                    *best = last.max(*best);
+                }
+                Body::RequestVote { kind, last, .. } => {
                     self.check_campaign(step, message.term, kind, last);
                 }
                 Body::RequestVoteResponse { kind, term, nonce, is_granted: true } => {
                     let candidate = ProcessId(nonce.0);
                     if kind == VoteKind::PreVote {
                         self.check_loyalty(step);
+                        self.check_pre_vote_log(step, term, candidate);
                         self.pre_votes.insert((term, candidate, sender));
                     } else {
                         self.check_single_vote(term, sender, to);
@@ -109,6 +120,14 @@ impl Elections {
         assert!(!hears_leader, "{} grants a PreVote although it hears its leader", raft.id());
     }
 
+    /// A member grants a `PreVote` only to a log that it would vote for.
+    fn check_pre_vote_log(&self, step: &Step, term: u64, candidate: ProcessId) {
+        let Some(&best) = self.pre_vote_logs.get(&(term, candidate)) else { return };
+        let last = step.raft.log().last();
+        let has_changed = last != step.before.last || step.raft.term() != step.before.term;
+        assert!(has_changed || last <= best, "{} grants a PreVote to an older log", step.raft.id());
+    }
+
     fn check_single_vote(&mut self, term: u64, voter: MemberId, candidate: MemberId) {
         let first = *self.votes.entry((term, voter)).or_insert(candidate);
         assert_eq!(first, candidate, "{voter} votes twice in term {term}");
@@ -133,8 +152,7 @@ impl Elections {
         let leader = step.raft.id();
         let term = step.raft.term();
         self.leaders.insert(term, leader);
-        let is_bootstrap = step.raft.durable() == 0;
-        if is_bootstrap {
+        if is_bootstrapping(step.raft) {
             return;
         }
         self.check_single_vote(term, leader, leader);
@@ -157,4 +175,8 @@ fn check_contact(step: &Step) {
             || raft.progress().any(|(id, it)| id == member && it.since_last_contact() < limit)
     };
     assert!(step.has_quorum(answers), "{} keeps leading without a quorum", raft.id());
+}
+
+fn is_bootstrapping(raft: &Raft) -> bool {
+    raft.is_leader() && raft.durable() == 0
 }

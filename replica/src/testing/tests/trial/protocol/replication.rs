@@ -24,6 +24,7 @@ impl Replication {
 
     pub(super) fn check(&mut self, step: &Step) {
         self.record_acknowledgements(step);
+        check_durable(step);
         self.check_follower(step);
         self.check_progress(step);
         let commit = step.raft.commit();
@@ -91,5 +92,16 @@ impl Replication {
     /// Returns the entries that a member has acknowledged in a term, the latest first.
     fn acknowledgements(&self, term: u64, member: MemberId) -> impl Iterator<Item = LogId> {
         self.acknowledged.get(&(term, member)).into_iter().flatten().rev().copied()
+    }
+}
+
+/// A durable entry stays durable while it is in the log.
+fn check_durable(step: &Step) {
+    let raft = step.raft;
+    assert!(raft.durable() <= raft.log().last().index, "{} has written too much", raft.id());
+    // Two leaders can replace an entry, and bring it back within one step.
+    if let Some(entry) = step.before.durable.filter(|_| step.before.term == raft.term()) {
+        let is_kept = raft.durable() >= entry.index || !contains(raft.log(), entry);
+        assert!(is_kept, "{} forgets that {entry:?} is durable", raft.id());
     }
 }
