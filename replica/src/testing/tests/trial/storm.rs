@@ -48,10 +48,10 @@ pub(super) struct Storm {
 }
 
 impl Storm {
-    /// Begins a storm in every third trial.
+    /// Begins a storm in every fourth trial.
     pub(super) fn new(site: &Site, mut random: Rng) -> Self {
         let mut share = 0.0;
-        if random.u8(..3) == 0 {
+        if random.u8(..4) == 0 {
             share = 0.1 + 0.5 * random.f64();
             site.interceptor.replace(Some(Interceptor::new(random.fork())));
         }
