@@ -3,9 +3,11 @@
 //! The tests build `raft-kv` and `raftctl`, unless `PROGRAMS` is a directory that has them.
 
 mod diagnosis;
+mod failed_copies;
 mod large_backup;
 mod load;
 mod site;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,9 +32,12 @@ fn only_a_restore_loses_answered_writes() {
             trial.follow_and_check(heading);
         }
         // No command of raft-kv panics, so this only has the same effect: all servers are down.
-        (1..=3).for_each(|pid| site.crash(pid));
+        for pid in 1..=3 {
+            site.crash(pid);
+        }
         trial.follow_and_check("A command panics");
 
+        trial.repair_snapshots();
         trial.return_to_a_backup();
         trial.lose_the_majority();
         assert_eq!(voters(site), [1, 2, 3]);
@@ -49,6 +54,13 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
+    fn repair_snapshots(&mut self) {
+        warnings::break_snapshots(self.site);
+        warnings::await_warning(self.site, "snapshot_failed");
+        self.follow_and_check("Snapshots fail");
+        warnings::await_no_warnings(self.site);
+    }
+
     fn return_to_a_backup(&mut self) {
         self.follow("Back up");
         let _maybe_in_backup = self.load.take_answered();

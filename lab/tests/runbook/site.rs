@@ -25,7 +25,8 @@ pub struct Site {
 impl Site {
     /// Runs a test with machines on which nothing is installed.
     pub fn with(test: impl FnOnce(&Self)) {
-        let (programs, network) = (programs().unwrap(), Namespace::new().unwrap());
+        let programs = programs().unwrap();
+        let network = Namespace::new().unwrap();
         // On the loopback interface, this adds every address of the subnet.
         network.run("ip address add 10.0.0.254/23 dev lo").unwrap();
         let result = network.enter(|| {
@@ -73,10 +74,18 @@ impl Site {
         print!("{}", self.run(&procedure(heading)));
     }
 
+    /// Runs the commands below a heading, which must fail. Returns their errors.
+    pub fn follow_to_failure(&self, heading: &str) -> String {
+        let output = self.execute(&procedure(heading));
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
     /// Runs a script with the functions of the runbook, and returns its output. The script must succeed.
     pub fn run(&self, script: &str) -> String {
         let Output { status, stdout, stderr } = self.execute(script);
-        let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        let stdout = String::from_utf8(stdout).unwrap();
+        let stderr = String::from_utf8(stderr).unwrap();
         assert!(status.success(), "{script}\n{status}\n{stdout}\n{stderr}");
         stdout
     }
