@@ -9,6 +9,7 @@ use clap::{ArgGroup, CommandFactory, Parser, Subcommand, ValueHint};
 use clap_complete::Shell;
 use raft_keygen::Keygen;
 use raft_replica::admin::Client;
+use raft_replica::backup::RestoreTime;
 use raft_replica::{Pid, PublicKey};
 
 /// Operates any service that is built on raft-replica.
@@ -134,6 +135,8 @@ Examples:
         /// The server that gets the directory
         #[arg(long)]
         pid: Pid,
+        #[command(flatten)]
+        time: TimeOptions,
     },
     /// Verify and describe a backup, or the data directory of a stopped server
     ///
@@ -233,6 +236,30 @@ pub enum Location {
     /// Standard input or output.
     Standard,
     File(PathBuf),
+}
+
+/// A backup that is more than a minute in the future needs one of these options.
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+pub struct TimeOptions {
+    /// Accept a backup from the future, and continue at the clock of this machine
+    #[arg(long)]
+    reset_time: bool,
+    /// Accept a backup from the future, and continue at its time
+    #[arg(long)]
+    keep_time: bool,
+}
+
+impl TimeOptions {
+    pub fn choice(&self) -> RestoreTime {
+        if self.reset_time {
+            RestoreTime::Reset
+        } else if self.keep_time {
+            RestoreTime::Keep
+        } else {
+            RestoreTime::Check
+        }
+    }
 }
 
 impl Args {

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use raft_replica::admin::{AdminError, Client};
+use raft_replica::backup::RestoreTime;
 use raft_replica::{BackupInfo, Config, Pid, backup};
 
 use crate::args::Location;
@@ -80,10 +81,16 @@ fn copy(client: &Client, to: impl Write, stale: Stale) -> Result<BackupInfo> {
     }
 }
 
-pub fn restore(from: &Location, directory: &Path, config: &Path, pid: Pid) -> Result<Outcome> {
+pub fn restore(
+    from: &Location,
+    directory: &Path,
+    config: &Path,
+    pid: Pid,
+    time: RestoreTime,
+) -> Result<Outcome> {
     let config = Config::load(config)?;
     let reader = open(from, "restoring")?;
-    let info = backup::restore(reader, directory, &config, pid)?;
+    let info = backup::restore_with(reader, directory, &config, pid, time)?;
     let directory = directory.display();
     let advice =
         format!("Start server {pid} in {directory}, and the others with empty directories");
@@ -93,6 +100,11 @@ pub fn restore(from: &Location, directory: &Path, config: &Path, pid: Pid) -> Re
 pub fn inspect_file(from: &Location) -> Result<Outcome> {
     let reader = open(from, "verifying")?;
     let info = backup::verify(reader)?;
+    if info.is_in_the_future() {
+        note(format_args!(
+            "The backup is in the future. `restore` needs --reset-time or --keep-time."
+        ));
+    }
     describe(&info, "The backup is intact.")
 }
 

@@ -69,8 +69,8 @@ fn run(args: &Args) -> Result<ExitCode> {
             let stale = if *allow_stale { Stale::Allow } else { Stale::Refuse };
             backup::write(&args.client()?, file, existing, stale)?
         }
-        Command::Restore { file, config, pid } => {
-            backup::restore(file, args.directory()?, config, *pid)?
+        Command::Restore { file, config, pid, time } => {
+            backup::restore(file, args.directory()?, config, *pid, time.choice())?
         }
         Command::Inspect { file: Some(file) } => backup::inspect_file(file)?,
         Command::Inspect { file: None } => backup::inspect_directory(args.directory()?)?,

@@ -20,10 +20,13 @@
 //! ```
 
 mod error;
+#[cfg(all(test, feature = "testing"))]
+pub(crate) mod forgery;
 mod format;
 mod info;
 mod new_cluster;
 mod source;
+mod validator;
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -35,6 +38,7 @@ pub use self::error::BackupError;
 pub(crate) use self::format::Reader;
 pub use self::info::{BackupInfo, BackupMember};
 pub(crate) use self::new_cluster::NewCluster;
+pub use self::new_cluster::RestoreTime;
 pub(crate) use self::source::{Excerpt, Source};
 use crate::entry::Timestamp;
 use crate::id::{ClusterId, MemberId};
@@ -81,35 +85,71 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     Source::stopped(Directory::open_read_only(directory)?)?.write(io::sink())
 }
 
-/// Reads a backup to its end, and verifies all checksums.
+/// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.
+///
+/// This cannot check what needs your types: whether your program decodes the state and the commands. Only a start
+/// shows that. A restore also checks the new configuration and the [time](BackupInfo::is_in_the_future).
 ///
 /// # Errors
 ///
-/// If the backup is damaged or incomplete, or cannot be read.
+/// If the backup is damaged, incomplete or invalid, or cannot be read.
 pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
     Reader::new(from)?.finish()
 }
 
 /// Fills an empty or missing directory for server `pid`, the first one of a new cluster. Describes the backup.
 ///
-/// Restore on one server only. Start the others with empty directories, and they join. Commands and deadlines wait until
-/// a majority of the listed voters are voters. Stop the old cluster first: if it has a leader, an empty server can join it.
+/// Stop the old cluster first, and restore on one server only. Start the others with empty directories, and they join.
+/// The version of the cluster and its revoked keys stay.
+///
+/// # Until the others have joined
+///
+/// Commands, deadlines and linearizable reads wait until a majority of the listed voters are voters. `reconfigure` and
+/// `backup` work, so you can shrink the list.
+///
+/// During that time, the new cluster admits no server while a listed one has the data of another cluster. Its
+/// [status](crate::Problem::RestoreBlocked) names these servers. So a restore on one server of a working cluster takes
+/// in no wiped server. It waits four election timeouts for silent servers, and cannot notice a cluster that it does not
+/// reach for longer.
 ///
 /// Give the new cluster another [name](Config::cluster) if a pid moves to another machine. Otherwise the old machine may
-/// return as a second process with that pid, and the others hear only the one that has started last.
+/// return as a second process with that pid. The others hear only the one that has started last, and
+/// [name the old machine](crate::Warning::Survivor).
 ///
-/// With correct clocks, [`Entry::index`](crate::Entry::index) and [`time`](crate::Entry::time) continue above all that
-/// the old cluster has handed out. That also holds if one backup is restored twice. The version of the cluster and its
-/// revoked keys stay.
+/// # Fencing tokens
+///
+/// [`Entry::index`](crate::Entry::index) always continues above the indexes in the backup. Earlier clusters may have
+/// handed out later ones: after the backup, or after another restore. The index also continues above these, if the
+/// clock of the restoring machine is right at this restore, and was not ahead at any earlier one. Other clocks and the
+/// time of the log do not matter.
+///
+/// So check that clock first. If it is ahead, later restores can repeat indexes until the true time has caught up.
 ///
 /// # Errors
 ///
-/// See [`BackupError`]. Nothing is changed then. After a crash, the directory is complete or still counts as empty.
+/// See [`BackupError`]. A backup that is more than a minute in the future needs [`restore_with`].
+///
+/// Nothing is changed after an error. After a crash, the directory is complete or still counts as empty.
 pub fn restore(
     from: impl Read,
     directory: &Path,
     config: &Config,
     pid: Pid,
+) -> Result<BackupInfo, BackupError> {
+    restore_with(from, directory, config, pid, RestoreTime::Check)
+}
+
+/// Restores a backup as [`restore`] does, and chooses where the time of the log continues.
+///
+/// # Errors
+///
+/// As for [`restore`].
+pub fn restore_with(
+    from: impl Read,
+    directory: &Path,
+    config: &Config,
+    pid: Pid,
+    time: RestoreTime,
 ) -> Result<BackupInfo, BackupError> {
     let random = || getrandom::u64().map_err(|error| BackupError::Random(error.into()));
     let cluster = NewCluster {
@@ -122,6 +162,7 @@ pub fn restore(
         },
         target: servers_of(config),
         wall_clock: Timestamp::wall_clock(),
+        time,
     };
     let backup = Reader::new(from)?;
     let created: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();

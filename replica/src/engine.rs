@@ -269,7 +269,7 @@ impl Engine {
                 self.members.handle_join_request((from, cluster), &request, cx);
             }
             Content::JoinResponse(response) => {
-                self.members.handle_join_response(from, response, cx);
+                self.members.handle_join_response(from, cluster, response, cx);
             }
             Content::Room(room) => self.space.handle_report(from.member, room, &cx.raft),
             Content::Evict(eviction) => self.retire(eviction),
@@ -358,7 +358,10 @@ impl Engine {
         if std::mem::replace(&mut self.reported_leader, cx.leader()) != self.reported_leader {
             cx.output.events.push(Event::Leader(self.reported_leader));
         }
-        cx.output.ready_reads = cx.applying.poll_reads(cx.raft.confirmed_read());
+        // Until a restored cluster has its voters, the other servers may run a cluster with later commands.
+        if !cx.raft.committed_membership().awaits_voters {
+            cx.output.ready_reads = cx.applying.poll_reads(cx.raft.confirmed_read());
+        }
         cx.output.packets = cx.router.poll_packets();
         std::mem::take(&mut cx.output)
     }

@@ -25,6 +25,9 @@ pub(crate) struct HardState {
 )]
 pub(crate) struct Timestamp(#[serde(with = "postcard::fixint::le")] pub u64);
 
+/// The time of the log counts as wrong if it is further ahead of a correct clock than this.
+pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(60);
+
 impl Timestamp {
     #[expect(clippy::disallowed_methods, reason = "entries carry the time of day")]
     pub(crate) fn wall_clock() -> Self {
@@ -38,6 +41,11 @@ impl Timestamp {
 
     pub(crate) fn since_epoch(self) -> Duration {
         Duration::from_micros(self.0)
+    }
+
+    /// Returns how much later this is than another time, or zero.
+    pub(crate) fn ahead_of(self, other: Self) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(other.0))
     }
 
     pub(crate) fn to_system_time(self) -> SystemTime {

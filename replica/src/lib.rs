@@ -313,6 +313,9 @@
 //!
 //! Clocks never decide what is committed. They only give the entries their [time](Entry::time).
 //!
+//! A [restore](backup::restore) starts a new cluster, which lacks the commands that were answered after the backup. It
+//! answers neither commands nor linearizable reads until a majority of the listed voters has joined.
+//!
 //! # The data directory
 //!
 //! Each server keeps its log and its snapshots in a directory. If that is empty or damaged at the start, the

@@ -213,12 +213,17 @@ pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     ///
     /// After a [restore](crate::backup::restore), it continues at the nanoseconds since 1970, so it stays a valid
-    /// fencing token. Such a number fits into an `i64`, but not into an `f64`.
+    /// [fencing token](crate::backup::restore#fencing-tokens) if the restoring machines have correct clocks. Such a
+    /// number fits into an `i64`, but not into an `f64`.
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
-    /// It never goes back, and it advances with the leader's monotonic clock. It jumps forward only to a time that
-    /// the clocks of a majority have reached. So a wrong clock on a minority of the servers does not affect it.
+    /// It advances with the leader's monotonic clock. It jumps forward only to a time that the clocks of a majority
+    /// have reached. So a wrong clock on a minority of the servers does not affect it. After wrong clocks on a
+    /// majority, it stays ahead, and the status [warns](crate::Warning::TimeAhead).
+    ///
+    /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it in a
+    /// restore. So do not panic if a time in your state is later than this one.
     pub time: SystemTime,
     /// A random number. Use it to seed a random generator.
     pub seed: u64,

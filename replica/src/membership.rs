@@ -29,8 +29,10 @@ pub(crate) struct Membership {
     /// Keys that a committed change has dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
+    /// The urls in the backup that the cluster was restored from. They only help an operator to find a survivor.
+    pub former_urls: BTreeMap<Pid, String>,
     /// The cluster was restored, and a majority of the listed voters have not been voters yet. Commands and deadlines
-    /// wait, since too few disks would have them.
+    /// wait, since too few disks would have them. Reads wait, since the others may still run the old cluster.
     pub awaits_voters: bool,
 }
 
@@ -41,6 +43,11 @@ pub(crate) struct Origin {
     pub index: u64,
     /// The difference between `Entry::index` and the index in the log.
     pub offset: u64,
+}
+
+impl Origin {
+    /// Leaves room for every index of a log.
+    pub(crate) const MAX_OFFSET: u64 = u64::MAX / 2;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

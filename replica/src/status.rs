@@ -169,9 +169,12 @@ pub enum Problem {
     NoMajority(Vec<Pid>),
     /// This leader sends no new commits. Its own status says why: it may first send a snapshot.
     LeaderStalled(Pid),
-    /// The cluster was restored from a backup, and these servers are no voters yet. Commands and deadlines wait until
-    /// a majority of the listed voters are voters.
+    /// The cluster was restored from a backup, and these servers are no voters yet. Commands, deadlines and
+    /// linearizable reads wait until a majority of the listed voters are voters.
     AwaitingVoters(Vec<Pid>),
+    /// The cluster was restored from a backup, and admits no server, since these listed ones have the data of another
+    /// cluster. If that cluster is the right one, wipe this server. Otherwise stop or wipe these servers.
+    RestoreBlocked(Vec<Pid>),
     /// The disk of this server is very slow, or hangs.
     DiskStalled,
     /// The log cannot be written for this reason, such as a full disk. The server keeps trying.
@@ -328,8 +331,12 @@ impl fmt::Display for Problem {
                 write!(f, "waits for entries or a snapshot from server {pid}; if this lasts, see its status")
             }
             Self::AwaitingVoters(pids) => {
-                write!(f, "restored from a backup: commands wait until a majority of the listed voters have joined; \
+                write!(f, "restored from a backup: commands wait, as do reads, until a majority of the listed voters have joined; \
                      start {} with an empty data directory", list(pids))
+            }
+            Self::RestoreBlocked(pids) => {
+                write!(f, "restored from a backup, but another cluster has data on {}; to keep that cluster, wipe this \
+                     server; to continue the restore, stop or wipe {0}", list(pids))
             }
             Self::DiskStalled => f.write_str("the disk is very slow, or hangs; check it"),
             Self::WriteFailed(cause) => write!(f, "cannot write the log, and keeps trying: {cause}"),

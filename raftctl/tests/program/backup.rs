@@ -17,10 +17,13 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
     site.expect("-d 1 backup offline", 0, "The server does not run");
     site.expect("-d 1 inspect", 0, "intact");
     site.expect("-d 1 restore online --config config.json --pid 1", 1, "not empty");
-    for (file, sum) in [("online", 3), ("offline", 7)] {
+    let both = "-d 1 restore online --config config.json --pid 1 --reset-time --keep-time";
+    site.expect(both, 2, "cannot be used with");
+    for (file, time, sum) in [("online", "--reset-time", 3), ("offline", "--keep-time", 7)] {
         fs::remove_dir_all(site.path("1")).unwrap();
         site.expect(&format!("inspect {file} --json"), 0, r#""damage": null"#);
-        site.expect(&format!("-d 1 restore {file} --config config.json --pid 1"), 0, "Restored");
+        let restore = format!("-d 1 restore {file} --config config.json --pid 1 {time}");
+        site.expect(&restore, 0, "Restored");
         assert_eq!(site.start(1).propose(0).unwrap(), sum);
     }
 }

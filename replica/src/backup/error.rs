@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use raft_cluster::Pid;
 
@@ -28,6 +29,16 @@ pub enum BackupError {
     /// The backup is damaged or truncated after this many bytes.
     #[error("the backup is damaged or truncated after byte {0}; use another copy")]
     Damaged(u64),
+    /// The checksums are correct, but no server could start from the content, for this reason.
+    #[error("the backup has correct checksums, but {0}; use another backup")]
+    Invalid(&'static str),
+    /// The last entry of the backup is so far ahead of the wall clock. See [`RestoreTime`](super::RestoreTime).
+    #[error(
+        "the backup is {} s in the future; check the clock of this machine. If it is right, restore with \
+         `--reset-time` to continue at this clock, or with `--keep-time` to continue at the time of the backup",
+        .0.as_secs()
+    )]
+    InTheFuture(Duration),
     /// Another process uses this data directory.
     #[error("the data directory {0} is in use; stop its server first")]
     InUse(PathBuf),

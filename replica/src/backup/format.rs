@@ -13,10 +13,12 @@ use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::validator::Validator;
 use super::{BackupError, BackupInfo};
 use crate::encoding::Slice;
 use crate::entry::{LogEntry, Timestamp};
 use crate::id::{LogId, MemberId};
+use crate::machine::Header;
 use crate::membership::Membership;
 use crate::storage::record;
 
@@ -31,7 +33,7 @@ const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 
 /// Says where a backup comes from, and what holds after its last entry.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub pid: Option<Pid>,
     pub member: MemberId,
@@ -63,12 +65,15 @@ pub(super) fn write(
 }
 
 /// Reads a backup: first the blocks, then the entries. It returns only verified data.
+///
+/// `verify` and `restore` both read through this type, so they accept the same backups.
 pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,
     has_blocks: bool,
-    /// The index before the next entry.
-    index: u64,
+    /// The blocks of the snapshot so far, until they have its whole header.
+    beginning: Option<Vec<u8>>,
+    validator: Validator,
 }
 
 impl<R: Read> Reader<R> {
@@ -86,8 +91,13 @@ impl<R: Read> Reader<R> {
             VERSION => records.read()?,
             version => return Err(BackupError::UnknownFormat(version)),
         };
-        let index = manifest.snapshot.map_or(0, |last| last.index);
-        Ok(Self { records, has_blocks: manifest.snapshot.is_some(), index, manifest })
+        Ok(Self {
+            records,
+            has_blocks: manifest.snapshot.is_some(),
+            beginning: Some(Vec::new()),
+            validator: Validator::default(),
+            manifest,
+        })
     }
 
     pub(super) fn manifest(&self) -> &Manifest {
@@ -100,15 +110,22 @@ impl<R: Read> Reader<R> {
         }
         let Slice(block) = self.records.read()?;
         self.has_blocks = !block.is_empty();
+        if let Some(beginning) = &mut self.beginning {
+            beginning.extend_from_slice(&block);
+            if Header::fits_in(beginning) || !self.has_blocks {
+                self.validator = Validator::after_snapshot(beginning, &self.manifest)?;
+                self.beginning = None;
+            }
+        }
         Ok(self.has_blocks.then_some(block))
     }
 
     pub(super) fn next_entry(&mut self) -> Result<Option<LogEntry>, BackupError> {
-        if self.index >= self.manifest.last.index {
+        if self.validator.index() >= self.manifest.last.index {
             return Ok(None);
         }
         let entry: LogEntry = self.records.read()?;
-        self.index = entry.id.index;
+        self.validator.check_entry(&entry)?;
         Ok(Some(entry))
     }
 
@@ -116,6 +133,7 @@ impl<R: Read> Reader<R> {
     pub(super) fn finish(mut self) -> Result<BackupInfo, BackupError> {
         while self.next_block()?.is_some() {}
         while self.next_entry()?.is_some() {}
+        self.validator.check_end(&self.manifest)?;
         match self.records.stream.fill_buf().map_err(BackupError::Read)? {
             [] => Ok(BackupInfo::new(self.manifest, self.records.offset)),
             _ => Err(BackupError::Damaged(self.records.offset)),

@@ -6,6 +6,7 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::format::Manifest;
+use crate::entry::{MAX_TIME_AHEAD, Timestamp};
 use crate::id::MemberId;
 use crate::membership::Member;
 
@@ -50,6 +51,12 @@ pub struct BackupMember {
 }
 
 impl BackupInfo {
+    /// Returns whether the last entry is more than a minute ahead of the wall clock. A restore on this machine then
+    /// needs a choice of its [time](super::RestoreTime).
+    pub fn is_in_the_future(&self) -> bool {
+        self.time > Timestamp::wall_clock().to_system_time() + MAX_TIME_AHEAD
+    }
+
     pub(super) fn new(manifest: Manifest, size: u64) -> Self {
         let Manifest { pid, member, snapshot, last, time, membership, version, damage } = manifest;
         let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {

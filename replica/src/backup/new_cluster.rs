@@ -4,13 +4,28 @@ use std::io::{Read, Write};
 
 use super::format::{Manifest, Reader};
 use super::{BackupError, BackupInfo};
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
 use crate::id::{ClusterId, LogId};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::storage::{Files, Import, Owner, WriteError};
 
 /// How many bytes of entries are written at once.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Where [`Entry::time`](crate::Entry::time) continues after a [restore](super::restore_with).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum RestoreTime {
+    /// Refuses a backup that is more than a minute in the future. Otherwise acts as [`Keep`](Self::Keep) does.
+    #[default]
+    Check,
+    /// Continues at the wall clock. Choose this if the clocks of the old cluster were ahead.
+    ///
+    /// The time goes back once. Times in your state stay as they are, so leases last longer by the same amount.
+    Reset,
+    /// Continues at the time of the backup, or at the wall clock if that is later. So the time never goes back.
+    Keep,
+}
 
 /// The cluster that continues from a backup.
 #[derive(Debug)]
@@ -20,6 +35,7 @@ pub(crate) struct NewCluster {
     pub first: Owner,
     pub target: Servers,
     pub wall_clock: Timestamp,
+    pub time: RestoreTime,
 }
 
 impl NewCluster {
@@ -28,7 +44,7 @@ impl NewCluster {
         mut backup: Reader<impl Read>,
         directory: impl Files,
     ) -> Result<BackupInfo, BackupError> {
-        self.check(&backup.manifest().membership)?;
+        self.check(backup.manifest())?;
         let mut import = Import::begin(directory, &self.first)?;
         copy_snapshot(&mut backup, &mut import)?;
         self.write_log(&mut backup, &mut import)?;
@@ -37,14 +53,20 @@ impl NewCluster {
         Ok(info)
     }
 
-    fn check(&self, old: &Membership) -> Result<(), BackupError> {
+    fn check(&self, old: &Manifest) -> Result<(), BackupError> {
         if !listed_voters(&self.target).any(|pid| pid == self.first.pid) {
             return Err(BackupError::NotAVoter(self.first.pid));
         }
-        match self.target.iter().find(|(_, address)| !address.keys.is_disjoint(&old.revoked)) {
-            Some((pid, _)) => Err(BackupError::KeyRevoked(*pid)),
-            None => Ok(()),
+        for (pid, address) in &self.target {
+            if !address.keys.is_disjoint(&old.membership.revoked) {
+                return Err(BackupError::KeyRevoked(*pid));
+            }
         }
+        let ahead = old.time.ahead_of(self.wall_clock);
+        if self.time == RestoreTime::Check && ahead > MAX_TIME_AHEAD {
+            return Err(BackupError::InTheFuture(ahead));
+        }
+        Ok(())
     }
 
     fn write_log(
@@ -78,10 +100,11 @@ impl NewCluster {
             term: old.last.term.saturating_add(1),
             index: old.last.index.saturating_add(1),
         };
-        let time = self.wall_clock.max(old.time);
-        // No cluster appends an entry per nanosecond. So this is above every index that an earlier one has reached.
-        let nanoseconds = time.0.saturating_mul(1_000).min(u64::MAX / 2);
-        let offset = nanoseconds.saturating_sub(id.index).max(old.membership.origin.offset);
+        let time = match self.time {
+            RestoreTime::Check | RestoreTime::Keep => self.wall_clock.max(old.time),
+            RestoreTime::Reset => self.wall_clock,
+        };
+        let former_urls = old.membership.addresses().map(|(pid, old)| (pid, old.url.clone()));
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
             cluster: self.id,
@@ -89,11 +112,22 @@ impl NewCluster {
             members: [(self.first.new_member, first)].into(),
             target: self.target.clone(),
             revoked: old.membership.revoked.clone(),
-            origin: Origin { index: id.index, offset },
+            origin: self.origin(id.index, old.membership.origin),
+            former_urls: former_urls.collect(),
             ..Membership::default()
         };
         membership.awaits_voters = membership.lacks_listed_majority();
         LogEntry { id, time, payload: Payload::Membership(membership.into()) }
+    }
+
+    /// Lets `Entry::index` continue at the nanoseconds since 1970, but never below the indexes in the backup.
+    ///
+    /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one has reached. The
+    /// time of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
+    fn origin(&self, index: u64, old: Origin) -> Origin {
+        let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
+        let offset = nanoseconds.saturating_sub(index).max(old.offset);
+        Origin { index, offset }
     }
 }
 

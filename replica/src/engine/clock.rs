@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::timer::Timer;
-use crate::entry::Timestamp;
+use crate::consensus::Raft;
+use crate::entry::{MAX_TIME_AHEAD, Timestamp};
 use crate::id::MemberId;
 use crate::membership::Membership;
+use crate::status::Warning;
 
 /// The time that this server gives to new entries.
 ///
@@ -53,6 +55,27 @@ impl Clock {
 
     pub(super) fn now(&self) -> Timestamp {
         Timestamp::after_epoch(self.since_epoch)
+    }
+
+    /// Warns if the time is far ahead of the wall clocks of a quorum.
+    ///
+    /// A follower counts only its own clock and that of its leader. It hears the others so rarely that the warning
+    /// would come and go.
+    pub(super) fn warning(&self, raft: &Raft) -> Option<Warning> {
+        let counts = |id| raft.is_leader() || id == raft.id() || Some(id) == raft.leader();
+        let now = self.now();
+        let microseconds_behind = |id| match self.samples.get(&id) {
+            Some((clock, _)) if counts(id) => now.0.saturating_sub(clock.0),
+            _ => 0,
+        };
+        let ahead =
+            Duration::from_micros(raft.log().membership().quorum_value(microseconds_behind));
+        if ahead <= MAX_TIME_AHEAD {
+            return None;
+        }
+        // Without rounding, each status would have another warning.
+        let minutes = (ahead.as_secs() + 30) / 60;
+        Some(Warning::TimeAhead { minutes })
     }
 }
 

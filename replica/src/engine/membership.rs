@@ -6,6 +6,7 @@ mod dry_run;
 mod joining;
 mod plan;
 mod reconfigurer;
+mod roll_call;
 pub(super) mod target;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use self::applicants::Applicants;
 pub(super) use self::dry_run::dry_run;
 use self::joining::Joining;
 use self::reconfigurer::{Decision, Reconfigurer};
+use self::roll_call::RollCall;
 use super::context::Context;
 use super::output::LogJob;
 use super::packet::{Content, Eviction, JoinRequest, JoinResponse, PeerIdentity, SetTarget};
@@ -44,6 +46,7 @@ pub(super) struct Members {
     joining: Joining,
     applicants: Applicants,
     reconfigurer: Reconfigurer,
+    roll_call: RollCall,
     /// The last committed membership that was handled.
     committed: Arc<Membership>,
     /// Removed servers stay peers until this expires, so that they learn of their removal.
@@ -61,6 +64,7 @@ impl Members {
             joining: Joining::new(setup, PeerIdentity { pid: setup.pid, member: raft.id() }),
             applicants: Applicants::new(settings.election_timeouts(CHALLENGE_LIFETIME), random),
             reconfigurer: Reconfigurer::new(settings.clone()),
+            roll_call: RollCall::new(settings.clone()),
             committed: Arc::default(),
             departure: Timer::default(),
             eviction: Timer::default(),
@@ -72,7 +76,11 @@ impl Members {
     }
 
     /// Returns why this server is not part of the cluster of the others.
-    pub(super) fn problem(&self) -> Option<Problem> {
+    pub(super) fn problem(&self, raft: &Raft) -> Option<Problem> {
+        let foreign = self.roll_call.foreign(raft.log().membership());
+        if !foreign.is_empty() {
+            return Some(Problem::RestoreBlocked(foreign));
+        }
         self.joining.problem()
     }
 
@@ -95,6 +103,7 @@ impl Members {
         self.joining.tick(elapsed);
         self.applicants.tick(elapsed);
         self.reconfigurer.tick(elapsed);
+        self.roll_call.tick(elapsed);
         self.departure.tick(elapsed);
         self.eviction.tick(elapsed);
     }
@@ -126,6 +135,7 @@ impl Members {
         cx: &mut Context,
     ) {
         let membership = cx.raft.log().membership();
+        self.roll_call.handle_answer(from.pid, cluster, membership);
         let agrees = cluster.is_none() && self.joining.handle_request(from.pid, request);
         let may_join = if cx.router.cluster().is_none() {
             agrees
@@ -150,12 +160,19 @@ impl Members {
         }
     }
 
+    /// Handles the response to a join request. `cluster` is that of the sender.
     pub(super) fn handle_join_response(
         &mut self,
         from: PeerIdentity,
+        cluster: Option<ClusterId>,
         response: JoinResponse,
         cx: &mut Context,
     ) {
+        self.roll_call.handle_answer(from.pid, cluster, cx.raft.log().membership());
+        // A stray server rejects the packets of a working cluster too. That is no problem of its members.
+        if response == JoinResponse::ForeignCluster && cx.raft.leader().is_some() {
+            return;
+        }
         if let Some(answer) = self.joining.handle_response(from.pid, response) {
             cx.router.respond(from, Content::JoinRequest(answer));
         }
@@ -163,6 +180,7 @@ impl Members {
 
     pub(super) fn poll(&mut self, cx: &mut Context) {
         self.join(cx);
+        self.call_roll(cx);
         self.handle_committed(cx);
         if cx.raft.is_leader() {
             self.evict_rolled_back(cx);
@@ -200,6 +218,17 @@ impl Members {
             for pid in self.addresses.pids() {
                 cx.router.send_to_pid(pid, Content::JoinRequest(request.clone()));
             }
+        }
+    }
+
+    fn call_roll(&mut self, cx: &mut Context) {
+        let membership = cx.raft.log().membership();
+        if !self.roll_call.poll_question(membership) {
+            return;
+        }
+        let own = cx.router.pid();
+        for &pid in membership.target.keys().filter(|pid| **pid != own) {
+            cx.router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
         }
     }
 
@@ -248,6 +277,7 @@ impl Members {
                 cx.raft.propose(Payload::Noop, now);
                 self.reconfigurer.handle_probe(cx.raft.log().last());
             }
+            Decision::Step(next) if !self.roll_call.allows(current, &next) => {}
             Decision::Step(next) => {
                 append(next, cx);
                 self.reconfigurer.handle_step(cx.raft.log().last());

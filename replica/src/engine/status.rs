@@ -16,7 +16,7 @@ impl Engine {
     pub(crate) fn status(&self) -> Status {
         let Self { cx, members, health, .. } = self;
         let membership = cx.raft.log().membership();
-        let problem = health.own_problem(cx, &self.snapshots).or_else(|| members.problem());
+        let problem = health.own_problem(cx, &self.snapshots).or_else(|| members.problem(&cx.raft));
         let faults = self.diagnosis.faults(cx);
         Status {
             snapshot: self.snapshots.compaction().latest_index(),
@@ -41,6 +41,8 @@ impl Engine {
         }
         warnings.extend(self.snapshots.warnings());
         warnings.extend(self.space.warnings(&self.cx));
+        warnings.extend(self.cx.clock.warning(self.raft()));
+        warnings.extend(self.diagnosis.survivor(committed));
         warnings
     }
 

@@ -34,6 +34,11 @@ impl Batch {
         size(self.count, &self.bytes)
     }
 
+    /// Returns whether the batch has as many commands as it says.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.commands().all(|command| !command.is_empty())
+    }
+
     /// Returns the encoded commands. A missing one is empty, so it cannot be decoded.
     pub(crate) fn commands(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.bytes[..];

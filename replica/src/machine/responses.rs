@@ -42,6 +42,14 @@ impl Responses {
         });
     }
 
+    /// Returns whether the counters fit the responses.
+    pub(super) fn is_consistent(&self, max_sequence: u64) -> bool {
+        self.0.values().all(|kept| {
+            let bytes: usize = kept.responses.iter().map(|outcomes| outcomes.size()).sum();
+            kept.bytes == bytes && kept.dropped <= max_sequence
+        })
+    }
+
     pub(super) fn get(&self, session: SessionId, sequence: u64) -> Option<Arc<Outcomes>> {
         let kept = self.0.get(&session)?;
         let offset = usize::try_from(sequence.checked_sub(kept.dropped + 1)?).ok()?;

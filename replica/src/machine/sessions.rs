@@ -91,6 +91,12 @@ impl Sessions {
         older
     }
 
+    /// Returns the greatest sequence number that any session has reached or acknowledged.
+    pub(super) fn greatest_sequence(&self) -> u64 {
+        let sessions = self.by_member.values().filter_map(|seat| seat.session.as_ref());
+        sessions.map(|session| session.last.max(session.acknowledged)).max().unwrap_or(0)
+    }
+
     /// Returns the current session of a member.
     pub(crate) fn of(&self, member: MemberId) -> Option<&Session> {
         self.by_member.get(&member)?.session.as_ref()

@@ -126,18 +126,37 @@ impl Header {
         self.sessions.apply(&entry.payload)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// Reads the header at the beginning of a snapshot's content.
+    pub(crate) fn read(content: &mut dyn Read) -> io::Result<Self> {
+        let mut length = [0; 8];
+        content.read_exact(&mut length)?;
+        let length = u64::from_le_bytes(length);
+        let mut header = Vec::new();
+        content.take(length).read_to_end(&mut header)?;
+        if (header.len() as u64) < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        decode(&header.into()).map_err(io::Error::other)
+    }
+
+    /// Returns whether the beginning of a snapshot's content has the whole header.
+    pub(crate) fn fits_in(beginning: &[u8]) -> bool {
+        let Some((length, rest)) = beginning.split_first_chunk() else { return false };
+        rest.len() as u64 >= u64::from_le_bytes(*length)
+    }
+
+    /// Returns whether further entries can be applied without an overflow. A decoded header may have any numbers.
+    pub(crate) fn is_consistent(&self) -> bool {
+        // Each batch takes at least one index.
+        let max_sequence = self.last.index;
+        self.sessions.greatest_sequence() <= max_sequence
+            && self.responses.is_consistent(max_sequence)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut header = Vec::new();
         encode(self, &mut header);
         [&(header.len() as u64).to_le_bytes(), &header[..]].concat()
-    }
-
-    fn read(file: &mut dyn Read) -> io::Result<Self> {
-        let mut length = [0; 8];
-        file.read_exact(&mut length)?;
-        let mut header = Vec::new();
-        file.take(u64::from_le_bytes(length)).read_to_end(&mut header)?;
-        decode(&header.into()).map_err(io::Error::other)
     }
 }
 

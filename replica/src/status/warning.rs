@@ -36,6 +36,21 @@ pub enum Warning {
     /// These voters are short of space, and the answering voters with room are no quorum. Commands fail with
     /// [`NoSpace`](crate::ProposeError::NoSpace), unless they [free space](crate::StateMachine::frees_space).
     NoSpace(Vec<Pid>),
+    /// The [time of the log](crate::Entry::time) is more than a minute ahead of the clocks of a quorum.
+    ///
+    /// The leader reports this. A follower does so only if it forms such a quorum with the leader.
+    TimeAhead {
+        /// How far the time is ahead, rounded to minutes.
+        minutes: u64,
+    },
+    /// Two processes run with a pid that had another url before the last [restore](crate::backup::restore). Probably
+    /// the old machine has returned. If its process has started last, the member with this pid is not heard.
+    Survivor {
+        /// The pid of both processes.
+        pid: Pid,
+        /// The url of the old machine.
+        url: String,
+    },
 }
 
 impl Warning {
@@ -50,6 +65,8 @@ impl Warning {
             Self::DiskShort => "disk_short",
             Self::LogFull => "log_full",
             Self::NoSpace(_) => "no_space",
+            Self::TimeAhead { .. } => "time_ahead",
+            Self::Survivor { .. } => "survivor",
         }
     }
 }
@@ -74,6 +91,16 @@ impl fmt::Display for Warning {
             Self::DiskShort => f.write_str("the disk is short of space, and has only its reserve left; enlarge it, or delete data"),
             Self::LogFull => f.write_str("the log is short of space, since snapshots fail or take too long"),
             Self::NoSpace(pids) => write!(f, "commands fail unless they free space, because of the shortage on {}", list(pids)),
+            Self::TimeAhead { minutes } => write!(
+                f,
+                "the time of the log is {minutes} min ahead of the clocks of a majority: check these clocks; if they \
+                 are right, only a restore with `--reset-time` sets the time back"
+            ),
+            Self::Survivor { pid, url } => write!(
+                f,
+                "two processes run as server {pid}, which was at {url} before the restore: stop the survivor of the \
+                 old cluster on that machine"
+            ),
         }
     }
 }

@@ -2,9 +2,12 @@
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 use std::{fs, thread};
 
-use raft_replica::{BackupError, Pid, Problem, SnapshotError, backup};
+use raft_replica::{
+    BackupError, Config, Pid, Problem, ProposeError, SnapshotError, Warning, backup,
+};
 
 use crate::directories::contents;
 use crate::harness::{Cluster, wait_for_status};
@@ -29,7 +32,38 @@ fn a_cluster_continues_from_its_last_directory() {
     wait_for_status(&servers[2], |status| {
         matches!(status.problem, Some(Problem::ForeignCluster(_)))
     });
+    let blocked = Some(Problem::RestoreBlocked(vec![Pid::new(3)]));
+    wait_for_status(&servers[1], |status| status.problem == blocked);
+    let read = servers[1].barrier();
+    assert!(matches!(read.wait(Duration::from_millis(100)), Err(ProposeError::TimedOut(_))));
+    servers[2].shutdown();
     assert_eq!(servers[0].propose(vec![1]).unwrap(), 8);
+}
+
+#[test]
+fn the_status_names_a_survivor_whose_pid_has_moved() {
+    let old = Cluster::new(2);
+    assert_eq!(old.start_all()[0].propose(vec![7]).unwrap(), 7);
+    let mut file = Vec::new();
+    backup::from_directory(&old.data(1), &mut file).unwrap();
+
+    let (stays, moves) = (Pid::new(1), Pid::new(2));
+    let mut new = Cluster::new(2);
+    new.config = Config::builder()
+        .server(stays, old.config.url(stays).unwrap())
+        .server(moves, new.config.url(moves).unwrap())
+        .build()
+        .unwrap();
+    backup::restore(&file[..], &new.data(1), &new.config, stays).unwrap();
+    let servers = new.start_all();
+    assert_eq!(servers[1].propose(vec![1]).unwrap(), 8);
+
+    let survivor = old.start(2).unwrap();
+    let warning = Warning::Survivor { pid: moves, url: old.config.url(moves).unwrap().to_owned() };
+    wait_for_status(&servers[0], |status| status.warnings.contains(&warning));
+    drop(survivor);
+    assert_eq!(servers[1].propose(vec![1]).unwrap(), 9);
+    wait_for_status(&servers[0], |status| !status.warnings.contains(&warning));
 }
 
 #[test]

@@ -174,7 +174,7 @@ impl Joining {
         self.state == State::MayBootstrap && self.voters.first() == Some(&self.me.pid)
     }
 
-    fn request(&self, challenge: Option<u64>) -> JoinRequest {
+    pub(super) fn request(&self, challenge: Option<u64>) -> JoinRequest {
         let bootstrap = (self.state == State::MayBootstrap).then(|| self.listed.clone());
         JoinRequest { challenge, bootstrap, version: self.version }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::Cluster;
-use crate::backup::{BackupError, BackupInfo, NewCluster, Reader, Source};
+use crate::backup::{BackupError, BackupInfo, NewCluster, Reader, RestoreTime, Source};
 use crate::engine::Call;
 use crate::engine::output::{Report, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
@@ -51,12 +51,21 @@ impl<M: StateMachine> Cluster<M> {
         pid: Pid,
         backup: &[u8],
     ) -> Result<BackupInfo, BackupError> {
+        self.restore_with(pid, backup, RestoreTime::Check)
+    }
+
+    pub(in crate::testing) fn restore_with(
+        &mut self,
+        pid: Pid,
+        backup: &[u8],
+        time: RestoreTime,
+    ) -> Result<BackupInfo, BackupError> {
         let (id, new_member) = (ClusterId(self.random.u64(..)), MemberId(self.random.u64(..)));
         let server = &self.servers[&pid];
         let first =
             Owner { pid, cluster_name: None, new_member, listed_servers: server.file.len() };
         let (target, wall_clock) = (server.file.clone(), server.wall_clock(self.now()));
-        NewCluster { id, first, target, wall_clock }
+        NewCluster { id, first, target, wall_clock, time }
             .restore(Reader::new(backup)?, server.disk.start_process())
     }
 

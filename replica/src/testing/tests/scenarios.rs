@@ -20,12 +20,14 @@ mod partitions;
 mod power_cuts;
 mod promotions;
 mod recorder;
+mod restored_time;
 mod restores;
 mod sessions;
 mod snapshots;
 mod space;
 mod speed;
 mod status;
+mod stray_restores;
 mod time;
 mod versions;
 

@@ -18,6 +18,7 @@ mod operator;
 mod protocol;
 mod recovery;
 mod releases;
+mod restores;
 mod safety;
 mod site;
 mod snapshots;
@@ -77,6 +78,7 @@ fn run(seed: u64) {
         let mut restored = backups::restore(&site, backup, cluster, &record, &mut random);
         exercise(&mut restored, &mut operator.successor(), &record, !seed, &mut random);
     }
+    restores::run(seed, &mut random);
 }
 
 /// Runs clients, faults and the operator for a while. Then the cluster must recover.

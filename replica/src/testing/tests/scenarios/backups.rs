@@ -1,7 +1,8 @@
 //! A backup has all that its server can give, and a restore writes all of it or nothing.
 
 use super::*;
-use crate::backup::{BackupError, Source, verify};
+use crate::backup::forgery::forge;
+use crate::backup::{BackupError, RestoreTime, Source, verify};
 use crate::storage::Fault;
 
 /// Returns a wiped server, and its backup. That has the commands 0 to 4, in a snapshot and in entries.
@@ -104,6 +105,31 @@ fn each_changed_missing_or_surplus_byte_is_refused_and_leaves_no_file() {
         }
         assert!(cluster.disk(ONE).names().is_empty());
     }
+}
+
+#[test]
+fn a_forged_backup_is_refused_by_verify_and_restore_alike_or_starts_a_cluster() {
+    let (_, with_snapshot) = wiped();
+    let mut cluster = Scenario::new(3);
+    cluster.write(ONE, 0..5);
+    let backups = [with_snapshot, cluster.backup(ONE).unwrap()];
+    for_seeds(1_000, |seed| {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let backup = forge(random.choice(&backups).unwrap(), &mut random);
+        let mut cluster = Scenario::starting(2, seed);
+        cluster.wipe(ONE);
+        let verified = verify(&backup[..]);
+        let restored = cluster.restore_with(ONE, &backup, RestoreTime::Keep);
+        assert_eq!(verified.is_ok(), restored.is_ok(), "{verified:?} {restored:?}");
+        if verified.is_err() {
+            return assert!(cluster.disk(ONE).names().is_empty());
+        }
+        cluster.start(ONE);
+        cluster.write(TWO, [5]);
+        cluster.write(ONE, [6]);
+        let entries = cluster.read_local(ONE, |recorder| recorder.entries.clone()).unwrap();
+        assert!(entries[entries.len() - 2].index < entries[entries.len() - 1].index);
+    });
 }
 
 #[test]

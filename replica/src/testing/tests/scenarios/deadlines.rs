@@ -171,6 +171,6 @@ fn deadlines_of_a_restored_cluster_wait_for_a_majority_of_the_listed_voters() {
     cluster.run(seconds(2));
     assert_eq!((calls(&cluster, &[ONE], FOREVER), cluster.committed(ONE)), (0, committed));
     cluster.start(TWO);
-    cluster.run(seconds(2));
+    cluster.run(seconds(4));
     assert_eq!(calls(&cluster, &[ONE, TWO], FOREVER), 1);
 }

@@ -2,7 +2,7 @@
 
 use super::fixture::roles;
 use super::*;
-use crate::backup::BackupError;
+use crate::backup::{BackupError, RestoreTime, verify};
 use crate::engine::tests::keyed;
 use crate::machine::Entry;
 
@@ -40,7 +40,7 @@ fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
         let (old, backup) = (entries(&mut cluster).pop().unwrap(), cluster.backup(ONE).unwrap());
         cluster.wipe(ONE);
         cluster.server(ONE).clock_offset = Duration::ZERO;
-        cluster.restore(ONE, &backup).unwrap();
+        cluster.restore_with(ONE, &backup, RestoreTime::Keep).unwrap();
         cluster.start(ONE);
         cluster.write(ONE, [2 * id + 1]);
         let new = entries(&mut cluster).pop().unwrap();
@@ -50,19 +50,24 @@ fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
 }
 
 #[test]
-fn commands_wait_once_for_a_majority_of_the_listed_voters() {
+fn commands_and_reads_wait_once_for_a_majority_of_the_listed_voters() {
     let (mut cluster, backup) = backed_up(Scenario::new(1));
     cluster.rebuild(&roles(&[ONE, TWO, THREE, FOUR], &[FIVE]), ONE, &backup);
     cluster.restart(&[ONE, TWO, FIVE]);
-    cluster.assert_reads(FIVE, 0..10);
+    cluster.wait_for_promotion(TWO);
+    cluster.until(|it| it.read_local(FIVE, |recorder| recorder.ids.len()) == Some(10));
     cluster.restart(&[ONE]);
+    let reads = [ONE, TWO, FIVE].map(|server| cluster.begin_read(server).unwrap());
     let ticket = cluster.submit(TWO, 10);
     assert_eq!(cluster.wait(ticket), None);
+    assert!(!reads.iter().any(|read| cluster.is_read_ready(*read)));
+    cluster.backup(TWO).unwrap();
     for server in [ONE, TWO, FIVE] {
         assert_eq!(cluster.problem(server), Some(Problem::AwaitingVoters(vec![THREE, FOUR])));
     }
     cluster.start(THREE);
     cluster.expect_response(ticket, 10);
+    cluster.until(|it| reads.iter().all(|read| it.is_read_ready(*read)));
     cluster.reconfigure(ONE, (1..=9).map(Pid::new));
     cluster.run(seconds(5));
     cluster.write(ONE, [11]);
@@ -95,17 +100,23 @@ fn empty_servers_wait_for_the_restored_one_and_never_see_the_old_members() {
 }
 
 #[test]
-fn survivors_disturb_nothing_and_keep_their_data() {
+fn survivors_that_return_disturb_nothing_and_keep_their_data() {
     let (mut cluster, backup) = backed_up(Scenario::new(5));
     ALL.into_iter().for_each(|pid| cluster.wipe(pid));
+    cluster.kill_all(&[FOUR, FIVE]);
     cluster.restore(TWO, &backup).unwrap();
     cluster.restart(&ALL);
-    cluster.write(ONE, 10..20);
+    for server in ALL {
+        cluster.write(server, [10]);
+    }
     let term = cluster.term(TWO);
-    cluster.restart(&[FOUR]);
+    cluster.restart(&[FOUR, FIVE]);
     cluster.assert_available(&ALL, seconds(5), millis(50));
-    assert_eq!((cluster.term(TWO), cluster.problem(TWO), cluster.count(FIVE)), (term, None, 10));
+    assert_eq!((cluster.term(TWO), cluster.problem(TWO)), (term, None));
     assert_eq!(cluster.problem(FOUR), Some(Problem::ForeignCluster(ALL.into())));
+    cluster.kill(FIVE);
+    let kept = verify(&cluster.backup(FIVE).unwrap()[..]).unwrap();
+    assert_eq!(kept.index, verify(&backup[..]).unwrap().index);
 }
 
 #[test]
@@ -117,7 +128,7 @@ fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
     cluster.start(ONE);
     cluster.load(&[THREE], seconds(10));
     assert!(cluster.term(ONE) < cluster.term(THREE));
-    cluster.assert_reads(ONE, 0..10);
+    assert_eq!(cluster.count(ONE), 10);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::safety::Safety;
 use super::*;
-use crate::backup::{BackupError, BackupInfo, verify};
+use crate::backup::{BackupError, BackupInfo, RestoreTime, verify};
 use crate::entry::Payload;
 use crate::id::LogId;
 use crate::machine::codec::decode_command;
@@ -43,7 +43,8 @@ pub(super) fn restore(
 ) -> Site {
     let first = random.choice(cluster.pids()).unwrap();
     cluster.wipe(first);
-    let info = cluster.restore(first, backup).unwrap();
+    let time = if random.bool() { RestoreTime::Keep } else { RestoreTime::Reset };
+    let info = cluster.restore_with(first, backup, time).unwrap();
     trace(&cluster, format_args!("operator: restores {info:?} on {first}"));
     cluster.start(first);
     record.lock().retain(|_, entry| entry.index <= info.index);

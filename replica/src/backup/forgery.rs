@@ -1,0 +1,135 @@
+//! Makes backups whose checksums are correct, but whose content is wrong.
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use super::format::{self, Manifest, Reader};
+use crate::entry::{Batch, LogEntry, Payload, Timestamp};
+use crate::machine::Header;
+use crate::membership::Membership;
+
+/// The encoding of `u64::MAX`.
+const LARGEST_VARINT: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+
+/// Changes the library's part of a backup. The state and the commands of the application stay decodable.
+pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
+    let mut forgery = Forgery::read(backup);
+    forgery.change(random);
+    if random.u8(..4) != 0 {
+        forgery.correct_manifest();
+    }
+    let mut content = forgery.header.as_ref().map(Header::encode);
+    if let Some(content) = &mut content {
+        if random.u8(..3) == 0 {
+            change_encoded_header(content, random);
+        }
+        content.extend(forgery.state);
+    }
+    let mut forged = Vec::new();
+    format::write(forgery.manifest, content.as_deref(), forgery.entries, &mut forged).unwrap();
+    forged
+}
+
+struct Forgery {
+    manifest: Manifest,
+    header: Option<Header>,
+    state: Vec<u8>,
+    entries: Vec<LogEntry>,
+}
+
+impl Forgery {
+    fn read(backup: &[u8]) -> Self {
+        let mut reader = Reader::new(backup).unwrap();
+        let mut content = Vec::new();
+        while let Some(block) = reader.next_block().unwrap() {
+            content.extend(block);
+        }
+        let mut state = &content[..];
+        let header = reader.manifest().snapshot.map(|_| Header::read(&mut state).unwrap());
+        let entries = std::iter::from_fn(|| reader.next_entry().unwrap()).collect();
+        Self { manifest: reader.manifest().clone(), header, state: state.to_vec(), entries }
+    }
+
+    fn change(&mut self, random: &mut Rng) {
+        let number = any_number(random);
+        let position = random.usize(..self.entries.len());
+        let membership = Arc::new(any_membership(&self.manifest.membership, random));
+        let later = &mut self.entries[position..];
+        match random.u8(..12) {
+            0 => later[0].id.index = number,
+            1 => later[0].id.term = number,
+            2 => later.iter_mut().for_each(|entry| entry.id.term = number),
+            3 => later.iter_mut().for_each(|entry| entry.time = Timestamp(number)),
+            4 => later[0].payload = Payload::Membership(membership),
+            5 => remove_commands(&mut later[0]),
+            6 => drop(self.entries.remove(position)),
+            7 => self.entries.truncate(position),
+            8 => self.shift_indexes(number),
+            9 => self.manifest.membership = membership,
+            10 => self.header.iter_mut().for_each(|header| header.membership = membership.clone()),
+            _ => self.header.iter_mut().for_each(|header| header.last.term = number),
+        }
+    }
+
+    fn shift_indexes(&mut self, distance: u64) {
+        if let Some(header) = &mut self.header {
+            header.last.index = header.last.index.saturating_add(distance);
+        }
+        for entry in &mut self.entries {
+            entry.id.index = entry.id.index.saturating_add(distance);
+        }
+    }
+
+    fn correct_manifest(&mut self) {
+        let mut end = self.header.clone().unwrap_or_default();
+        for entry in &self.entries {
+            end.apply(entry);
+        }
+        self.manifest.snapshot = self.header.as_ref().map(|header| header.last);
+        self.manifest.last = end.last;
+        self.manifest.time = end.time;
+        self.manifest.version = end.sessions.version();
+        self.manifest.membership = end.membership;
+    }
+}
+
+fn any_number(random: &mut Rng) -> u64 {
+    match random.u8(..4) {
+        0 => random.u64(..3),
+        1 => u64::MAX - random.u64(..3),
+        _ => 1 << random.u8(30..64),
+    }
+}
+
+fn any_membership(original: &Membership, random: &mut Rng) -> Membership {
+    let mut membership = original.clone();
+    match random.u8(..6) {
+        0 => membership.members.clear(),
+        1 => membership.target.clear(),
+        2 => membership.origin.index = any_number(random),
+        3 => membership.origin.offset = any_number(random),
+        4 => membership.version = any_number(random),
+        _ => membership.awaits_voters = true,
+    }
+    membership
+}
+
+fn remove_commands(entry: &mut LogEntry) {
+    if let Payload::Command(command) = &mut entry.payload {
+        command.body = Batch::of_count(command.body.count());
+    }
+}
+
+/// Replaces a byte by a number. That also reaches the private fields of the header.
+fn change_encoded_header(encoded: &mut Vec<u8>, random: &mut Rng) {
+    let mut header = encoded.split_off(size_of::<u64>());
+    let position = random.usize(..header.len());
+    if random.bool() {
+        header[position] = 0;
+    } else {
+        header.splice(position..=position, LARGEST_VARINT);
+    }
+    encoded.copy_from_slice(&(header.len() as u64).to_le_bytes());
+    encoded.extend(header);
+}

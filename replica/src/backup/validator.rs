@@ -1,0 +1,83 @@
+//! Checks that a server can start from the content of a backup. Checksums show only that it is unchanged.
+
+use super::BackupError;
+use super::format::Manifest;
+use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::machine::Header;
+use crate::membership::Origin;
+
+/// An empty server raises its term by at most 2³² for each message. It must reach that of the new cluster soon.
+const MAX_TERM: u64 = 1 << 40;
+
+/// Leaves the new cluster half of the indexes that the consensus accepts.
+const MAX_INDEX: u64 = 1 << 61;
+
+/// The end of the year 9999. Later times have no notation in RFC 3339.
+const MAX_TIME: Timestamp = Timestamp(253_402_300_799_999_999);
+
+/// Replays a backup as a server does at its start, but without the state machine.
+#[derive(Debug, Default)]
+pub(super) struct Validator {
+    /// The library's state after all that was read.
+    state: Header,
+}
+
+impl Validator {
+    /// Begins after the snapshot whose content begins with these bytes.
+    pub(super) fn after_snapshot(
+        mut content: &[u8],
+        manifest: &Manifest,
+    ) -> Result<Self, BackupError> {
+        let Ok(state) = Header::read(&mut content) else {
+            return Err(BackupError::Invalid("the header of its snapshot cannot be decoded"));
+        };
+        require(Some(state.last) == manifest.snapshot, "its snapshot ends at the wrong entry")?;
+        require(state.last.index > 0, "its snapshot includes no entry")?;
+        require(state.is_consistent(), "the sessions in its snapshot are inconsistent")?;
+        let validator = Self { state };
+        validator.check_state()?;
+        Ok(validator)
+    }
+
+    /// Returns the index before the next entry.
+    pub(super) fn index(&self) -> u64 {
+        self.state.last.index
+    }
+
+    /// Checks the next entry. Its time may be before that of the last one, since a restore can reset the time.
+    pub(super) fn check_entry(&mut self, entry: &LogEntry) -> Result<(), BackupError> {
+        let previous = self.state.last;
+        let index = previous.index + entry.payload.width();
+        require(entry.id.index == index, "its entries are not consecutive")?;
+        require(entry.id.term >= previous.term, "the terms of its entries go back")?;
+        let takes_effect = self.state.apply(entry);
+        if let (Payload::Command(command), true) = (&entry.payload, takes_effect) {
+            require(command.body.is_complete(), "an entry lacks some of its commands")?;
+        }
+        self.check_state()
+    }
+
+    /// Checks that the manifest describes the state after the last entry. The new cluster is made from the manifest.
+    pub(super) fn check_end(&self, manifest: &Manifest) -> Result<(), BackupError> {
+        let state = &self.state;
+        require(state.last.index > 0, "it has no entry")?;
+        let agrees = manifest.last == state.last
+            && manifest.time == state.time
+            && manifest.membership == state.membership
+            && manifest.version == state.sessions.version();
+        require(agrees, "its manifest does not describe its content")
+    }
+
+    fn check_state(&self) -> Result<(), BackupError> {
+        let Header { last, time, membership, .. } = &self.state;
+        require(last.term <= MAX_TERM, "a term is too large")?;
+        require(last.index <= MAX_INDEX, "an index is too large")?;
+        require(*time <= MAX_TIME, "a time is after the year 9999")?;
+        require(membership.voters().next().is_some(), "a membership has no voter")?;
+        require(membership.origin.offset <= Origin::MAX_OFFSET, "its fencing tokens are too large")
+    }
+}
+
+fn require(condition: bool, violation: &'static str) -> Result<(), BackupError> {
+    if condition { Ok(()) } else { Err(BackupError::Invalid(violation)) }
+}

@@ -1,0 +1,128 @@
+//! A restored cluster looks for other clusters on its listed servers, before it admits any server.
+//!
+//! An operator may restore a backup on one server of a working cluster, or begin a restore twice. An empty server that
+//! joined such a stray cluster could complete its majority. It would then answer from an old state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use crate::engine::settings::Settings;
+use crate::engine::timer::Timer;
+use crate::id::ClusterId;
+use crate::membership::Membership;
+
+/// For how many election timeouts the roll call waits for silent servers.
+const PATIENCE: u32 = 4;
+
+/// Runs on each member while the cluster awaits its voters. So each one can report, and a new leader knows the answers.
+///
+/// The question is a join request. A server of another cluster rejects it, and an empty server sends its own.
+#[derive(Debug)]
+pub(super) struct RollCall {
+    settings: Settings,
+    /// The listed servers that have answered recently.
+    answers: BTreeMap<Pid, Answer>,
+    /// Until this expires, silent servers may still answer. It begins again whenever a server appears or falls silent.
+    /// A partition does not begin or end for all links at once, and the first answer must not decide.
+    wait: Timer,
+    next_question: Timer,
+}
+
+#[derive(Debug, Default)]
+struct Answer {
+    lifetime: Timer,
+    /// Until this expires, the server counts as part of another cluster. Other packets do not end that: they may be
+    /// late, or come from a second process with this pid.
+    foreign: Timer,
+}
+
+impl RollCall {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self {
+            answers: BTreeMap::new(),
+            wait: Timer::after(settings.election_timeouts(PATIENCE)),
+            next_question: Timer::default(),
+            settings,
+        }
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.wait.tick(elapsed);
+        self.next_question.tick(elapsed);
+        let count = self.answers.len();
+        self.answers.retain(|_, answer| {
+            answer.lifetime.tick(elapsed);
+            answer.foreign.tick(elapsed);
+            !answer.lifetime.has_expired()
+        });
+        if self.answers.len() < count {
+            self.restart_wait();
+        }
+    }
+
+    /// Notes the sender of a join request or of its response. `cluster` is that of the sender.
+    pub(super) fn handle_answer(
+        &mut self,
+        from: Pid,
+        cluster: Option<ClusterId>,
+        own: &Membership,
+    ) {
+        if !own.awaits_voters || !own.target.contains_key(&from) {
+            return;
+        }
+        if !self.answers.contains_key(&from) {
+            self.restart_wait();
+        }
+        let lifetime = Timer::after(self.settings.peer_timeout());
+        let answer = self.answers.entry(from).or_default();
+        answer.lifetime = lifetime;
+        if cluster.is_some_and(|cluster| cluster != own.cluster) {
+            answer.foreign = lifetime;
+        }
+    }
+
+    /// Returns whether the listed servers must be asked now.
+    pub(super) fn poll_question(&mut self, own: &Membership) -> bool {
+        own.awaits_voters && self.next_question.fire(self.settings.heartbeat_interval())
+    }
+
+    /// Returns the listed servers that keep the cluster from admitting any, since they have the data of another one.
+    pub(super) fn foreign(&self, own: &Membership) -> Vec<Pid> {
+        if !own.awaits_voters {
+            return Vec::new();
+        }
+        let is_foreign =
+            |pid: &Pid| self.answers.get(pid).is_some_and(|answer| !answer.foreign.has_expired());
+        own.target.keys().copied().filter(is_foreign).collect()
+    }
+
+    /// Returns whether the leader may take a step. Only new members and promotions have to wait.
+    pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
+        if !current.awaits_voters {
+            return true;
+        }
+        let Some(pid) = admitted(current, next) else { return true };
+        // An applicant outlives its answers. A leader that is cut off from all servers must not add it.
+        if !self.answers.contains_key(&pid) {
+            return false;
+        }
+        let is_known =
+            |pid: &Pid| self.answers.contains_key(pid) || current.member_at(*pid).is_some();
+        let is_complete = current.target.keys().all(is_known) || self.wait.has_expired();
+        is_complete && self.foreign(current).is_empty()
+    }
+
+    fn restart_wait(&mut self) {
+        self.wait = Timer::after(self.settings.election_timeouts(PATIENCE));
+    }
+}
+
+/// Returns the server that a step adds or promotes.
+fn admitted(current: &Membership, next: &Membership) -> Option<Pid> {
+    let is_new = |id| !current.members.contains_key(&id);
+    let is_promoted = |id| next.is_voter(id) && !current.is_voter(id);
+    let (_, member) = next.members.iter().find(|(id, _)| is_new(**id) || is_promoted(**id))?;
+    Some(member.pid)
+}

@@ -1,0 +1,157 @@
+//! A restored server meets another cluster on its listed servers.
+
+use super::*;
+use crate::status::{Fault, PeerFault};
+
+/// Returns a cluster with the commands 0 to 9, and its backup.
+fn backed_up(servers: u32, seed: u64) -> (Scenario, Vec<u8>) {
+    let mut cluster = Scenario::with_seed(servers, seed);
+    cluster.write(ONE, 0..10);
+    let backup = cluster.backup(ONE).unwrap();
+    (cluster, backup)
+}
+
+/// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that has only half of them.
+fn with_stray_restore(seed: u64) -> Scenario {
+    let (mut cluster, backup) = backed_up(3, seed);
+    cluster.wipe(THREE);
+    cluster.restore(THREE, &backup).unwrap();
+    cluster.start(THREE);
+    cluster.write(ONE, 10..20);
+    cluster
+}
+
+#[track_caller]
+fn assert_stays_alone(cluster: &mut Scenario, stray: Pid) {
+    let has_admitted = cluster
+        .run_until(seconds(10), |it| it.raft(stray).unwrap().log().membership().members.len() > 1);
+    assert!(!has_admitted, "{cluster:#?}");
+}
+
+#[test]
+fn a_stray_restore_answers_nothing_and_both_sides_name_the_other() {
+    let mut cluster = with_stray_restore(1);
+    cluster.assert_unavailable(THREE, 20);
+    assert_eq!(cluster.problem(THREE), Some(Problem::RestoreBlocked(vec![ONE, TWO])));
+    cluster.assert_status(THREE, "to keep that cluster, wipe this server");
+    for server in [ONE, TWO] {
+        let status = cluster.status(server).unwrap();
+        assert_eq!(status.problem, None);
+        assert_eq!(status.faults, [Fault::Peer(THREE, PeerFault::ForeignCluster)]);
+    }
+    cluster.wipe(THREE);
+    cluster.start(THREE);
+    cluster.assert_reads(THREE, 0..20);
+}
+
+#[test]
+fn an_abandoned_restore_answers_nothing() {
+    let (mut cluster, backup) = backed_up(3, 1);
+    cluster.rebuild(&file(ALL), ONE, &backup);
+    cluster.isolate(ONE);
+    cluster.start(ONE);
+    cluster.restore(TWO, &backup).unwrap();
+    cluster.restart(&[TWO, THREE]);
+    cluster.write(TWO, 10..20);
+    cluster.repair();
+    cluster.assert_unavailable(ONE, 20);
+    assert_eq!(cluster.problem(ONE), Some(Problem::RestoreBlocked(vec![TWO, THREE])));
+}
+
+#[test]
+fn a_wiped_server_does_not_join_a_stray_restore() {
+    for_seeds(20, |seed| {
+        let mut cluster = with_stray_restore(seed);
+        cluster.wipe(TWO);
+        cluster.start(TWO);
+        assert_stays_alone(&mut cluster, THREE);
+    });
+}
+
+#[test]
+fn a_stray_restore_waits_for_slow_answers_after_a_restart_and_after_a_partition() {
+    let interruptions: [fn(&mut Scenario); 2] =
+        [|cluster| cluster.kill(THREE), |cluster| cluster.isolate(THREE)];
+    for interrupt in interruptions {
+        let mut cluster = with_stray_restore(1);
+        interrupt(&mut cluster);
+        cluster.wipe(TWO);
+        cluster.run(seconds(10));
+        cluster.suspend(ONE, millis(1_500));
+        cluster.repair();
+        cluster.start(TWO);
+        cluster.start(THREE);
+        assert_stays_alone(&mut cluster, THREE);
+    }
+}
+
+#[test]
+fn a_stray_restore_does_not_admit_a_known_applicant_during_a_partition() {
+    for pause in (0..20).map(|step| millis(250 * step)) {
+        let mut cluster = with_stray_restore(1);
+        cluster.run(seconds(3));
+        cluster.wipe(TWO);
+        cluster.start(TWO);
+        cluster.run(millis(2_500));
+        cluster.isolate(THREE);
+        cluster.run(pause);
+        cluster.repair();
+        assert_stays_alone(&mut cluster, THREE);
+    }
+}
+
+#[test]
+fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
+    let cures: [fn(&mut Scenario); 3] = [
+        |cluster| cluster.kill(THREE),
+        |cluster| {
+            cluster.wipe(THREE);
+            cluster.start(THREE);
+        },
+        |cluster| cluster.change(ONE, &[ONE, TWO]),
+    ];
+    for cure in cures {
+        let (mut cluster, backup) = backed_up(3, 1);
+        cluster.wipe(ONE);
+        cluster.wipe(TWO);
+        cluster.restore(ONE, &backup).unwrap();
+        cluster.restart(&[ONE, TWO]);
+        assert_stays_alone(&mut cluster, ONE);
+        assert_eq!(cluster.problem(ONE), Some(Problem::RestoreBlocked(vec![THREE])));
+        cure(&mut cluster);
+        cluster.write(TWO, [10]);
+    }
+}
+
+#[test]
+fn a_restore_does_not_wait_if_all_servers_answer() {
+    let (mut cluster, backup) = backed_up(3, 1);
+    cluster.rebuild(&file(ALL), ONE, &backup);
+    cluster.restart(&ALL);
+    assert!(cluster.write(ONE, [10]) < cluster.settings.election_timeouts(4));
+}
+
+#[test]
+fn a_survivor_that_appears_late_keeps_each_leader_from_promoting_a_learner() {
+    let (mut cluster, backup) = backed_up(5, 1);
+    cluster.kill(FIVE);
+    for pid in [ONE, TWO, THREE, FOUR] {
+        cluster.wipe(pid);
+    }
+    cluster.restore(ONE, &backup).unwrap();
+    cluster.restart(&[ONE, TWO]);
+    cluster.wait_for_promotion(TWO);
+    cluster.server(THREE).disk_delay = millis(300);
+    cluster.start(THREE);
+    cluster.until(|it| it.members().contains(&THREE));
+    cluster.start(FIVE);
+    for leader in [ONE, TWO] {
+        cluster.elect(leader);
+        cluster.assert_unavailable(leader, 10);
+        for server in ALL {
+            assert_eq!(cluster.problem(server), Some(Problem::RestoreBlocked(vec![FIVE])));
+        }
+    }
+    cluster.kill(FIVE);
+    cluster.write(THREE, [11]);
+}
