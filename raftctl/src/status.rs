@@ -132,8 +132,10 @@ fn problems(cluster: &ClusterStatus) -> Findings {
     }
     let Status { diverged, config_mismatches, .. } = &cluster.local;
     if !diverged.is_empty() {
-        let text =
-            format!("`apply` is not deterministic: other responses at {}", servers(diverged));
+        let text = format!(
+            "`apply` is not deterministic: the majority has responded differently than {}",
+            servers(diverged)
+        );
         findings.add(cluster.pid, &text);
     }
     if !config_mismatches.is_empty() {

@@ -292,7 +292,15 @@ impl Raft {
 
     /// Returns the voter that should lead when this leader stops.
     pub(crate) fn successor(&self) -> Option<MemberId> {
-        self.as_leader()?.successor(&self.node)
+        self.successor_among(|_| true)
+    }
+
+    /// Returns the best successor of this leader among the members that satisfy a condition.
+    pub(crate) fn successor_among(
+        &self,
+        is_suitable: impl Fn(MemberId) -> bool,
+    ) -> Option<MemberId> {
+        self.as_leader()?.successor(&self.node, is_suitable)
     }
 
     /// Returns the progress of each follower, if this member leads.

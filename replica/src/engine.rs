@@ -63,7 +63,7 @@ use crate::consensus::{Body, Log, Message, Raft};
 use crate::entry::{Batch, OpenSession, Timestamp};
 use crate::event::Event;
 use crate::id::{MemberId, SessionId};
-use crate::machine::StoredSnapshot;
+use crate::machine::{Checksum, StoredSnapshot};
 use crate::storage::Recovered;
 
 /// For how many election timeouts an evicted server waits until its disk has the mark.
@@ -128,7 +128,7 @@ impl Engine {
             admission: Admission::default(),
             calls: Calls::default(),
             deadlines: Deadlines::default(),
-            divergence: Divergence::default(),
+            divergence: Divergence::new(session),
             health: Health::new(settings.clone()),
             diagnosis: Diagnosis::new(&settings),
             inquiries: Inquiries::new(settings, session.nonce),
@@ -261,8 +261,8 @@ impl Engine {
             Content::InstallSnapshotResponse(chunk, result) => {
                 self.snapshots.handle_response(from.member, chunk, result, &mut cx.raft);
             }
-            Content::Checksums(checksums) => {
-                cx.output.events.extend(self.divergence.handle_checksums(from, &checksums));
+            Content::Checksums(session, checksums) => {
+                self.handle_checksums(from.pid, session, &checksums)
             }
             Content::SetTarget(request) => membership::handle_set_target(request, cx),
             Content::JoinRequest(request) => {
@@ -304,6 +304,21 @@ impl Engine {
         }
         let now = self.cx.entry_time();
         self.admission.handle_proposal(proposal, &mut self.cx.raft, &self.cx.applying, now)
+    }
+
+    fn handle_checksums(&mut self, from: Pid, session: SessionId, checksums: &[Checksum]) {
+        let sessions = self.cx.applying.sessions();
+        if let Some(different) = self.divergence.handle_checksums(session, checksums, sessions) {
+            let entries = different.first..=different.last;
+            self.cx.output.events.push(Event::Divergence { server: from, entries });
+        }
+        if !self.accepts_proposals() {
+            return;
+        }
+        for outvoted in self.divergence.outvoted(sessions, self.cx.raft.log().membership()) {
+            let now = self.cx.entry_time();
+            self.admission.mark_diverged(outvoted, &mut self.cx.raft, &self.cx.applying, now);
+        }
     }
 
     pub(crate) fn handle_report(&mut self, report: Report) {
@@ -348,6 +363,12 @@ impl Engine {
             if let Some(successor) = self.health.poll_successor(&self.cx.raft) {
                 self.cx.raft.transfer_leadership(successor);
             }
+            let pause = self.cx.settings.peer_timeout();
+            if let Some(successor) =
+                self.divergence.poll_successor(&self.cx.raft, self.cx.applying.sessions(), pause)
+            {
+                self.cx.raft.transfer_leadership(successor);
+            }
             self.cx.flush_raft();
             self.snapshots.poll(&mut self.cx);
             self.space.handle_log_jobs(&self.cx.output.log);
@@ -387,7 +408,14 @@ impl Engine {
 
     /// Returns why this server fails commands instead of proposing them.
     fn refusal(&self) -> Option<Refusal> {
+        if self.has_diverged() {
+            return Some(Refusal::Diverged);
+        }
         self.space.refuses_commands(&self.cx).then_some(Refusal::NoSpace)
+    }
+
+    fn has_diverged(&self) -> bool {
+        self.cx.applying.sessions().has_diverged(self.session())
     }
 
     fn send_proposals(&mut self) {
@@ -405,7 +433,7 @@ impl Engine {
     fn send_checksums(&mut self) {
         let Some(checksums) = self.divergence.poll_checksums() else { return };
         for &member in self.cx.raft.log().membership().members.keys() {
-            self.cx.router.send(member, Content::Checksums(checksums.clone()));
+            self.cx.router.send(member, Content::Checksums(self.session(), checksums.clone()));
         }
     }
 

@@ -76,6 +76,8 @@ pub(crate) enum Payload {
         session: SessionId,
         sequence: u64,
     },
+    /// Marks a session, since a quorum has responded differently than its process.
+    MarkDiverged(SessionId),
 }
 
 /// Opens the session of a process.

@@ -50,8 +50,8 @@ pub enum Event {
     /// The state machine of another server has responded differently than that of this one. So `apply` is not
     /// deterministic, or the two servers have different versions of it or different first states.
     ///
-    /// Each server reports each other one once. [`Status::diverged`](crate::Status::diverged) says which of
-    /// them has diverged.
+    /// Each process reports each other one once. If a quorum agrees, [`Status::diverged`](crate::Status::diverged)
+    /// says which of them has diverged.
     Divergence {
         /// The other server.
         server: Pid,
@@ -87,8 +87,8 @@ impl fmt::Display for Event {
                 let (first, last) = (entries.start(), entries.end());
                 write!(
                     f,
-                    "`apply` is not deterministic: server {server} has responded differently than this \
-                     server to at least one of the entries {first} to {last}"
+                    "server {server} has responded differently than this server to at least one of the \
+                     entries {first} to {last}: `apply` is not deterministic, or differs between the versions"
                 )
             }
         }

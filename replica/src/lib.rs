@@ -84,6 +84,9 @@
 //! # }
 //! ```
 //!
+//! With a timeout, the error is [`NotFound`](ReadError::NotFound) only if the cluster has confirmed that. A server that is
+//! cut off reports [`TimedOut`](ReadError::TimedOut).
+//!
 //! Such a worker is the place for effects on the outside world. Do not notify it from `apply`: a server that catches up by
 //! a snapshot skips commands. To see every change, keep the recent ones in the state, as the example `watch` does.
 //!
@@ -177,7 +180,8 @@
 //! service must recognize as repeated.
 //!
 //! For a scenario with killed servers and broken links, `testing::Cluster` runs whole servers in virtual time. In
-//! production, the servers compare their responses, and [`Status::diverged`] names a server that differs.
+//! production, the servers compare their responses. A server that a majority contradicts
+//! [stops serving](Problem::Diverged), usually within 15 s. Until then, it can give wrong answers.
 //!
 //! # Upgrading
 //!
@@ -224,7 +228,7 @@
 //! }
 //! ```
 //!
-//! `Reset` fails with [`NotUpgraded`](ProposeError::NotUpgraded) until all members run version 1. The first one that passes
+//! `Reset` fails with [`NotUpgraded`](ProposeError::NotUpgraded) until all listed servers run version 1. The first one that passes
 //! raises [`Entry::version`]. Until then, you can roll back. Afterwards, the old program refuses to run.
 //!
 //! - Begin with named fields for the state, and an enum for the commands, so that both can grow. Never rename or remove

@@ -63,7 +63,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
 
     /// The result of a command.
     ///
-    /// The servers compare their encoded responses, and report an [`Event::Divergence`](crate::Event::Divergence).
+    /// The servers compare their encoded responses, and a server that differs [stops serving](crate::Problem::Diverged).
     /// So respond with a `BTreeMap` rather than a `HashMap`, whose order differs between servers.
     type Response: Serialize + DeserializeOwned;
 
@@ -82,7 +82,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
 
     /// Returns the first [`VERSION`](Self::VERSION) that knows this command.
     ///
-    /// Until all members run that version, the command fails with
+    /// Until all listed servers run that version, the command fails with
     /// [`NotUpgraded`](crate::ProposeError::NotUpgraded). The first command that passes raises the
     /// [version of the cluster](Entry::version). From then on, older programs refuse to run.
     ///

@@ -115,7 +115,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// `Busy`, `NoSpace`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy,
+    /// `Busy`, `NoSpace`, `Diverged`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy,
     /// wait for an earlier command before you repeat the call.
     ///
     /// A command that still waits in this server can get `NoSpace` later, instead of its response. Later commands may
@@ -152,8 +152,8 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the [timeout](Builder::timeout) passes without a leader or while `apply` hangs, or if the server has
-    /// stopped.
+    /// If the [timeout](Builder::timeout) passes without a leader or while `apply` hangs. Also if the server has
+    /// stopped, or has [diverged](crate::Problem::Diverged).
     ///
     /// # Panics
     ///
@@ -195,7 +195,7 @@ impl<M: StateMachine> Replica<M> {
     /// [`NotFound`](ReadError::NotFound). If the read is not confirmed, it is [`TimedOut`](ReadError::TimedOut). So a
     /// server that is cut off never reports that nothing has changed. `Duration::MAX` waits without a limit.
     ///
-    /// The call also fails if the server stops.
+    /// The call also fails if the server stops, or has [diverged](crate::Problem::Diverged).
     ///
     /// # Panics
     ///
@@ -228,6 +228,9 @@ impl<M: StateMachine> Replica<M> {
             if self.shared.has_stopped() {
                 return Err(ReadError::Stopped);
             }
+            if self.shared.reads.are_refused() {
+                return Err(ReadError::Diverged);
+            }
             if let Some(found) = self.machine.read(left(), &mut find)? {
                 return Ok(found);
             }
@@ -255,6 +258,7 @@ impl<M: StateMachine> Replica<M> {
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
         self.barrier().wait(timeout).map_err(|error| match error {
             ProposeError::TimedOut(_) => ReadError::TimedOut,
+            ProposeError::Diverged => ReadError::Diverged,
             _ => ReadError::Stopped,
         })
     }

@@ -51,11 +51,7 @@ pub struct Status {
     /// The servers that this process's configuration describes differently than the cluster's log: with another url,
     /// with other keys, or not at all.
     pub config_mismatches: Vec<Pid>,
-    /// The servers whose state machine has responded differently than those of the others, since this process
-    /// has started: see [`Event::Divergence`](crate::Event::Divergence).
-    ///
-    /// If this server differs from a majority, it is in the list itself. With two servers, each one lists the
-    /// other.
+    /// The servers that the cluster has marked as [diverged](Problem::Diverged).
     pub diverged: Vec<Pid>,
     /// Why this server cannot serve.
     pub problem: Option<Problem>,
@@ -189,6 +185,11 @@ pub enum Problem {
     /// The latest snapshot is damaged for this reason, so the server could not start again with its data. It writes a
     /// new one.
     SnapshotDamaged(String),
+    /// A quorum of the voters has responded differently than this server, so `apply` is not deterministic.
+    ///
+    /// Until its process ends, the server fails new commands and linearizable reads, and hands over its leadership. It
+    /// still votes, and keeps its data.
+    Diverged,
     /// The server has stopped for this reason.
     Stopped(String),
 }
@@ -247,7 +248,10 @@ impl fmt::Display for Status {
         }
         if !self.diverged.is_empty() {
             let servers = list(&self.diverged);
-            write!(f, "; `apply` is not deterministic: other responses at {servers}")?;
+            write!(
+                f,
+                "; `apply` is not deterministic: the majority has responded differently than {servers}"
+            )?;
         }
         self.faults.iter().try_for_each(|fault| write!(f, "; {fault}"))
     }
@@ -350,6 +354,10 @@ impl fmt::Display for Problem {
             Self::SnapshotDamaged(cause) => {
                 write!(f, "the snapshot is damaged; do not restart the server until it has written a new one: {cause}")
             }
+            Self::Diverged => f.write_str(
+                "this server has diverged, and fails commands and reads; make `apply` deterministic, and start the \
+                 server with an empty data directory",
+            ),
             Self::Stopped(reason) => write!(f, "stopped: {reason}"),
         }
     }

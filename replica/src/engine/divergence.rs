@@ -1,106 +1,238 @@
-//! Detects state machines that respond differently to the same commands.
+//! Finds state machines that respond differently to the same commands.
+//!
+//! Each process sends the checksums of its responses to all members. Only checksums of exactly the same entries are
+//! compared, so restarts and snapshots cause no false alarm. A difference alone does not say which side is wrong. So
+//! the leader marks a session as diverged only if a quorum of the voters agrees on another checksum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::packet::PeerIdentity;
 use super::timer::Timer;
-use crate::event::Event;
-use crate::id::MemberId;
-use crate::machine::{Checksum, Checksums};
+use crate::consensus::Raft;
+use crate::id::{MemberId, SessionId};
+use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
 
 /// How often a server sends its latest checksums. Each window of the log lasts longer.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many checksums a server keeps, for others that are behind.
+/// How many checksums of each process a server keeps, for others that are behind.
 const KEPT: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Divergence {
-    /// The checksums of this server, by the first entry of their range.
-    own: BTreeMap<u64, Checksum>,
-    timer: Timer,
-    /// The members that have responded differently than this one.
-    diverged: BTreeSet<MemberId>,
+    session: SessionId,
+    /// The checksums of this process, and of the current session of each other member.
+    histories: BTreeMap<SessionId, History>,
+    next_report: Timer,
+    next_transfer: Timer,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    /// The checksums, by the first entry of their range.
+    checksums: BTreeMap<u64, Checksum>,
+    /// That process has responded differently than this one.
+    differs: bool,
 }
 
 impl Divergence {
-    pub(super) fn tick(&mut self, elapsed: Duration) {
-        self.timer.tick(elapsed);
-    }
-
-    pub(super) fn handle_applied(&mut self, Checksums { complete, current }: Checksums) {
-        self.own.extend([complete, current].map(|checksum| (checksum.first, checksum)));
-        while self.own.len() > KEPT {
-            self.own.pop_first();
+    pub(super) fn new(session: SessionId) -> Self {
+        Self {
+            session,
+            histories: BTreeMap::from([(session, History::default())]),
+            next_report: Timer::default(),
+            next_transfer: Timer::default(),
         }
     }
 
-    /// Compares the checksums of a peer. Reports its first divergence.
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.next_report.tick(elapsed);
+        self.next_transfer.tick(elapsed);
+    }
+
+    pub(super) fn handle_applied(&mut self, Checksums { complete, current }: Checksums) {
+        self.histories.entry(self.session).or_default().add(&[complete, current]);
+    }
+
+    /// Notes the checksums of another process. Returns the first one that differs from those of this process, unless
+    /// an earlier one did.
     pub(super) fn handle_checksums(
         &mut self,
-        from: PeerIdentity,
+        from: SessionId,
         checksums: &[Checksum],
-    ) -> Option<Event> {
-        let differs = |other: &&Checksum| {
-            let own = self.own.get(&other.first);
-            own.is_some_and(|own| own.last == other.last && own.value != other.value)
-        };
-        let &Checksum { first, last, .. } = checksums.iter().find(differs)?;
-        let is_new = self.diverged.insert(from.member);
-        is_new.then_some(Event::Divergence { server: from.pid, entries: first..=last })
+        sessions: &Sessions,
+    ) -> Option<Checksum> {
+        if from == self.session || sessions.get(from).is_none() {
+            return None;
+        }
+        self.histories.retain(|id, _| *id == self.session || sessions.get(*id).is_some());
+        let own = &self.histories[&self.session];
+        let different = checksums.iter().copied().find(|checksum| own.contradicts(checksum));
+
+        let history = self.histories.entry(from).or_default();
+        history.add(checksums);
+        if different.is_none() || history.differs {
+            return None;
+        }
+        history.differs = true;
+        different
     }
 
     /// Returns the checksums for the other members, if they are due.
     pub(super) fn poll_checksums(&mut self) -> Option<Vec<Checksum>> {
-        let is_due = self.timer.fire(INTERVAL) && !self.own.is_empty();
-        is_due.then(|| self.own.values().rev().take(2).copied().collect())
+        if !self.next_report.fire(INTERVAL) {
+            return None;
+        }
+        let own = &self.histories[&self.session].checksums;
+        let latest: Vec<Checksum> = own.values().rev().take(2).copied().collect();
+        (!latest.is_empty()).then_some(latest)
     }
 
-    /// Returns the members that have diverged. That is `me`, if it differs from a quorum.
-    pub(super) fn diverged(&self, me: MemberId, membership: &Membership) -> Vec<MemberId> {
-        if membership.has_quorum(|id| self.diverged.contains(&id)) {
-            vec![me]
-        } else {
-            self.diverged.iter().copied().collect()
+    /// Returns the sessions that a quorum of the voters contradicts.
+    ///
+    /// Only programs of the same version count, since a new version may add a field to a response.
+    pub(super) fn outvoted(&self, sessions: &Sessions, membership: &Membership) -> Vec<SessionId> {
+        let is_outvoted = |id: SessionId, checksum: &Checksum| {
+            let version = sessions.get(id).map(|session| session.version);
+            let value_of = |voter: MemberId| {
+                let session =
+                    sessions.of(voter).filter(|session| Some(session.version) == version)?;
+                self.histories.get(&session.id)?.value_of_range(checksum)
+            };
+            let mut others =
+                membership.voters().filter_map(value_of).filter(|value| *value != checksum.value);
+            others.any(|other| membership.has_quorum(|voter| value_of(voter) == Some(other)))
+        };
+        let mut outvoted = Vec::new();
+        for (&id, history) in &self.histories {
+            if history.checksums.values().any(|checksum| is_outvoted(id, checksum)) {
+                outvoted.push(id);
+            }
         }
+        outvoted
+    }
+
+    /// Returns the members that have responded differently than this one, while neither side is marked.
+    pub(super) fn unexplained(&self, sessions: &Sessions) -> Vec<MemberId> {
+        if sessions.has_diverged(self.session) {
+            return Vec::new();
+        }
+        let is_unmarked = |id| sessions.get(id).is_some_and(|session| !session.has_diverged);
+        let histories = self.histories.iter();
+        histories
+            .filter(|(id, history)| history.differs && is_unmarked(**id))
+            .map(|(id, _)| id.member)
+            .collect()
+    }
+
+    /// Returns a successor while this process leads although it has diverged. Its snapshots would spread its state.
+    pub(super) fn poll_successor(
+        &mut self,
+        raft: &Raft,
+        sessions: &Sessions,
+        pause: Duration,
+    ) -> Option<MemberId> {
+        if !raft.is_leader() || !sessions.has_diverged(self.session) {
+            return None;
+        }
+        let successor =
+            raft.successor_among(|id| !sessions.diverged().any(|marked| marked == id))?;
+        self.next_transfer.fire(pause).then_some(successor)
+    }
+}
+
+impl History {
+    fn add(&mut self, checksums: &[Checksum]) {
+        for checksum in checksums {
+            self.checksums.insert(checksum.first, *checksum);
+        }
+        while self.checksums.len() > KEPT {
+            self.checksums.pop_first();
+        }
+    }
+
+    /// Returns the value for exactly the entries that another checksum covers.
+    fn value_of_range(&self, other: &Checksum) -> Option<u64> {
+        let own = self.checksums.get(&other.first)?;
+        (own.last == other.last).then_some(own.value)
+    }
+
+    fn contradicts(&self, other: &Checksum) -> bool {
+        self.value_of_range(other).is_some_and(|value| value != other.value)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raft_cluster::Pid;
-
     use super::*;
-    use crate::entry::Timestamp;
+    use crate::entry::{OpenSession, Payload, Timestamp};
+    use crate::membership::tests::voters;
 
-    /// Applies the entries from `first` to `last`, one per second. The response to entry 5 is `fifth`.
-    fn applied(first: u64, last: u64, fifth: &[u8]) -> Divergence {
-        let (mut divergence, mut checksums) = (Divergence::default(), Checksums::after(first - 1));
+    fn session(member: u64) -> SessionId {
+        SessionId { member: MemberId(member), nonce: 0 }
+    }
+
+    /// Returns the sessions of the voters 1, 2 and 3, whose programs have these versions.
+    fn sessions(versions: [u32; 3]) -> Sessions {
+        let mut sessions = Sessions::default();
+        sessions.apply(&Payload::Membership(voters(&[1, 2, 3]).into()));
+        for (member, version) in (1..).zip(versions) {
+            let open = OpenSession { version, ..OpenSession::of(session(member), None) };
+            sessions.apply(&Payload::OpenSession(open.into()));
+        }
+        sessions
+    }
+
+    /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
+    fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
+        let mut divergence = Divergence::new(session(1));
+        let mut checksums = Checksums::after(first - 1);
         for index in first..=last {
-            let [before, time] = [index - 1, index].map(|second| Timestamp(second * 1_000_000));
-            checksums.add_entry(index, before, time);
-            checksums.add_response(if index == 5 { fifth } else { b"response" });
+            checksums.add_entry(
+                index,
+                Timestamp((index - 1) * 1_000_000),
+                Timestamp(index * 1_000_000),
+            );
+            checksums.add_response(if index == 5 { fifth } else { "response" }.as_bytes());
             divergence.handle_applied(checksums);
         }
         divergence
     }
 
     fn differ(mut one: Divergence, mut other: Divergence) -> bool {
-        let from = PeerIdentity { pid: Pid::new(1), member: MemberId(1) };
-        other.handle_checksums(from, &one.poll_checksums().unwrap()).is_some()
+        let checksums = other.poll_checksums().unwrap();
+        one.handle_checksums(session(2), &checksums, &sessions([0; 3])).is_some()
+    }
+
+    /// Returns the members that member 1 would mark after these responses.
+    fn outvoted(responses: [&str; 3], versions: [u32; 3]) -> Vec<u64> {
+        let sessions = sessions(versions);
+        let mut leader = applied(1, 13, responses[0]);
+        for (member, response) in (2..).zip(&responses[1..]) {
+            let checksums = applied(1, 15, response).poll_checksums().unwrap();
+            leader.handle_checksums(session(member), &checksums, &sessions);
+        }
+        leader.outvoted(&sessions, &voters(&[1, 2, 3])).iter().map(|id| id.member.0).collect()
     }
 
     #[test]
     fn a_divergence_is_found_although_one_server_is_ahead() {
-        assert!(differ(applied(1, 13, b"one"), applied(1, 15, b"other")));
-        assert!(differ(applied(1, 15, b"one"), applied(1, 13, b"other")));
+        assert!(differ(applied(1, 13, "one"), applied(1, 15, "other")));
+        assert!(differ(applied(1, 15, "one"), applied(1, 13, "other")));
     }
 
     #[test]
     fn only_equal_ranges_are_compared() {
-        assert!(!differ(applied(1, 13, b"one"), applied(1, 15, b"one")));
-        assert!(!differ(applied(1, 13, b"one"), applied(3, 13, b"one")));
+        assert!(!differ(applied(1, 13, "one"), applied(1, 15, "one")));
+        assert!(!differ(applied(3, 13, "one"), applied(1, 13, "one")));
+    }
+
+    #[test]
+    fn only_a_quorum_of_the_same_version_outvotes_a_server() {
+        assert_eq!(outvoted(["a", "a", "b"], [0, 0, 0]), [3]);
+        assert_eq!(outvoted(["b", "a", "a"], [0, 0, 0]), [1]);
+        assert_eq!(outvoted(["a", "b", "c"], [0, 0, 0]), [0_u64; 0]);
+        assert_eq!(outvoted(["a", "a", "b"], [0, 0, 1]), [0_u64; 0]);
     }
 }

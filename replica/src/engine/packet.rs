@@ -81,8 +81,8 @@ pub(crate) enum Content {
     Retransmit(Retransmit),
     InstallSnapshot(Chunk, Slice),
     InstallSnapshotResponse(Chunk, ChunkResult),
-    /// The latest checksums of the sender's responses.
-    Checksums(Vec<Checksum>),
+    /// The latest checksums of the responses of the sender's process.
+    Checksums(SessionId, Vec<Checksum>),
     /// Reminds the leader of a deadline that is overdue.
     Deadline(Deadline),
     SetTarget(SetTarget),

@@ -239,13 +239,14 @@ mod tests {
     use crate::encoding::Slice;
     use crate::engine::packet::{Chunk, JoinRequest};
     use crate::engine::tests::{follower, keys, peer, pids};
-    use crate::id::{LogId, SnapshotId};
+    use crate::id::{LogId, SessionId, SnapshotId};
     use crate::membership::tests::voters;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
     const JOIN: Content =
         Content::JoinRequest(JoinRequest { challenge: None, bootstrap: None, version: 0 });
-    const ORDINARY: Content = Content::Checksums(Vec::new());
+    const ORDINARY: Content =
+        Content::Checksums(SessionId { member: MemberId(2), nonce: 0 }, Vec::new());
     const EVICT: Content = Content::Evict(Eviction::Removed);
 
     fn router(me: PeerIdentity, cluster: Option<ClusterId>) -> Router {

@@ -18,6 +18,7 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
 use crate::id::MemberId;
+use crate::machine::Sessions;
 use crate::status::Warning;
 use crate::storage::DiskSpace;
 
@@ -156,7 +157,7 @@ impl Space {
             // The others often become short at the same time, and then a transfer is useless.
             self.next_transfer = Timer::after(2 * self.settings.heartbeat_interval());
         } else if cx.raft.accepts_proposals() {
-            self.transfer_leadership(&mut cx.raft);
+            self.transfer_leadership(&mut cx.raft, cx.applying.sessions());
         }
     }
 
@@ -212,9 +213,12 @@ impl Space {
     }
 
     /// Lets a voter with room lead. Otherwise the others would use up the reserve of this leader, and then stall.
-    fn transfer_leadership(&mut self, raft: &mut Raft) {
+    fn transfer_leadership(&mut self, raft: &mut Raft, sessions: &Sessions) {
         let successor = raft.progress().find(|(id, progress)| {
-            self.room_of(*id, raft) == Some(Room::Enough) && progress.matched() >= raft.commit()
+            // A diverged server would hand the leadership back.
+            let has_diverged = sessions.diverged().any(|marked| marked == *id);
+            let has_room = self.room_of(*id, raft) == Some(Room::Enough);
+            has_room && !has_diverged && progress.matched() >= raft.commit()
         });
         let Some((successor, _)) = successor else { return };
         if self.next_transfer.fire(self.settings.election_timeouts(TRANSFER_PAUSE)) {

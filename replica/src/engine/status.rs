@@ -10,13 +10,18 @@ use super::packet::{Baseline, Content, Goal, PeerIdentity, StatusRequest, Status
 use super::{Engine, Incident, Question};
 use crate::entry::Payload;
 use crate::membership::Servers;
-use crate::status::{ClusterStatus, Plan, ReconfigureError, ServerReport, Status, Warning};
+use crate::status::{
+    ClusterStatus, Plan, Problem, ReconfigureError, ServerReport, Status, Warning,
+};
 
 impl Engine {
     pub(crate) fn status(&self) -> Status {
         let Self { cx, members, health, .. } = self;
         let membership = cx.raft.log().membership();
-        let problem = health.own_problem(cx, &self.snapshots).or_else(|| members.problem(&cx.raft));
+        let diverged = self.has_diverged().then_some(Problem::Diverged);
+        let problem = diverged
+            .or_else(|| health.own_problem(cx, &self.snapshots))
+            .or_else(|| members.problem(&cx.raft));
         let faults = self.diagnosis.faults(cx);
         Status {
             snapshot: self.snapshots.compaction().latest_index(),
@@ -24,7 +29,7 @@ impl Engine {
             free_bytes: self.space.free_bytes(),
             waiting: members.waiting(&cx.raft),
             config_mismatches: members.addresses().mismatches(),
-            diverged: membership.pids(self.divergence.diverged(cx.raft.id(), membership)),
+            diverged: membership.pids(cx.applying.sessions().diverged()),
             problem: problem.or_else(|| health.cluster_problem(cx, &faults)),
             warnings: self.warnings(),
             faults,
@@ -43,6 +48,10 @@ impl Engine {
         warnings.extend(self.space.warnings(&self.cx));
         warnings.extend(self.cx.clock.warning(self.raft()));
         warnings.extend(self.diagnosis.survivor(committed));
+        let different = self.divergence.unexplained(self.cx.applying.sessions());
+        if !different.is_empty() {
+            warnings.push(Warning::DifferentResponses(committed.pids(different)));
+        }
         warnings
     }
 

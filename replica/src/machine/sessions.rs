@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
-use crate::membership::{Key, Member, Membership};
+use crate::membership::{Key, Member, Membership, Suffrage};
 
 /// The latest session of each member, and the version of the cluster. They follow from the log alone, so all servers
 /// decide alike.
@@ -49,6 +49,8 @@ pub(crate) struct Session {
     pub last: u64,
     /// The process has the responses up to this sequence number.
     pub acknowledged: u64,
+    /// A quorum has responded differently than the process, so its state is probably wrong.
+    pub has_diverged: bool,
 }
 
 impl Sessions {
@@ -66,6 +68,7 @@ impl Sessions {
             Payload::Acknowledge { session, sequence } => {
                 self.get_mut(*session).is_some_and(|session| session.acknowledge(*sequence))
             }
+            Payload::MarkDiverged(session) => self.mark_diverged(*session),
         }
     }
 
@@ -107,6 +110,16 @@ impl Sessions {
         self.of(id.member).filter(|session| session.id == id)
     }
 
+    pub(crate) fn has_diverged(&self, id: SessionId) -> bool {
+        self.get(id).is_some_and(|session| session.has_diverged)
+    }
+
+    /// Returns the members whose current session has diverged.
+    pub(crate) fn diverged(&self) -> impl Iterator<Item = MemberId> {
+        let members = self.by_member.keys().copied();
+        members.filter(|id| self.of(*id).is_some_and(|session| session.has_diverged))
+    }
+
     fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         self.by_member.get_mut(&id.member)?.session.as_mut().filter(|session| session.id == id)
     }
@@ -119,6 +132,26 @@ impl Sessions {
         }
         self.joining = membership.joining().collect();
         self.version = self.version.max(membership.first_program_version);
+    }
+
+    /// Marks a session only if a quorum of the voters stays unmarked. A response that differs everywhere, such as a
+    /// `HashMap`, would otherwise stop one server after the other.
+    fn mark_diverged(&mut self, id: SessionId) -> bool {
+        let mut voters = 0;
+        let mut unmarked = 0;
+        for (member, seat) in &self.by_member {
+            if seat.member.suffrage == Suffrage::Voter {
+                let is_marked = seat.session.as_ref().is_some_and(|session| session.has_diverged);
+                voters += 1;
+                unmarked += usize::from(!is_marked && *member != id.member);
+            }
+        }
+        let Some(session) = self.get_mut(id) else { return false };
+        if session.has_diverged || 2 * unmarked <= voters {
+            return false;
+        }
+        session.has_diverged = true;
+        true
     }
 
     fn advance(&mut self, command: &Command) -> bool {
@@ -142,6 +175,7 @@ impl Sessions {
             protocol: open.protocol,
             last: 0,
             acknowledged: 0,
+            has_diverged: false,
         });
         true
     }

@@ -63,6 +63,11 @@ pub enum ProposeError<R> {
         "the cluster is short of space, and accepts only commands that free some; nothing was proposed"
     )]
     NoSpace,
+    /// This server has [diverged](crate::Problem::Diverged). Nothing was proposed. Use another server.
+    #[error(
+        "this server has diverged from the others; nothing was proposed, so use another server"
+    )]
+    Diverged,
     /// The command is too large. Nothing was proposed.
     #[error("the command has {size} bytes, and the limit is {limit}; nothing was proposed")]
     TooLarge {
@@ -110,6 +115,9 @@ pub enum ReadError {
     /// The time of [`wait_for`](crate::Replica::wait_for) has ended, and a linearizable read has then found nothing.
     #[error("the awaited state has not appeared in time")]
     NotFound,
+    /// This server has [diverged](crate::Problem::Diverged), so its state is probably wrong. Use another server.
+    #[error("this server has diverged from the others; use another server")]
+    Diverged,
     /// The server has stopped. [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped")]
     Stopped,
@@ -134,6 +142,7 @@ impl<R> From<Refusal> for ProposeError<R> {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NoSpace => Self::NoSpace,
+            Refusal::Diverged => Self::Diverged,
         }
     }
 }

@@ -148,6 +148,7 @@ impl EngineThread {
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
         if let Some(change) = output.gate.take() {
+            shared.reads.change_gate(&change);
             for batch in shared.commands.change_gate(change) {
                 self.engine.propose(batch);
             }

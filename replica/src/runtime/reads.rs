@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
+use crate::engine::{GateChange, Refusal};
 
 /// The engine asks the leader once for a batch. A batch waits until the earlier ones are complete, but at most for
 /// [`MAX_HOLD`].
@@ -48,7 +49,7 @@ impl Reads {
     /// Returns whether reads wait for the leader or for the state machine.
     pub(crate) fn are_waiting(&self) -> bool {
         let state = self.state.lock();
-        state.count > 0 || !state.begun.is_empty()
+        !state.is_closed && (state.count > 0 || !state.begun.is_empty())
     }
 
     /// Lets time pass. If a batch is due, calls `begin` for its number.
@@ -69,7 +70,7 @@ impl Reads {
     /// Returns when the next batch is due.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         let state = self.state.lock();
-        (state.count > 0).then_some(state.hold)
+        (state.count > 0 && !state.is_closed).then_some(state.hold)
     }
 
     /// Lets the batches up to a number run.
@@ -84,14 +85,33 @@ impl Reads {
         completed.iter().for_each(|(_, slot)| slot.fill(Completion::Readable));
     }
 
-    /// Fails all waiting and later reads.
+    /// Fails all waiting and later reads if this process has diverged. Other refusals concern only commands.
+    pub(crate) fn change_gate(&self, change: &GateChange) {
+        if change.refusal == Some(Refusal::Diverged) {
+            self.fail_all(|| Completion::Refused(Refusal::Diverged));
+        }
+    }
+
+    pub(crate) fn are_refused(&self) -> bool {
+        self.state.lock().fresh.claim(0).refusal().is_some()
+    }
+
+    /// Fails all waiting and later reads, since the server has stopped.
     pub(super) fn close(&self) {
+        self.fail_all(|| Completion::Stopped);
+    }
+
+    /// The fresh batch never begins from now on, so later reads share its result.
+    fn fail_all(&self, result: impl Fn() -> Completion) {
         let mut state = self.state.lock();
         state.is_closed = true;
-        let (begun, fresh) = (mem::take(&mut state.begun), Arc::clone(&state.fresh));
+        let begun = mem::take(&mut state.begun);
+        let fresh = Arc::clone(&state.fresh);
         drop(state);
-        begun.iter().for_each(|(_, slot)| slot.fill(Completion::Stopped));
-        fresh.fill(Completion::Stopped);
+        for (_, slot) in begun {
+            slot.fill(result());
+        }
+        fresh.fill(result());
     }
 }
 

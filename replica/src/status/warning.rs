@@ -18,6 +18,10 @@ pub enum Warning {
     /// These listed voters have no vote yet, since they join or rejoin. A response means only that a majority of the
     /// other voters has the command on disk.
     FewerVoters(Vec<Pid>),
+    /// These servers have responded differently than this one, and the cluster has marked neither side as
+    /// [diverged](crate::Problem::Diverged). Their programs have different versions, or no quorum agrees, or too few
+    /// voters would stay unmarked.
+    DifferentResponses(Vec<Pid>),
     /// The last snapshot has failed for this reason: see [`State`](crate::State#failed-snapshots). The server keeps its
     /// log, which grows up to its limit. It tries again after ten election timeouts, and a good snapshot ends the warning.
     SnapshotFailed(String),
@@ -58,6 +62,7 @@ impl Warning {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::FewerVoters(_) => "fewer_voters",
+            Self::DifferentResponses(_) => "different_responses",
             Self::SnapshotFailed(_) => "snapshot_failed",
             Self::SnapshotUnchecked => "snapshot_unchecked",
             Self::SnapshotChangesValue(_) => "snapshot_changes_value",
@@ -74,6 +79,11 @@ impl Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::DifferentResponses(pids) => write!(
+                f,
+                "the responses differ from those of {}: `apply` is not deterministic, or differs between the versions",
+                list(pids)
+            ),
             Self::FewerVoters(pids) => write!(
                 f,
                 "fewer voters than listed: commands are committed without {}, so fewer disks have them",

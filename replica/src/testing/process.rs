@@ -81,6 +81,8 @@ pub(super) struct Process {
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<u64, Answer>,
+    /// The last entry that the state machine has applied.
+    pub applied: u64,
     /// When the engine needs its next turn.
     pub next_turn: Duration,
     last_turn: Duration,
@@ -148,6 +150,7 @@ impl Process {
             epoch: Instant::now(),
             calls: BTreeMap::new(),
             answers: BTreeMap::new(),
+            applied: 0,
             next_turn: now,
             last_turn: now,
             reports: Vec::new(),
@@ -184,6 +187,7 @@ impl Process {
         }
         let mut output = engine.poll_output();
         if let Some(change) = output.gate.take() {
+            self.reads.change_gate(&change);
             for batch in self.commands.change_gate(change) {
                 engine.propose(batch);
             }
@@ -234,7 +238,10 @@ impl Process {
         work.is_urgent = report.is_urgent(self.parts.engine.settings());
         match &report {
             Report::WriteDelayed(_) => work.pause = WRITE_RETRY,
-            Report::Applied(_) => work.is_urgent |= self.reads.are_waiting(),
+            Report::Applied(applied) => {
+                self.applied = applied.index;
+                work.is_urgent |= self.reads.are_waiting();
+            }
             _ => {}
         }
         self.reports.push(report);

@@ -4,6 +4,7 @@ use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
 use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::entry::{Command, Payload, Timestamp};
+use crate::id::SessionId;
 use crate::machine::Sessions;
 
 /// Appends only entries that will take effect. So copies never fill the log, and proposers can repeat freely.
@@ -47,6 +48,18 @@ impl Admission {
         None
     }
 
+    /// Appends the mark of a diverged session to the log of a leader, if it will take effect.
+    pub(in crate::engine) fn mark_diverged(
+        &mut self,
+        session: SessionId,
+        raft: &mut Raft,
+        committed: &ApplyQueue,
+        now: Timestamp,
+    ) {
+        self.catch_up(raft, committed);
+        self.append(Payload::MarkDiverged(session), raft, now);
+    }
+
     /// Computes the sessions at the end of the log.
     fn catch_up(&mut self, raft: &Raft, committed: &ApplyQueue) {
         if self.term != raft.term() || self.index < committed.dispatched() {
@@ -71,7 +84,7 @@ mod tests {
     use super::*;
     use crate::engine::tests::{flush, leader};
     use crate::entry::OpenSession;
-    use crate::id::{MemberId, SessionId};
+    use crate::id::MemberId;
     use crate::membership::Suffrage;
     use crate::membership::tests::voters;
 

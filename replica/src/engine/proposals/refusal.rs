@@ -7,6 +7,8 @@ use crate::machine::SpaceUse;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     NoSpace,
+    /// The cluster has marked this process. It refuses linearizable reads too.
+    Diverged,
 }
 
 impl Refusal {
@@ -14,6 +16,7 @@ impl Refusal {
     pub(crate) fn applies_to(self, space_use: SpaceUse) -> bool {
         match self {
             Self::NoSpace => space_use == SpaceUse::MayGrow,
+            Self::Diverged => true,
         }
     }
 }

@@ -116,7 +116,7 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::packet::Content;
+    use crate::engine::packet::{Content, JoinResponse};
     use crate::engine::tests::{peer, pids};
     use crate::entry::Timestamp;
 
@@ -139,7 +139,7 @@ mod tests {
             applied: 0,
             relays: pids(relays),
             relayed_keys: Vec::new(),
-            content: Content::Checksums(Vec::new()),
+            content: Content::JoinResponse(JoinResponse::Pending),
         }
     }
 

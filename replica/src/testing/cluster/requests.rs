@@ -90,8 +90,10 @@ impl<M: StateMachine> Cluster<M> {
     /// Panics if the server runs [another version](Self::deploy).
     pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
         let ticket = self.begin_read(server)?;
-        let is_ready = self.run_until(TIMEOUT, |cluster| cluster.is_read_ready(ticket));
-        if is_ready { self.read_local(server, read) } else { None }
+        self.run_until(TIMEOUT, |cluster| {
+            cluster.is_read_ready(ticket) || cluster.refusal(ticket.0).is_some()
+        });
+        if self.is_read_ready(ticket) { self.read_local(server, read) } else { None }
     }
 
     /// Reads the copy of a server, if it runs.

@@ -32,7 +32,26 @@ pub(super) struct Content {
     pub ballast: Bytes,
     /// How often `apply` and `on_deadline` were called.
     calls: u64,
+    #[serde(skip)]
+    pub quirk: Arc<Mutex<Quirk>>,
     pub flaw: FlawedValue,
+}
+
+/// A misbehaviour of one process. A test sets it from outside.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Quirk {
+    #[default]
+    None,
+    FailsToRestore,
+    /// The responses have this pid, so they differ from those of all other servers.
+    Responds(Pid),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Response {
+    /// The length of the journal. So the responses show the whole order.
+    pub position: usize,
+    quirk: Option<Pid>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -69,11 +88,10 @@ impl<const VERSION: u32> Journal<VERSION> {
 
 impl<const VERSION: u32> StateMachine for Journal<VERSION> {
     type Command = Command;
-    /// The length of the journal. So the responses show the whole order.
-    type Response = usize;
+    type Response = Response;
     const VERSION: u32 = VERSION;
 
-    fn apply(&mut self, command: Command, entry: &Entry) -> usize {
+    fn apply(&mut self, command: Command, entry: &Entry) -> Response {
         self.check_call(entry);
         assert!(self.content.alarm.is_none_or(|time| time > entry.time), "an alarm is late");
         match command {
@@ -85,7 +103,11 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
             Command::DropBallast => self.content.ballast.clear(),
             Command::RaiseVersion => assert_eq!(entry.version, 1),
         }
-        self.content.ids.len()
+        let quirk = match *self.content.quirk.lock() {
+            Quirk::Responds(pid) => Some(pid),
+            Quirk::None | Quirk::FailsToRestore => None,
+        };
+        Response { position: self.content.ids.len(), quirk }
     }
 
     fn required_version(command: &Command) -> u32 {
@@ -112,7 +134,13 @@ impl<const VERSION: u32> State for Journal<VERSION> {
     }
 
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        self.content.restore(file)
+        let quirk = Arc::clone(&self.content.quirk);
+        if *quirk.lock() == Quirk::FailsToRestore {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.content.restore(file)?;
+        self.content.quirk = quirk;
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ mod conditional_changes;
 mod damage;
 mod deadlines;
 mod disks;
+mod divergence;
 mod failed_snapshots;
 mod fixture;
 mod identity;

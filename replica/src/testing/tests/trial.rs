@@ -13,8 +13,10 @@ mod damage;
 mod durability;
 mod faults;
 mod history;
+mod machines;
 mod members;
 mod operator;
+mod promotions;
 mod protocol;
 mod recovery;
 mod releases;
@@ -33,6 +35,7 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use self::faults::Faults;
+use self::machines::SmallMachines;
 use self::operator::Operator;
 use self::recovery::await_recovery;
 use self::releases::Releases;
@@ -93,6 +96,7 @@ fn exercise(
     let mut releases = Releases::new(&mut site.cluster, record.clone(), random.fork());
     let mut storm = Storm::new(site, random.fork());
     let mut snapshot_faults = SnapshotFaults::new(Rng::with_seed(seed.rotate_left(32)));
+    let small_machines = SmallMachines::new(random.fork());
     let has_alarms = random.u8(..3) == 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
@@ -103,6 +107,7 @@ fn exercise(
     for _ in 0..if seed % 100 == 99 { 600 } else { 60 } {
         operator.step(site);
         releases.step(&mut site.cluster);
+        small_machines.step(&site.cluster);
         snapshot_faults.step(site);
         if has_alarms && random.u8(..4) == 0 {
             alarms::set(&mut site.cluster, random);
@@ -119,6 +124,7 @@ fn exercise(
     }
     trace(&site.cluster, format_args!("operator: ends {faults:?}"));
     releases.end(&mut site.cluster);
+    small_machines.end(&site.cluster);
     Storm::end(site);
     Faults::end(&mut site.cluster);
     snapshot_faults.end(&mut site.cluster);
@@ -131,8 +137,11 @@ fn exercise(
     if victim.is_none() && operator.is_idle() && random.u8(..8) == 0 {
         space::fill_all_disks(site, random);
     }
-    if random.u8(..16) == 0 {
-        destroy_a_majority(site, random);
+    check_determinism(site);
+    match random.u8(..32) {
+        0 | 1 => destroy_a_majority(site, random),
+        2 if victim.is_none() => machines::diverge(site, random.u64(..), random),
+        _ => {}
     }
     check_reports(site);
 }
@@ -256,12 +265,15 @@ fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     assert!(!(is_answered && is_unchanged), "a minority has answered");
 }
 
+fn check_determinism(site: &Site) {
+    let mut events = site.cluster.servers.values().flat_map(|server| &server.events);
+    assert_eq!(events.find(|event| matches!(event, Event::Divergence { .. })), None);
+}
+
 fn check_reports(site: &Site) {
     let checks = site.checks.borrow();
     checks.members.check_targets(&site.cluster, checks.safety.memberships());
     for server in site.cluster.servers.values() {
-        let diverges = |event: &&Event| matches!(event, Event::Divergence { .. });
-        assert_eq!(server.events.iter().find(diverges), None);
         let panics =
             |exit: &&Exit| matches!(exit, Exit::MachineFailed(cause) if cause.contains("panicked"));
         assert_eq!(server.exits.iter().find(panics), None);

@@ -87,6 +87,7 @@ pub(super) fn entries() -> Vec<LogEntry> {
         batch(3, ["three", "four"].map(echo)),
         Payload::Acknowledge { session: SESSION, sequence: 3 },
         Payload::Noop,
+        Payload::MarkDiverged(SESSION),
     ]);
     let mut index = 0;
     let entry = |payload: Payload| {

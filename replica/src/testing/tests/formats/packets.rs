@@ -43,7 +43,7 @@ fn contents() -> Vec<Content> {
     let mut all = vec![
         Content::Retransmit(Retransmit { session: SESSION, attempt: 1, last: 2 }),
         Content::InstallSnapshot(chunk, Slice("data".into())),
-        Content::Checksums(vec![Checksum { first: 1, last: 2, value: 3 }]),
+        Content::Checksums(SESSION, vec![Checksum { first: 1, last: 2, value: 3 }]),
         Content::Deadline(Deadline { time: Timestamp(1), after: 2 }),
         Content::SetTarget(SetTarget { replaces: 1, servers: membership().target }),
         Content::JoinRequest(join),

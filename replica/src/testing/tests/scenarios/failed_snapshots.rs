@@ -259,7 +259,7 @@ fn a_corrected_program_repairs_the_cluster_server_by_server() {
 }
 
 #[test]
-fn failed_snapshots_on_all_servers_cause_no_election_when_the_log_is_full() {
+fn a_corrected_program_can_be_rolled_out_after_the_log_has_filled_up() {
     let mut cluster = registries_after(Change::AddSkippedField);
     for _ in 0..100 {
         cluster.propose(ONE, padding());
@@ -270,7 +270,9 @@ fn failed_snapshots_on_all_servers_cause_no_election_when_the_log_is_full() {
     assert_eq!(cluster.status(ONE).unwrap().term, term);
     for pid in ALL {
         assert_failing(&cluster, pid, "missing field");
+        assert_eq!(ask(&mut cluster, pid, Question::Ready), Ok(()), "{cluster:#?}");
     }
+    roll_out_the_correction(&mut cluster);
 }
 
 #[test]

@@ -137,20 +137,6 @@ fn the_responses_of_an_idle_proposer_are_released() {
 }
 
 #[test]
-fn one_different_response_exposes_the_diverged_server() {
-    let faulty = Recorder { diverges_at: Some(2), ..Recorder::default() };
-    let mut cluster = Scenario::with(3, small_log(), faulty.for_process(3));
-    for (id, diverged) in [(1, vec![]), (2, vec![THREE])] {
-        cluster.write(ONE, [id]);
-        cluster.run(seconds(6));
-        for pid in cluster.running() {
-            assert_eq!(cluster.status(pid).unwrap().diverged, diverged);
-        }
-    }
-    assert!(matches!(cluster.events(ONE).last(), Some(Event::Divergence { server: THREE, .. })));
-}
-
-#[test]
 fn a_leader_of_a_later_term_accepts_the_commands_that_its_log_has_lost() {
     let mut cluster = Scenario::new(3);
     cluster.isolate(ONE);

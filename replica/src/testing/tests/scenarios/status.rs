@@ -18,11 +18,11 @@ impl Scenario {
         self.ask(server, Question::Status).status
     }
 
-    fn ready(&mut self, server: Pid) -> Result<(), CheckError> {
+    pub(super) fn ready(&mut self, server: Pid) -> Result<(), CheckError> {
         self.ask(server, Question::Ready).verdict
     }
 
-    fn can_stop(&mut self, server: Pid) -> Result<(), CheckError> {
+    pub(super) fn can_stop(&mut self, server: Pid) -> Result<(), CheckError> {
         self.ask(server, Question::CanStop).verdict
     }
 

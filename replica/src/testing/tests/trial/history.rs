@@ -97,7 +97,7 @@ impl History {
                     journal::read(cluster, pid, |content| self.compare(&content.ids, cluster));
                 assert!(length >= seen_before, "a read at server {pid} is stale");
                 self.seen = self.seen.max(length);
-            } else if cluster.can_answer(ticket.0) {
+            } else if cluster.can_answer(ticket.0) && cluster.refusal(ticket.0).is_none() {
                 break;
             }
             self.open_reads.entry(pid).or_default().pop_front();
@@ -111,7 +111,7 @@ impl History {
             panic!("command {id} was answered, but not applied")
         };
         if let Some(response) = cluster.response(ticket) {
-            assert_eq!(response, position, "command {id} has the response of another one");
+            assert_eq!(response.position, position, "command {id} has the response of another one");
         }
         self.seen = self.seen.max(position);
     }

@@ -24,6 +24,10 @@ impl Releases {
         let Some(pid) = self.random.choice(cluster.pids()).filter(|_| self.is_active) else {
             return;
         };
+        // A machine that the operator has just set up may get an outdated program.
+        if cluster.raft(pid).is_some_and(|raft| raft.durable() == 0) && self.random.u8(..4) == 0 {
+            return restart(cluster, pid, Some(Program::new(Journal::<0>::factory(&self.record))));
+        }
         let is_old = cluster.server(pid).program.is_some();
         match self.random.u8(..24) {
             0..8 if is_old => restart(cluster, pid, None),

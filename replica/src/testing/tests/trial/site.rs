@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::durability::Durability;
 use super::history::History;
 use super::members::Members;
+use super::promotions::Promotions;
 use super::protocol::Protocol;
 use super::safety::Safety;
 use super::storm::Interceptor;
@@ -35,6 +36,7 @@ pub(super) struct Checks {
     pub members: Members,
     pub history: History,
     durability: Durability,
+    promotions: Promotions,
     protocol: Protocol,
     /// The server whose snapshot is damaged on purpose.
     pub rotten: Option<Pid>,
@@ -54,6 +56,7 @@ impl Checks {
             self.durability.check(cluster, pid, raft, packets);
         }
         self.members.check(cluster, pid, self.safety.memberships());
+        self.promotions.check(cluster, pid, raft);
         self.history.check(cluster, pid);
     }
 }
