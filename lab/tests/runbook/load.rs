@@ -69,6 +69,26 @@ pub fn fill(bytes: usize) {
     }
 }
 
+/// Stores values until the cluster has refused them for a while. A short refusal only waits for a snapshot.
+pub fn fill_until_refused(prefix: &str) {
+    const REFUSALS: u32 = 50;
+    let mut client = Client::connect(1).unwrap();
+    let value = "x".repeat(256 << 10);
+    let mut refusals = 0;
+    let mut key = 0;
+    while refusals < REFUSALS {
+        let reply = client.request(&["SET", &format!("{prefix}{key}"), &value]).unwrap();
+        if reply.starts_with("-OOM") {
+            refusals += 1;
+            thread::sleep(Duration::from_millis(100));
+        } else {
+            assert_eq!(reply, "+OK");
+            refusals = 0;
+            key += 1;
+        }
+    }
+}
+
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {

@@ -18,8 +18,7 @@ use site::Site;
 #[test]
 fn only_a_restore_loses_answered_writes() {
     Site::with(|site| {
-        let followed = BTreeSet::from(["Prepare"]);
-        let mut trial = Trial { site, load: Load::start(), answered: Vec::new(), followed };
+        let mut trial = Trial::new(site);
         for heading in ["First start", "Rolling restart", "Upgrade your program", "Grow"] {
             trial.follow_and_check(heading);
         }
@@ -38,10 +37,31 @@ fn only_a_restore_loses_answered_writes() {
         trial.follow_and_check("A command panics");
 
         trial.repair_snapshots();
+        trial.reset_the_time();
         trial.return_to_a_backup();
         trial.lose_the_majority();
         assert_eq!(voters(site), [1, 2, 3]);
+
+        // Each script begins with the first of these. The next test follows the other one.
+        trial.followed.extend(["Prepare", "Full disks"]);
         assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
+    });
+}
+
+#[test]
+fn deleting_keys_cures_full_disks() {
+    Site::with(|site| {
+        for pid in 1..=3 {
+            site.run(&format!(
+                "ssh kv-{pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
+            ));
+        }
+        let mut trial = Trial::new(site);
+        trial.follow_and_check("First start");
+        load::fill_until_refused("cache:");
+        warnings::await_warning(site, "no_space");
+        trial.follow_and_check("Full disks");
+        warnings::await_no_warnings(site);
     });
 }
 
@@ -53,11 +73,25 @@ struct Trial<'a> {
     followed: BTreeSet<&'static str>,
 }
 
-impl Trial<'_> {
+impl<'a> Trial<'a> {
+    fn new(site: &'a Site) -> Self {
+        Self { site, load: Load::start(), answered: Vec::new(), followed: BTreeSet::new() }
+    }
+
     fn repair_snapshots(&mut self) {
         warnings::break_snapshots(self.site);
         warnings::await_warning(self.site, "snapshot_failed");
         self.follow_and_check("Snapshots fail");
+        warnings::await_no_warnings(self.site);
+    }
+
+    fn reset_the_time(&mut self) {
+        warnings::set_clocks_ahead_for_a_while(self.site);
+        warnings::await_warning(self.site, "time_ahead");
+        self.check();
+        self.follow("Wrong clocks");
+        let _maybe_lost = self.load.take_answered();
+        self.check();
         warnings::await_no_warnings(self.site);
     }
 

@@ -18,6 +18,20 @@ pub fn break_snapshots(site: &Site) {
     );
 }
 
+/// Runs all servers with clocks that are a year ahead, and then with correct ones again.
+pub fn set_clocks_ahead_for_a_while(site: &Site) {
+    site.run(
+        r#"cc -shared -fPIC -o clock_ahead.so "$LAB"/tests/runbook/clock_ahead.c
+        for pid in $(pids); do
+            scp clock_ahead.so kv-$pid:/etc/raft-kv/
+            ssh kv-$pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so
+        done"#,
+    );
+    site.follow("Rolling restart");
+    site.run("for pid in $(pids); do ssh kv-$pid systemctl unset-environment LD_PRELOAD; done");
+    site.follow("Rolling restart");
+}
+
 /// Waits until each server has a warning of this kind.
 pub fn await_warning(site: &Site, kind: &str) {
     for pid in 1..=3 {
