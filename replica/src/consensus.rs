@@ -2,17 +2,46 @@
 //!
 //! The caller passes in messages, elapsed time and completed writes. Then it calls
 //! [`poll_output`](Raft::poll_output), sends the messages and starts the write. The rules and their names follow
-//! Ongaro's thesis and etcd-io/raft.
+//! etcd-io/raft and [Ongaro's thesis](https://github.com/ongardie/dissertation), to which all section numbers refer.
+//! The files in `consensus/transcripts/` show the protocol at work, message by message.
 //!
 //! Each role is a type that works on the shared [`Node`]. [`Raft`] dispatches to the roles, and switches between them.
 //!
 //! The protocol is safe under any loss, reordering and duplication. It is efficient if `AppendEntries` messages arrive
 //! in order. All other messages may overtake them.
+//!
+//! # Why a commit is safe
+//!
+//! A committed entry is never lost or replaced. This follows from five properties (figure 3.2 of the thesis), and from
+//! the fact that any two quorums share a member.
+//!
+//! 1. **Election Safety: a term has at most one leader.** A leader needs the votes of a quorum
+//!    ([`Candidate::has_won`]). A member votes once per term ([`Node::vote_for`]), and its vote counts only when it is
+//!    durable ([`VoteRequest::answer`]). Two leaders would need two votes of the member that their quorums share.
+//! 2. **Leader Append-Only: a leader never removes or changes its entries.** It only calls [`Node::append`]. Only a
+//!    follower [truncates](Node::truncate) its log, or [replaces](Raft::install_snapshot) it by a snapshot.
+//! 3. **Log Matching: if two logs share the id of an entry, they are equal up to that entry.** By 1 and 2, an id names
+//!    one entry. A follower accepts entries only if it has the entry before them
+//!    ([`Follower::handle_append_entries`]). The rest follows by induction.
+//! 4. **Leader Completeness: a leader has all entries that were committed in earlier terms.** A leader commits an
+//!    entry of its own term when a quorum has it on disk ([`Leader::advance_commit`]). Take the first later leader that
+//!    lacks this entry. A member of that quorum has voted for it, and still had the entry then. The candidate's log was
+//!    at least as up to date as the voter's ([`VoteRequest::is_up_to_date`]). So it ended with this entry, or with a
+//!    later one from a leader that had this entry. By 3, the candidate had the entry too, which is a contradiction.
+//! 5. **State Machine Safety: all members commit the same entry at each index.** A follower commits only entries that
+//!    its leader has committed, and that it knows to match ([`Follower::handle_message`]). By 4, all later leaders have
+//!    the same entries there.
+//!
+//! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
+//!
+//! The argument assumes that members follow the protocol, and that disks keep what they have synced. A message can show
+//! that this has failed. The member then reports a [`Violation`], and continues. An assertion fails only for a defect
+//! of this process, never because of a message.
 
 mod candidate;
 mod config;
-mod election;
 mod follower;
+mod inflights;
 mod leader;
 mod log;
 mod message;
@@ -23,6 +52,8 @@ mod reads;
 mod tests;
 mod thrift;
 mod timer;
+mod violation;
+mod voter;
 mod writes;
 
 use std::sync::Arc;
@@ -34,13 +65,16 @@ use self::follower::Follower;
 use self::leader::Leader;
 pub(crate) use self::log::Log;
 #[cfg(test)]
-pub(crate) use self::message::ReadId;
-pub(crate) use self::message::{Body, Message, Nonce, VoteKind};
+pub(crate) use self::message::{Attempt, ReadId, Round};
+pub(crate) use self::message::{Body, Message, Nonce, ReadNumber, VoteKind};
 use self::message::{MAX_NUMBER, MAX_TERM_STEP};
 use self::node::Node;
 pub(crate) use self::progress::Progress;
+pub(crate) use self::reads::ConfirmedRead;
 use self::timer::ElectionTimer;
-pub(crate) use self::writes::Write;
+pub(crate) use self::violation::Violation;
+use self::voter::{Answer, VoteRequest};
+pub(crate) use self::writes::{Write, WriteNumber};
 use crate::entry::{HardState, Payload, Timestamp};
 use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
@@ -51,8 +85,11 @@ pub(crate) struct Raft {
     node: Node,
     role: Role,
     timer: ElectionTimer,
+    /// The first violation since the last output.
+    violation: Option<Violation>,
 }
 
+/// The role within the current term. A new term always begins with a new role, so no state of a role outlives its term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Role {
     Follower(Follower),
@@ -66,23 +103,35 @@ pub(crate) struct Output {
     /// Messages to send now.
     pub messages: Vec<(MemberId, Message)>,
     pub write: Option<Write>,
+    /// A violation to report to the operator.
+    pub violation: Option<Violation>,
 }
 
+/// The start, and the state.
 impl Raft {
     /// Continues from the contents of the disk. `seed` must be random, and differ for each process.
     pub(crate) fn new(id: MemberId, config: Config, state: HardState, log: Log, seed: u64) -> Self {
         let timer = ElectionTimer::new(config.election_timeout, seed);
         let node = Node::new(id, config, state, log, Nonce(seed));
-        let mut raft = Self { node, role: Role::Follower(Follower::default()), timer };
+        let role = Role::Follower(Follower::default());
+        let mut raft = Self { node, role, timer, violation: None };
         // A snapshot can reach the disk before the term of its last entry.
         raft.become_follower(raft.log().last().term);
         raft
     }
 
-    /// Starts a cluster. This member leads the first term without an election, since no other one has a log.
+    /// Starts a cluster. This member leads the first term without an election.
+    ///
+    /// Unlike in the thesis, it needs no votes. This is safe because no other member has a log, so none can campaign.
     pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
-        debug_assert_eq!(self.log().last().index, 0);
-        self.node.state = HardState { term: self.term() + 1, vote: Some(self.id()) };
+        // Forged entries without a membership could fill the log of a server that has no cluster.
+        debug_assert_eq!(
+            self.log().last().index,
+            0,
+            "only a member without a log starts a cluster"
+        );
+        self.node.begin_term(self.term() + 1);
+        self.node.vote_for(self.id());
         self.become_leader(Payload::Membership(membership.into()), now);
     }
 
@@ -91,7 +140,7 @@ impl Raft {
     }
 
     pub(crate) fn term(&self) -> u64 {
-        self.node.state.term
+        self.node.term()
     }
 
     pub(crate) fn leader(&self) -> Option<MemberId> {
@@ -111,11 +160,11 @@ impl Raft {
     }
 
     pub(crate) fn log(&self) -> &Log {
-        &self.node.log
+        self.node.log()
     }
 
     pub(crate) fn commit(&self) -> u64 {
-        self.node.commit
+        self.node.commit()
     }
 
     /// Returns the index of the last entry on this member's disk.
@@ -128,12 +177,9 @@ impl Raft {
         self.node.writes.stalled_for()
     }
 
-    /// Returns the last membership that is known to be committed. Only the last one of a log can be uncommitted.
+    /// Returns the last membership that is known to be committed.
     pub(crate) fn committed_membership(&self) -> &Arc<Membership> {
-        let before_last = self.log().membership_index().saturating_sub(1);
-        // A restore writes its membership to the disk of the only voter.
-        let restored = self.log().membership().origin.index;
-        self.log().membership_at(self.commit().max(before_last).max(restored))
+        self.node.committed_membership()
     }
 
     /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
@@ -146,6 +192,24 @@ impl Raft {
         has_reached_leader && self.node.has_committed_in_term()
     }
 
+    /// Returns the progress of each follower, if this member leads.
+    pub(crate) fn progress(&self) -> impl Iterator<Item = (MemberId, &Progress)> {
+        self.as_leader().into_iter().flat_map(Leader::progress)
+    }
+
+    fn as_leader(&self) -> Option<&Leader> {
+        if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
+    }
+
+    /// Returns whether a crash would make this member forget the cluster that it has started. It must stay silent,
+    /// or it could lead the first term twice.
+    fn is_bootstrapping(&self) -> bool {
+        self.is_leader() && self.durable() == 0
+    }
+}
+
+/// Input and output.
+impl Raft {
     /// Handles a message. It may be late, repeated or out of order. An invalid message is dropped.
     pub(crate) fn handle_message(&mut self, from: MemberId, message: Message) {
         if !self.admits(from, &message) {
@@ -159,24 +223,26 @@ impl Raft {
             }
             return;
         }
+        // A later term ends this one (§3.3). A candidate's term does so only if no leader is alive (§4.2.3).
         if term > self.term() && !matches!(body, Body::RequestVote { .. }) {
             self.become_follower(term);
         }
         match body {
             Body::RequestVote { kind, last, nonce } => {
-                self.handle_request_vote(from, term, kind, last, nonce);
+                self.handle_request_vote(VoteRequest { candidate: from, term, kind, last, nonce });
             }
-            Body::RequestVoteResponse { kind, term, nonce, is_granted }
-                if (term, nonce) == (self.term(), self.node.nonce) =>
-            {
-                if is_granted {
+            Body::RequestVoteResponse { kind, term, nonce, is_granted } => {
+                let is_current = term == self.term() && nonce == self.node.nonce;
+                if is_current && is_granted {
                     self.handle_vote(from, kind);
-                } else {
+                } else if is_current {
                     self.handle_refusal();
                 }
             }
+            // The term does not matter: the sender has confirmed its leadership after the read began.
             Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
             _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
+            // A response of an earlier term says nothing about the sender's log in this term.
             _ if term < self.term() => {}
             _ => self.with_leader(|leader, node| leader.handle_message(node, from, &body)),
         }
@@ -186,18 +252,21 @@ impl Raft {
     pub(crate) fn tick(&mut self, elapsed: Duration) {
         self.node.writes.tick(elapsed);
         self.node.reads.tick(elapsed, self.node.config.election_timeout);
+        if self.is_leader() {
+            self.with_leader(|leader, node| leader.tick(node, elapsed));
+            return;
+        }
         if let Role::Follower(follower) = &mut self.role {
             follower.tick(elapsed);
         }
-        if self.is_leader() {
-            self.with_leader(|leader, node| leader.tick(node, elapsed));
-        } else if self.timer.tick(elapsed) {
+        self.timer.tick(elapsed);
+        if self.timer.has_expired() {
             self.handle_election_timeout();
         }
     }
 
     /// Notes that all writes up to this number are durable.
-    pub(crate) fn handle_written(&mut self, number: u64) {
+    pub(crate) fn handle_written(&mut self, number: WriteNumber) {
         let was_state_durable = self.node.is_state_durable();
         self.node.writes.complete(number);
         if !was_state_durable {
@@ -209,6 +278,8 @@ impl Raft {
     }
 
     /// Notes that the transport reports a peer as down. Its followers campaign without waiting for the timeout.
+    ///
+    /// A wrong report is harmless: the other voters still hear the leader, and refuse the `PreVote`.
     pub(crate) fn handle_peer_down(&mut self, id: MemberId) {
         match &self.role {
             Role::Follower(follower) if follower.leader() == Some(id) => {
@@ -229,21 +300,231 @@ impl Raft {
         if self.is_bootstrapping() {
             return self.node.config.heartbeat_interval();
         }
-        self.as_leader().map_or(self.timer.remaining(), Leader::poll_timeout)
+        match self.as_leader() {
+            Some(leader) => leader.poll_timeout(),
+            None => self.timer.remaining(),
+        }
     }
 
     /// Returns the work that has arisen since the last call.
     pub(crate) fn poll_output(&mut self) -> Output {
-        if let Some(leader) = self.leader().filter(|_| !self.is_bootstrapping()) {
-            if let Some(id) = self.node.reads.poll_request() {
-                self.send_to_leader(leader, Body::ReadIndex { id });
-            }
+        if !self.is_bootstrapping() {
+            self.request_read_index();
             self.with_leader(Leader::send_messages);
         }
-        let write = self.node.writes.poll(self.node.state, &self.node.log);
-        Output { messages: self.node.take_messages(), write }
+        self.node.assert_invariants();
+        Output {
+            write: self.node.poll_write(),
+            messages: self.node.take_messages(),
+            violation: self.violation.take(),
+        }
     }
 
+    fn admits(&self, from: MemberId, message: &Message) -> bool {
+        // This log may lack the entry that added a leader or a candidate (§4.1).
+        let may_send = message.body.is_from_leader()
+            || matches!(message.body, Body::RequestVote { .. })
+            || self.log().membership().members.contains_key(&from);
+        may_send && from != self.id() && message.is_valid() && !self.is_bootstrapping()
+    }
+
+    /// Handles a message whose sender claims to lead its term (§3.3 and §3.4).
+    fn handle_leader_message(&mut self, from: MemberId, term: u64, body: Body) {
+        if term < self.term() {
+            self.node.send(from, Body::StaleTerm);
+            return;
+        }
+        match self.leader() {
+            Some(leader) if leader != from => {
+                self.report(Violation::TwoLeaders { term, first: leader, second: from });
+                return;
+            }
+            Some(_) => {}
+            None => {
+                self.role = Role::Follower(Follower::of(from));
+                self.node.reads.retry();
+            }
+        }
+        self.timer.handle_leader();
+        if body == Body::TimeoutNow {
+            self.campaign(VoteKind::Transfer);
+        } else if let Role::Follower(follower) = &mut self.role {
+            let result = follower.handle_message(&mut self.node, from, body);
+            if let Err(violation) = result {
+                self.report(violation);
+            }
+        }
+    }
+
+    fn report(&mut self, violation: Violation) {
+        self.violation.get_or_insert(violation);
+    }
+
+    fn send_to_leader(&mut self, leader: MemberId, body: Body) {
+        if leader == self.id() {
+            self.with_leader(|own, node| own.handle_message(node, leader, &body));
+        } else {
+            self.node.send(leader, body);
+        }
+    }
+
+    /// Runs an action if this member is an established leader. Steps down if it can no longer lead afterwards.
+    fn with_leader(&mut self, action: impl FnOnce(&mut Leader, &mut Node)) {
+        if self.is_bootstrapping() {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        action(leader, &mut self.node);
+        if leader.must_step_down(&self.node) {
+            if let Some(successor) = self.successor() {
+                self.node.send(successor, Body::TimeoutNow);
+            }
+            self.become_follower(self.term());
+        }
+    }
+}
+
+/// Elections: the transitions between the roles (§3.4, figure 3.3).
+impl Raft {
+    /// Becomes a follower without a leader. Enters `term` if that is later than the current one.
+    fn become_follower(&mut self, term: u64) {
+        if term > self.term() {
+            self.node.begin_term(term);
+            self.timer.handle_new_term();
+        }
+        self.role = Role::Follower(Follower::default());
+        self.timer.reset();
+    }
+
+    /// Begins to lead. The first entry commits those of earlier terms (§6.4).
+    fn become_leader(&mut self, first: Payload, now: Timestamp) {
+        self.node.append(first, now);
+        self.node.reads.retry();
+        self.role = Role::Leader(Leader::new(&self.node));
+        self.timer.handle_leader();
+    }
+
+    /// Begins a `PreVote` (§9.6). A candidate keeps the votes that it has.
+    fn handle_election_timeout(&mut self) {
+        if self.is_candidate() {
+            self.timer.reset();
+        } else {
+            self.become_follower(self.term());
+        }
+        if self.node.may_be_voter() {
+            self.campaign(VoteKind::PreVote);
+        }
+    }
+
+    /// Asks the voters for their votes. A real election begins a new term, with the candidate's own vote (§3.4).
+    fn campaign(&mut self, kind: VoteKind) {
+        let is_member = self.log().membership().members.contains_key(&self.id());
+        if !is_member && !self.node.may_be_voter() {
+            return;
+        }
+        if self.node.is_disk_busy() {
+            // This member would collect the votes, and then might never lead.
+            self.timer.shorten();
+            return;
+        }
+        if kind != VoteKind::PreVote {
+            self.become_follower(self.term() + 1);
+            self.node.vote_for(self.id());
+        }
+        let mut candidate = match &mut self.role {
+            Role::Candidate(candidate) => std::mem::take(candidate),
+            _ => Candidate::default(),
+        };
+        candidate.request_votes(&mut self.node, kind);
+        self.role = Role::Candidate(candidate);
+        self.tally_votes();
+    }
+
+    /// Answers a candidate. A member that hears a leader refuses, and ignores the candidate's term (§4.2.3).
+    fn handle_request_vote(&mut self, request: VoteRequest) {
+        let is_disruptive = self.hears_leader() && request.kind != VoteKind::Transfer;
+        if request.term < self.term() || is_disruptive {
+            request.refuse(&mut self.node);
+            return;
+        }
+        if request.kind == VoteKind::PreVote {
+            self.handle_pre_vote(request);
+            return;
+        }
+        if request.term > self.term() {
+            self.become_follower(request.term);
+        }
+        let answer = request.answer(&mut self.node);
+        if answer == Answer::NewVote {
+            // The candidate gets a whole timeout to win.
+            self.become_follower(request.term);
+        }
+    }
+
+    /// Tells a candidate whether it would get this member's vote in the next term (§9.6). Promises nothing.
+    fn handle_pre_vote(&mut self, request: VoteRequest) {
+        if !request.is_up_to_date(&self.node) {
+            // The candidate may count this learner as a voter, by a promotion that a later leader has replaced.
+            // Then no voter may be able to win. So the learner campaigns, and steps down after its first commit.
+            // This is safe, since it needs a quorum of the voters like any other candidate.
+            if !self.node.may_be_voter() && !self.is_candidate() {
+                self.campaign(VoteKind::PreVote);
+            }
+            request.refuse(&mut self.node);
+            return;
+        }
+        if self.node.is_disk_busy() {
+            // A member that cannot write its vote would let the candidate begin term after term in vain.
+            request.refuse(&mut self.node);
+            return;
+        }
+        // On slow links, campaigns usually overlap. A fixed order of the rivals avoids a split vote.
+        if let Role::Candidate(candidate) = &mut self.role {
+            if request.outranks(&self.node) && candidate.may_yield() {
+                candidate.yield_to_rival();
+                self.timer.reset();
+            }
+        }
+        request.grant_pre_vote(&mut self.node);
+    }
+
+    fn handle_vote(&mut self, from: MemberId, kind: VoteKind) {
+        if let Role::Candidate(candidate) = &mut self.role {
+            candidate.record(kind, from);
+            self.tally_votes();
+        }
+    }
+
+    /// Repeats a `PreVote` soon. The voter may not have noticed yet that the leader is gone.
+    fn handle_refusal(&mut self) {
+        if matches!(&self.role, Role::Candidate(candidate) if candidate.is_in_pre_vote()) {
+            self.timer.shorten();
+        }
+    }
+
+    fn tally_votes(&mut self) {
+        let Role::Candidate(candidate) = &self.role else { return };
+        if candidate.has_won(&self.node) {
+            self.become_leader(Payload::Noop, self.log().last_time());
+        } else if candidate.has_won_pre_vote(&self.node) {
+            self.campaign(VoteKind::Vote);
+        }
+    }
+
+    /// Returns whether a leader is alive, which candidates must not disrupt (§4.2.3).
+    fn hears_leader(&self) -> bool {
+        match &self.role {
+            Role::Follower(follower) => {
+                follower.has_heard_within(self.node.config.election_timeout)
+            }
+            Role::Candidate(_) => false,
+            Role::Leader(_) => true,
+        }
+    }
+}
+
+/// Proposals, membership changes, reads and leadership transfers.
+impl Raft {
     /// Returns whether this member leads, and is not about to step down.
     pub(crate) fn accepts_proposals(&self) -> bool {
         self.as_leader().is_some_and(|leader| leader.accepts_proposals(&self.node))
@@ -251,21 +532,25 @@ impl Raft {
 
     /// Appends an entry, and returns its index. The member must [accept proposals](Self::accepts_proposals).
     pub(crate) fn propose(&mut self, payload: Payload, now: Timestamp) -> u64 {
-        debug_assert!(self.is_leader() && !matches!(payload, Payload::Membership(_)));
+        assert!(self.is_leader(), "only a leader appends entries");
+        assert!(!matches!(payload, Payload::Membership(_)), "a membership has rules of its own");
         self.node.append(payload, now)
     }
 
-    /// Returns whether this leader has committed the last change (Ongaro's thesis, §4.1) and an entry of its own.
+    /// Returns whether this leader has committed the last change (§4.1) and an entry of its own.
     /// Without the latter, a change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()
     }
 
     /// Appends a membership, and returns its index. Refuses to change several voters, or to remove the last one.
+    ///
+    /// The membership is in force at once. Its quorums overlap with those of the one before it, since they differ in at
+    /// most one voter (§4.1). No older membership can still decide anything: see [`Self::can_change_membership`].
     pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<u64> {
-        let is_valid =
-            self.log().membership().is_single_change_to(&next) && next.voters().next().is_some();
-        if !is_valid || !self.can_change_membership() {
+        let is_single_change = self.log().membership().is_single_change_to(&next);
+        let has_voter = next.voters().next().is_some();
+        if !is_single_change || !has_voter || !self.can_change_membership() {
             return None;
         }
         let index = self.node.append(Payload::Membership(next.into()), now);
@@ -273,17 +558,17 @@ impl Raft {
         Some(index)
     }
 
-    /// Begins a linearizable read, and returns its number. The first one is 1.
-    pub(crate) fn read_index(&mut self) -> u64 {
+    /// Begins a linearizable read (§6.4), and returns its number.
+    pub(crate) fn read_index(&mut self) -> ReadNumber {
         self.node.reads.begin()
     }
 
-    /// Returns the number of the last confirmed read, and the index that it and all earlier reads must see.
-    pub(crate) fn confirmed_read(&self) -> (u64, u64) {
+    /// Returns the last read that a leader has confirmed.
+    pub(crate) fn confirmed_read(&self) -> ConfirmedRead {
         self.node.reads.confirmed()
     }
 
-    /// Asks the leader to transfer its leadership. If the transfer times out, the leader continues.
+    /// Asks the leader to transfer its leadership (§3.10). If the transfer times out, the leader continues.
     pub(crate) fn transfer_leadership(&mut self, to: MemberId) {
         if let Some(leader) = self.leader() {
             self.send_to_leader(leader, Body::TransferLeader { to });
@@ -303,14 +588,20 @@ impl Raft {
         self.as_leader()?.successor(&self.node, is_suitable)
     }
 
-    /// Returns the progress of each follower, if this member leads.
-    pub(crate) fn progress(&self) -> impl Iterator<Item = (MemberId, &Progress)> {
-        self.as_leader().into_iter().flat_map(Leader::progress)
+    fn request_read_index(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        if let Some(id) = self.node.reads.poll_request() {
+            self.send_to_leader(leader, Body::ReadIndex { id });
+        }
     }
+}
 
+/// Snapshots (§5.1). The caller writes and transfers them.
+impl Raft {
     /// Notes that a follower has installed a snapshot up to an index.
     pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: u64) {
-        self.with_leader(|leader, node| leader.handle_snapshot_sent(id, index.min(node.commit)));
+        let index = index.min(self.commit());
+        self.with_leader(|leader, _| leader.handle_snapshot_sent(id, index));
     }
 
     /// Returns whether the last entry of a snapshot is valid, and missing from the log.
@@ -319,88 +610,20 @@ impl Raft {
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
-    /// Replaces the log by the empty one after a durable snapshot (Ongaro's thesis, §5.1).
-    ///
-    /// A log that has the snapshot's last entry stays, since this member may have acknowledged later entries.
+    /// Continues after a durable snapshot that this member [has needed](Self::needs_snapshot). `log` is the empty log
+    /// after it.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
         if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(last.term);
         }
-        if !self.log().matches(last) {
-            self.node.writes.restore(last.index);
-            self.node.log = log;
-        }
-        self.node.commit_to(last.index);
+        self.node.install_snapshot(log);
     }
 
     /// Drops entries that a snapshot has, while the log is larger than `keep_bytes`. The rest serves slow followers.
     pub(crate) fn compact(&mut self, to: u64, keep_bytes: usize) {
         // Entries that the leader has only held back must not cost a follower a snapshot.
         self.with_leader(Leader::flush);
-        let to = to.min(self.commit()).min(self.node.writes.submitted());
-        self.node.log.compact(to, keep_bytes);
-    }
-
-    /// Returns whether a crash would make this member forget the cluster that it has started. It must stay silent,
-    /// or it could lead the first term twice.
-    fn is_bootstrapping(&self) -> bool {
-        self.is_leader() && self.durable() == 0
-    }
-
-    fn admits(&self, from: MemberId, message: &Message) -> bool {
-        // This log may lack the entry that added a leader or a candidate (Ongaro's thesis, §4.1).
-        let may_send = message.body.is_from_leader()
-            || matches!(message.body, Body::RequestVote { .. })
-            || self.log().membership().members.contains_key(&from);
-        may_send && from != self.id() && message.is_valid() && !self.is_bootstrapping()
-    }
-
-    fn handle_leader_message(&mut self, from: MemberId, term: u64, body: Body) {
-        if term < self.term() {
-            return self.node.send(from, Body::StaleTerm);
-        }
-        match self.leader() {
-            // A term has only one leader.
-            Some(leader) if leader != from => return,
-            Some(_) => {}
-            None => {
-                self.role = Role::Follower(Follower::of(from));
-                self.node.reads.retry();
-            }
-        }
-        self.timer.handle_leader();
-        if body == Body::TimeoutNow {
-            self.campaign(VoteKind::Transfer);
-        } else if let Role::Follower(follower) = &mut self.role {
-            follower.handle_message(&mut self.node, from, body);
-        }
-    }
-
-    fn send_to_leader(&mut self, to: MemberId, body: Body) {
-        if to == self.id() {
-            self.with_leader(|leader, node| leader.handle_message(node, to, &body));
-        } else {
-            self.node.send(to, body);
-        }
-    }
-
-    fn as_leader(&self) -> Option<&Leader> {
-        if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
-    }
-
-    /// Runs an action if this member is an established leader. Steps down if it can no longer lead afterwards.
-    fn with_leader(&mut self, action: impl FnOnce(&mut Leader, &mut Node)) {
-        if self.is_bootstrapping() {
-            return;
-        }
-        let Role::Leader(leader) = &mut self.role else { return };
-        action(leader, &mut self.node);
-        if leader.must_step_down(&self.node) {
-            if let Some(successor) = self.successor() {
-                self.node.send(successor, Body::TimeoutNow);
-            }
-            self.become_follower(self.term());
-        }
+        self.node.compact(to, keep_bytes);
     }
 }

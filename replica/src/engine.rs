@@ -25,6 +25,7 @@ mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timer;
+mod violations;
 
 use std::time::Duration;
 
@@ -58,8 +59,9 @@ pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
 use self::space::Space;
 use self::timer::Timer;
+use self::violations::Violations;
 use crate::backup::Excerpt;
-use crate::consensus::{Body, Log, Message, Raft};
+use crate::consensus::{Body, Log, Message, Raft, ReadNumber};
 use crate::entry::{Batch, OpenSession, Timestamp};
 use crate::event::Event;
 use crate::id::{MemberId, SessionId};
@@ -102,6 +104,7 @@ impl Engine {
         entries.into_iter().for_each(|entry| log.push(entry));
         let mut cx = Context {
             settings: settings.clone(),
+            violations: Violations::default(),
             raft: Raft::new(member, settings.raft.clone(), state, log, random.u64(..)),
             clock: Clock::new(settings.peer_timeout()),
             router: Router::new(PeerIdentity { pid: setup.pid, member }, settings.clone()),
@@ -165,6 +168,7 @@ impl Engine {
         // After a pause of the process, the packets that have arrived meanwhile come before any timeout.
         let elapsed = elapsed.min(2 * cx.settings.heartbeat_interval());
         cx.raft.tick(elapsed);
+        cx.violations.tick(elapsed);
         cx.router.tick(elapsed, wall_clock);
         self.lifecycle.tick(elapsed);
         self.members.tick(elapsed, cx);
@@ -182,7 +186,7 @@ impl Engine {
     }
 
     /// Begins a linearizable read. Returns its number for [`Output::ready_reads`].
-    pub(crate) fn read(&mut self) -> u64 {
+    pub(crate) fn read(&mut self) -> ReadNumber {
         self.cx.raft.read_index()
     }
 

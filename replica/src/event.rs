@@ -58,6 +58,11 @@ pub enum Event {
         /// The response to at least one of these entries differs.
         entries: RangeInclusive<u64>,
     },
+    /// A packet has shown a violation of Raft's safety, such as two leaders in one term. Answered commands may be lost.
+    ///
+    /// The server keeps running. It reports no further violation while its
+    /// [problem](crate::Problem::SafetyViolation) lasts.
+    SafetyViolation(String),
 }
 
 impl fmt::Display for Event {
@@ -83,6 +88,7 @@ impl fmt::Display for Event {
             Self::UnusableAddress { server, cause } => {
                 write!(f, "cannot connect to server {server}: {cause}")
             }
+            Self::SafetyViolation(what) => write!(f, "Raft's safety is violated: {what}"),
             Self::Divergence { server, entries } => {
                 let (first, last) = (entries.start(), entries.end());
                 write!(

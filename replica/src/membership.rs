@@ -118,10 +118,10 @@ impl Membership {
     }
 
     /// Returns the greatest value that a majority of the voters has reached.
-    pub(crate) fn quorum_value(&self, value: impl Fn(MemberId) -> u64) -> u64 {
-        let mut values: Vec<u64> = self.voters().map(value).collect();
+    pub(crate) fn quorum_value<T: Copy + Default + Ord>(&self, value: impl Fn(MemberId) -> T) -> T {
+        let mut values: Vec<T> = self.voters().map(value).collect();
         values.sort_unstable_by(|a, b| b.cmp(a));
-        values.get(values.len() / 2).copied().unwrap_or(0)
+        values.get(values.len() / 2).copied().unwrap_or_default()
     }
 
     /// Returns whether `next` adds or removes at most one voter. Then any two quorums of the two memberships

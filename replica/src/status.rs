@@ -190,6 +190,9 @@ pub enum Problem {
     /// Until its process ends, the server fails new commands and linearizable reads, and hands over its leadership. It
     /// still votes, and keeps its data.
     Diverged,
+    /// A packet has shown a violation of Raft's safety in the last ten seconds. Answered commands may be lost. The usual
+    /// cause is an old or copied data directory. The server still takes part in the cluster, and accepts commands.
+    SafetyViolation(String),
     /// The server has stopped for this reason.
     Stopped(String),
 }
@@ -348,6 +351,9 @@ impl fmt::Display for Problem {
             Self::StateMachineStalled => f.write_str(
                 "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",
             ),
+            Self::SafetyViolation(what) => {
+                write!(f, "Raft's safety is violated: {what}; look for an old or copied data directory")
+            }
             Self::SnapshotOverdue => f.write_str(
                 "commands wait until a snapshot is written; if this lasts, the disk or the state machine is too slow",
             ),

@@ -1,8 +1,12 @@
-//! The votes that a candidate has collected.
+//! The candidate's side of an election (§3.4 and §9.6).
+//!
+//! A candidate leads only with the durable votes of a quorum, all for this term and for its present log. A set holds
+//! the voters, so a repeated response counts once. The candidate's own vote counts only if it is a voter (§4.2.2).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::message::VoteKind;
+use super::message::{Body, VoteKind};
 use super::node::Node;
 use crate::id::MemberId;
 
@@ -17,15 +21,26 @@ const MAX_YIELDS: u8 = 3;
 pub(super) struct Candidate {
     /// The votes for this term, if this candidate has begun it.
     votes: Option<BTreeSet<MemberId>>,
-    /// The promises for the next term, during a `PreVote`.
+    /// The members that would vote for it in the next term, during a `PreVote`.
     pre_votes: Option<BTreeSet<MemberId>>,
     yields: u8,
 }
 
 impl Candidate {
     /// Begins to collect votes, with the candidate's own.
-    pub(super) fn begin(&mut self, kind: VoteKind, own: MemberId) {
-        *self.granted(kind) = Some(BTreeSet::from([own]));
+    ///
+    /// Unlike in the thesis, the requests leave while the disk still writes that vote. After a crash, the next process
+    /// may thus begin the same term again, with a shorter log. It has another nonce, so it cannot count the votes for
+    /// this log.
+    pub(super) fn request_votes(&mut self, node: &mut Node, kind: VoteKind) {
+        *self.granted(kind) = Some(BTreeSet::from([node.id]));
+        let last = node.log().last();
+        let membership = Arc::clone(node.log().membership());
+        for voter in membership.voters() {
+            if voter != node.id {
+                node.send(voter, Body::RequestVote { kind, last, nonce: node.nonce });
+            }
+        }
     }
 
     pub(super) fn record(&mut self, kind: VoteKind, voter: MemberId) {
@@ -38,11 +53,14 @@ impl Candidate {
         self.pre_votes.is_some()
     }
 
-    /// Abandons the `PreVote` for a rival. Returns whether it did.
-    pub(super) fn try_yield(&mut self) -> bool {
-        let yields = self.yields < MAX_YIELDS && self.pre_votes.take().is_some();
-        self.yields += u8::from(yields);
-        yields
+    pub(super) fn may_yield(&self) -> bool {
+        self.is_in_pre_vote() && self.yields < MAX_YIELDS
+    }
+
+    /// Abandons the `PreVote`.
+    pub(super) fn yield_to_rival(&mut self) {
+        self.pre_votes = None;
+        self.yields += 1;
     }
 
     /// Returns whether the candidate may lead. Its own vote must be durable, or it could win the same term twice.
@@ -60,5 +78,6 @@ impl Candidate {
 }
 
 fn is_quorum(granted: Option<&BTreeSet<MemberId>>, node: &Node) -> bool {
-    granted.is_some_and(|granted| node.log.membership().has_quorum(|id| granted.contains(&id)))
+    let Some(granted) = granted else { return false };
+    node.log().membership().has_quorum(|id| granted.contains(&id))
 }

@@ -1,4 +1,4 @@
-//! The settings of the protocol.
+//! The settings of the protocol. They affect how fast it makes progress, but never its safety (§3.9).
 
 use std::time::Duration;
 

@@ -1,9 +1,17 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
+//!
+//! - The leader commits an index only if a quorum has it on disk, and its entry is of this term (§3.6.2).
+//! - It answers a read only after a quorum has responded to a round of heartbeats that began after the request. So no
+//!   later leader had committed anything when the request arrived (§6.4). No clock takes part in this.
+//! - It has a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
+//!
+//! A leader may be deposed without knowing it. That is safe: a quorum has a later term then, and neither acknowledges
+//! its entries nor confirms its rounds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::message::{Body, ReadId};
+use super::message::{Body, ReadId, Round};
 use super::node::Node;
 use super::progress::Progress;
 use super::thrift::Thrift;
@@ -16,12 +24,13 @@ pub(super) const MAX_PENDING_READS: usize = 4096;
 pub(super) struct Leader {
     followers: BTreeMap<MemberId, Progress>,
     /// The last round of heartbeats.
-    round: u64,
+    round: Round,
     until_heartbeat: Duration,
     /// The followers that get new entries at once. The others get them in batches.
-    write_quorum: Thrift,
+    write_quorum: Thrift<u64>,
     /// The followers that get the heartbeats for reads.
-    read_quorum: Thrift,
+    read_quorum: Thrift<Round>,
+    /// The reads that wait for a quorum, in the order of their rounds.
     reads: VecDeque<PendingRead>,
     transfer: Option<Transfer>,
 }
@@ -33,10 +42,10 @@ struct PendingRead {
     /// The commit index when the request arrived, if the leader knew it by then.
     index: Option<u64>,
     /// The first round that began after the request.
-    round: u64,
+    round: Round,
 }
 
-/// A leadership transfer (Ongaro's thesis, §3.10).
+/// A leadership transfer (§3.10).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Transfer {
     to: MemberId,
@@ -55,10 +64,11 @@ impl Leader {
 
     /// Makes the members the followers. Replication to a new one begins with the last entry.
     pub(super) fn track_members(&mut self, node: &Node) {
-        let members = &node.log.membership().members;
+        let members = &node.log().membership().members;
         self.followers.retain(|id, _| members.contains_key(id));
+        let before_last = node.log().last().index - 1;
         for &id in members.keys().filter(|&&id| id != node.id) {
-            self.followers.entry(id).or_insert_with(|| Progress::new(node.log.last().index - 1));
+            self.followers.entry(id).or_insert_with(|| Progress::new(before_last));
         }
     }
 
@@ -72,12 +82,12 @@ impl Leader {
         self.transfer.is_none() && node.is_voter() && !node.writes.lags_behind_quorum(limit)
     }
 
-    /// Returns whether the leader is removed (Ongaro's thesis, §4.2.2), fails `CheckQuorum` (§6.2), or has a bad disk.
+    /// Returns whether the leader is removed (§4.2.2), fails `CheckQuorum` (§6.2), or has a bad disk.
     pub(super) fn must_step_down(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout();
         let is_removed = !node.is_voter() && node.is_membership_settled();
         let has_quorum =
-            node.log.membership().has_quorum(|id| id == node.id || self.is_active(id, limit));
+            node.log().membership().has_quorum(|id| id == node.id || self.is_active(id, limit));
         is_removed || !has_quorum || node.writes.lags_behind_quorum(limit)
     }
 
@@ -95,20 +105,9 @@ impl Leader {
     /// Handles a message of the current term.
     pub(super) fn handle_message(&mut self, node: &mut Node, from: MemberId, body: &Body) {
         match *body {
-            Body::ReadIndex { id } => {
-                if self.reads.len() < MAX_PENDING_READS {
-                    let index = node.has_committed_in_term().then_some(node.commit);
-                    self.reads.push_back(PendingRead { from, id, index, round: self.round + 1 });
-                    self.followers.entry(from).and_modify(Progress::flush);
-                }
-            }
-            Body::TransferLeader { to } => {
-                if self.transfer.is_none() && self.is_eligible(node, to) {
-                    let elapsed = Duration::ZERO;
-                    self.transfer = Some(Transfer { to, elapsed, has_sent_timeout_now: false });
-                    self.flush(node);
-                }
-            }
+            Body::ReadIndex { id } => self.handle_read_index(node, from, id),
+            Body::TransferLeader { to } => self.begin_transfer(node, to),
+            // A round that has not begun would confirm future reads.
             Body::HeartbeatResponse { round, .. } if round > self.round => {}
             _ => {
                 if let Some(progress) = self.followers.get_mut(&from) {
@@ -121,18 +120,24 @@ impl Leader {
     }
 
     pub(super) fn handle_loss(&mut self, id: MemberId) {
-        self.followers.entry(id).and_modify(Progress::handle_loss);
+        if let Some(progress) = self.followers.get_mut(&id) {
+            progress.handle_loss();
+        }
     }
 
     pub(super) fn handle_snapshot_sent(&mut self, id: MemberId, index: u64) {
-        self.followers.entry(id).and_modify(|progress| progress.handle_snapshot_sent(index));
+        if let Some(progress) = self.followers.get_mut(&id) {
+            progress.handle_snapshot_sent(index);
+        }
     }
 
     pub(super) fn tick(&mut self, node: &Node, elapsed: Duration) {
         self.until_heartbeat = self.until_heartbeat.saturating_sub(elapsed);
         self.write_quorum.tick(elapsed);
         self.read_quorum.tick(elapsed);
-        self.followers.values_mut().for_each(|progress| progress.tick(elapsed));
+        for progress in self.followers.values_mut() {
+            progress.tick(elapsed);
+        }
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
             // The target may have to finish one write and do another one, on a disk like this one.
@@ -146,41 +151,46 @@ impl Leader {
 
     pub(super) fn poll_timeout(&self) -> Duration {
         let followers = self.followers.values().map(Progress::poll_timeout);
-        let hedges = [&self.write_quorum, &self.read_quorum].map(Thrift::poll_timeout);
+        let hedges = [self.write_quorum.poll_timeout(), self.read_quorum.poll_timeout()];
         followers.chain(hedges).flatten().fold(self.until_heartbeat, Duration::min)
     }
 
-    /// Commits the entries that a quorum has on disk. The leader need not be part of it (Ongaro's thesis, §10.2.1).
+    /// Commits the entries that a quorum has on disk (§3.5). The leader need not be part of it (§10.2.1).
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let index = self.quorum_value(node, node.writes.durable(), Progress::matched);
-        // An entry of an earlier term can be replaced even if a quorum has it (Ongaro's thesis, §3.6.2).
-        if node.log.term(index) == Some(node.state.term) {
-            node.commit_to(index);
-            node.writes.handle_commit(index);
-            self.write_quorum
-                .handle_quorum(index, reached(&self.followers, Progress::matched, index));
+        // An entry of an earlier term can be replaced even if a quorum has it (§3.6.2, and `transcripts/figure_8.txt`).
+        // It is committed together with the first entry of this term.
+        if node.log().term(index) != Some(node.term()) {
+            return;
         }
+        node.commit_to(index);
+        node.writes.handle_commit(index);
+        let quorum = reached(&self.followers, Progress::matched, index);
+        self.write_quorum.handle_quorum(index, quorum);
     }
 
     /// Sends the entries that are held back.
     pub(super) fn flush(&mut self, node: &mut Node) {
-        self.followers.iter_mut().for_each(|(id, progress)| progress.send_entries(node, *id));
+        for (&id, progress) in &mut self.followers {
+            progress.send_entries(node, id);
+        }
     }
 
+    /// Sends the entries and heartbeats of a turn. All reads of the turn share one round.
     pub(super) fn send_messages(&mut self, node: &mut Node) {
         let is_heartbeat_due = self.until_heartbeat.is_zero();
         if is_heartbeat_due {
             self.until_heartbeat = node.config.heartbeat_interval();
         }
-        let read_round = self.reads.back().map_or(0, |read| read.round);
+        let read_round = self.reads.back().map_or(Round::default(), |read| read.round);
         if is_heartbeat_due || read_round > self.round {
-            self.round += 1;
+            self.round = self.round.next();
         }
         if !self.reads.is_empty() {
             self.read_quorum.handle_request(read_round);
         }
-        if node.commit < node.log.last().index {
-            self.write_quorum.handle_request(node.log.last().index);
+        if node.commit() < node.log().last().index {
+            self.write_quorum.handle_request(node.log().last().index);
         }
         for (&id, progress) in &mut self.followers {
             if progress.awaits_entries(node, id) || self.write_quorum.includes(id) {
@@ -188,7 +198,7 @@ impl Leader {
             }
             let confirms_read = progress.sent_round() < read_round && self.read_quorum.includes(id);
             if is_heartbeat_due || confirms_read || progress.awaits_commit(node, id) {
-                node.send(id, progress.heartbeat(self.round, node.commit));
+                progress.send_heartbeat(node, id, self.round);
             }
             progress.schedule_flush(node);
         }
@@ -196,28 +206,50 @@ impl Leader {
         self.confirm_reads(node);
     }
 
-    /// Lets the target of a transfer campaign once it has the whole log.
+    /// Stops accepting proposals, so that the target can catch up (§3.10).
+    fn begin_transfer(&mut self, node: &mut Node, to: MemberId) {
+        if self.transfer.is_some() || !self.is_eligible(node, to) {
+            return;
+        }
+        self.transfer = Some(Transfer { to, elapsed: Duration::ZERO, has_sent_timeout_now: false });
+        self.flush(node);
+    }
+
+    /// Lets the target of a transfer campaign once it has the whole log (§3.10).
     fn send_timeout_now(&mut self, node: &mut Node) {
         let Some(transfer) = &mut self.transfer else { return };
         let matched = self.followers.get(&transfer.to).map(Progress::matched);
-        if matched == Some(node.log.last().index) && !transfer.has_sent_timeout_now {
-            (transfer.has_sent_timeout_now, transfer.elapsed) = (true, Duration::ZERO);
+        if matched == Some(node.log().last().index) && !transfer.has_sent_timeout_now {
+            transfer.has_sent_timeout_now = true;
+            transfer.elapsed = Duration::ZERO;
             node.send(transfer.to, Body::TimeoutNow);
         }
     }
 
-    /// Answers the reads whose round a quorum has confirmed (Ongaro's thesis, §6.4).
+    /// Notes the commit index for a read, which then waits for the next round of heartbeats (§6.4).
+    fn handle_read_index(&mut self, node: &Node, from: MemberId, id: ReadId) {
+        if self.reads.len() >= MAX_PENDING_READS {
+            return;
+        }
+        let index = node.has_committed_in_term().then_some(node.commit());
+        self.reads.push_back(PendingRead { from, id, index, round: self.round.next() });
+        if let Some(progress) = self.followers.get_mut(&from) {
+            progress.flush();
+        }
+    }
+
+    /// Answers the reads whose round a quorum has confirmed (§6.4).
     fn confirm_reads(&mut self, node: &mut Node) {
         // A new leader does not know yet which entries are committed.
         if self.reads.is_empty() || !node.has_committed_in_term() {
             return;
         }
         let confirmed = self.quorum_value(node, self.round, Progress::round);
-        self.read_quorum
-            .handle_quorum(confirmed, reached(&self.followers, Progress::round, confirmed));
+        let quorum = reached(&self.followers, Progress::round, confirmed);
+        self.read_quorum.handle_quorum(confirmed, quorum);
         let count = self.reads.partition_point(|read| read.round <= confirmed);
         for PendingRead { from, id, index, .. } in self.reads.drain(..count) {
-            let index = index.unwrap_or(node.commit);
+            let index = index.unwrap_or(node.commit());
             if from == node.id {
                 node.reads.confirm(id, index);
             } else {
@@ -226,27 +258,33 @@ impl Leader {
         }
     }
 
-    fn quorum_value(&self, node: &Node, own: u64, value: fn(&Progress) -> u64) -> u64 {
-        let of_follower = |id| self.followers.get(&id).map_or(0, value);
-        node.log.membership().quorum_value(|id| if id == node.id { own } else { of_follower(id) })
+    /// Returns the greatest index or round that a quorum has reached.
+    fn quorum_value<N: Copy + Default + Ord>(
+        &self,
+        node: &Node,
+        own: N,
+        value: fn(&Progress) -> N,
+    ) -> N {
+        let of_follower = |id| self.followers.get(&id).map_or(N::default(), value);
+        node.log().membership().quorum_value(|id| if id == node.id { own } else { of_follower(id) })
     }
 
     /// Returns whether a follower could take over the leadership.
     fn is_eligible(&self, node: &Node, id: MemberId) -> bool {
-        node.log.membership().is_voter(id) && self.is_active(id, node.config.election_timeout)
+        node.log().membership().is_voter(id) && self.is_active(id, node.config.election_timeout)
     }
 
     fn is_active(&self, id: MemberId, within: Duration) -> bool {
-        let progress = self.followers.get(&id).filter(|progress| !progress.has_lost_entries());
-        progress.is_some_and(|progress| progress.since_last_contact() < within)
+        let Some(progress) = self.followers.get(&id) else { return false };
+        !progress.has_lost_entries() && progress.since_last_contact() < within
     }
 }
 
 /// Returns the followers whose value has reached a number.
-fn reached(
+fn reached<N: Copy + Ord>(
     followers: &BTreeMap<MemberId, Progress>,
-    value: fn(&Progress) -> u64,
-    number: u64,
+    value: fn(&Progress) -> N,
+    number: N,
 ) -> impl Iterator<Item = MemberId> {
     followers.iter().filter(move |(_, progress)| value(progress) >= number).map(|(id, _)| *id)
 }

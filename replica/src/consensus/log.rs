@@ -1,4 +1,13 @@
 //! The log in memory: the entries after the last snapshot, and some before it.
+//!
+//! - Each entry begins where the one before it ends, and terms never fall along the log. So a binary search finds an
+//!   index or a term.
+//! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
+//! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
+//!   before it.
+//!
+//! Unlike in the thesis, an entry takes one index for each of its commands. This is safe because an entry is never
+//! split, and Raft only needs indexes that grow along a log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,9 +24,15 @@ pub(crate) struct Log {
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
     size: usize,
-    /// The memberships with the indexes from which they are valid. The last one is in force. There is
-    /// always one.
-    memberships: Vec<(u64, Arc<Membership>)>,
+    /// The membership at `start`, and those of the entries. So there is always one.
+    memberships: Vec<IndexedMembership>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct IndexedMembership {
+    /// The membership is valid from this index on.
+    index: u64,
+    membership: Arc<Membership>,
 }
 
 impl Default for Log {
@@ -29,7 +44,7 @@ impl Default for Log {
 impl Log {
     /// Returns a log without entries that continues after a snapshot.
     pub(crate) fn after(start: LogId, time: Timestamp, membership: Arc<Membership>) -> Self {
-        let memberships = vec![(start.index, membership)];
+        let memberships = vec![IndexedMembership { index: start.index, membership }];
         Self { start, start_time: time, entries: VecDeque::new(), size: 0, memberships }
     }
 
@@ -44,8 +59,10 @@ impl Log {
 
     /// Estimates how many bytes the entries after an index take, from the mean size of the entries in memory.
     pub(crate) fn size_after(&self, index: u64) -> usize {
-        let mean = self.size as u64 / (self.last().index - self.start.index).max(1);
-        let size = self.last().index.saturating_sub(index).saturating_mul(mean);
+        let in_memory = self.last().index - self.start.index;
+        let mean = self.size as u64 / in_memory.max(1);
+        let later = self.last().index.saturating_sub(index);
+        let size = later.saturating_mul(mean);
         usize::try_from(size).unwrap_or(usize::MAX)
     }
 
@@ -71,7 +88,7 @@ impl Log {
     }
 
     /// Returns whether the log has an entry of a leader. Compacted entries are committed, so they match
-    /// (Ongaro's thesis, §3.6).
+    /// (§3.6).
     pub(super) fn matches(&self, id: LogId) -> bool {
         id.index < self.start.index || self.id(id.index) == Some(id)
     }
@@ -83,7 +100,8 @@ impl Log {
 
     /// Returns the entries from an index on.
     pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
-        self.entries.range(self.entries.partition_point(|entry| entry.id.index < index)..)
+        let first = self.entries.partition_point(|entry| entry.id.index < index);
+        self.entries.range(first..)
     }
 
     /// Returns the last entry where this log can agree with another one that has `other`. It is not
@@ -93,24 +111,27 @@ impl Log {
         let count = self.entries.partition_point(|entry| can_agree(entry.id));
         match count.checked_sub(1) {
             Some(last) => self.entries.get(last).map(|entry| entry.id),
-            None => Some(self.start).filter(|start| can_agree(*start)),
+            None => can_agree(self.start).then_some(self.start),
         }
     }
 
     pub(crate) fn membership(&self) -> &Arc<Membership> {
-        let (_, membership) = &self.memberships[self.memberships.len() - 1];
-        membership
+        &self.last_membership().membership
     }
 
     /// Returns the index from which the current membership is valid.
     pub(crate) fn membership_index(&self) -> u64 {
-        self.memberships[self.memberships.len() - 1].0
+        self.last_membership().index
+    }
+
+    fn last_membership(&self) -> &IndexedMembership {
+        &self.memberships[self.memberships.len() - 1]
     }
 
     /// Returns the membership that is valid at an index.
     pub(crate) fn membership_at(&self, index: u64) -> &Arc<Membership> {
-        let later = self.memberships.iter().rposition(|(from, _)| *from <= index);
-        &self.memberships[later.unwrap_or(0)].1
+        let position = self.memberships.iter().rposition(|change| change.index <= index);
+        &self.memberships[position.unwrap_or(0)].membership
     }
 
     /// Returns whether the log still begins in the cluster that this one was restored from.
@@ -120,9 +141,10 @@ impl Log {
 
     /// Adds an entry at the end.
     pub(crate) fn push(&mut self, entry: LogEntry) {
-        debug_assert_eq!(entry.previous_index(), self.last().index);
+        assert_eq!(entry.previous_index(), self.last().index, "an entry must follow the last one");
         if let Payload::Membership(membership) = &entry.payload {
-            self.memberships.push((entry.id.index, Arc::clone(membership)));
+            let membership = Arc::clone(membership);
+            self.memberships.push(IndexedMembership { index: entry.id.index, membership });
         }
         self.size += entry.size();
         self.entries.push_back(entry);
@@ -130,26 +152,28 @@ impl Log {
 
     /// Removes the entries from an index on.
     pub(super) fn truncate(&mut self, from: u64) {
-        while self.entries.back().is_some_and(|entry| entry.id.index >= from) {
-            self.size -= self.entries.pop_back().map_or(0, |entry| entry.size());
+        let kept = self.entries.partition_point(|entry| entry.id.index < from);
+        for entry in self.entries.drain(kept..) {
+            self.size -= entry.size();
         }
-        let keeps = self.memberships.iter().filter(|(index, _)| *index < from).count();
-        self.memberships.truncate(keeps.max(1));
+        let kept = self.memberships.partition_point(|change| change.index < from);
+        self.memberships.truncate(kept.max(1));
     }
 
     /// Forgets entries up to an index, as long as all entries take more than `keep_bytes`.
     pub(super) fn compact(&mut self, to: u64, keep_bytes: usize) {
-        while let Some(first) = self.entries.front().filter(|entry| entry.id.index <= to) {
-            if self.size <= keep_bytes {
+        while let Some(first) = self.entries.front() {
+            if first.id.index > to || self.size <= keep_bytes {
                 break;
             }
-            (self.start, self.start_time) = (first.id, first.time);
+            self.start = first.id;
+            self.start_time = first.time;
             self.size -= first.size();
             self.entries.pop_front();
         }
-        let obsolete =
-            self.memberships.iter().filter(|(index, _)| *index <= self.start.index).count();
-        self.memberships.drain(..obsolete.saturating_sub(1));
+        // The last of these memberships is still valid at the start.
+        let compacted = self.memberships.partition_point(|change| change.index <= self.start.index);
+        self.memberships.drain(..compacted.saturating_sub(1));
     }
 }
 

@@ -1,4 +1,10 @@
 //! The messages between the members of a cluster.
+//!
+//! Each response says what it answers: a term and a nonce, an index, an attempt or a round. So the receiver needs no
+//! record of its requests, and a late or repeated response cannot pass for a newer one.
+//!
+//! The entries of a [valid](Message::is_valid) message follow each other, and none has a later term than the message.
+//! So a follower can append them without breaking the order of its log.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,8 +42,7 @@ pub(crate) enum Body {
     },
     /// Appends entries after `previous`. Without entries, it probes whether the follower has `previous`.
     AppendEntries {
-        /// Grows each time that the leader goes back in its log for this follower.
-        attempt: u64,
+        attempt: Attempt,
         previous: LogId,
         entries: Vec<LogEntry>,
         commit: u64,
@@ -50,19 +55,19 @@ pub(crate) enum Body {
     },
     /// The follower lacks the previous entry of an `AppendEntries`.
     AppendEntriesRejected {
-        attempt: u64,
+        attempt: Attempt,
         /// The follower's last entry at which the two logs can agree.
         hint: LogId,
     },
     Heartbeat {
         /// A response confirms that the sender still led when this round began.
-        round: u64,
+        round: Round,
         /// The last entry that the follower has acknowledged to this leader.
         matched: LogId,
         commit: u64,
     },
     HeartbeatResponse {
-        round: u64,
+        round: Round,
         /// The last entry on the follower's disk. It is an acknowledgement if the leader has it too.
         durable: LogId,
     },
@@ -87,23 +92,59 @@ pub(crate) enum Body {
     TransferLeader {
         to: MemberId,
     },
-    /// Asks a follower to campaign at once (Ongaro's thesis, §3.10).
+    /// Asks a follower to campaign at once (§3.10).
     TimeoutNow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum VoteKind {
-    /// Asks whether the voter would grant its vote in the next term (Ongaro's thesis, §9.6).
+    /// Asks whether the voter would grant its vote in the next term (§9.6).
     PreVote,
     Vote,
-    /// A `Vote` after `TimeoutNow`. Voters grant it even if they hear a leader (Ongaro's thesis, §4.2.3).
+    /// A `Vote` after `TimeoutNow`. Voters grant it even if they hear a leader (§4.2.3).
     Transfer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct ReadId {
     pub nonce: Nonce,
-    pub number: u64,
+    pub number: ReadNumber,
+}
+
+/// Counts how often a leader has gone back in its log for one follower.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct Attempt(pub u64);
+
+impl Attempt {
+    pub(crate) fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+}
+
+/// Counts the rounds of heartbeats of one leader. The first one is 1.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct Round(pub u64);
+
+impl Round {
+    pub(crate) fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+}
+
+/// Counts the linearizable reads of one process. The first one is 1.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct ReadNumber(pub u64);
+
+impl ReadNumber {
+    pub(crate) fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
 }
 
 /// A random number of a process. Responses repeat it, so that those to an earlier process have no effect.
@@ -113,14 +154,24 @@ pub(crate) struct Nonce(#[serde(with = "postcard::fixint::le")] pub u64);
 impl Message {
     /// Checks everything that does not depend on the state of the receiver.
     pub(super) fn is_valid(&self) -> bool {
-        let last = match &self.body {
-            Body::RequestVote { last, .. } | Body::Heartbeat { matched: last, .. } => Some(*last),
-            Body::AppendEntries { previous, entries, .. } => entries
-                .iter()
-                .try_fold(*previous, |last, entry| can_follow(last, entry).then_some(entry.id)),
-            _ => Some(LogId::default()),
-        };
-        self.term <= MAX_NUMBER && last.is_some_and(|last| last.term <= self.term)
+        if self.term > MAX_NUMBER {
+            return false;
+        }
+        match &self.body {
+            Body::RequestVote { last, .. } => last.term <= self.term,
+            Body::Heartbeat { matched, .. } => matched.term <= self.term,
+            Body::AppendEntries { previous, entries, .. } => {
+                let mut last = *previous;
+                for entry in entries {
+                    if !can_follow(last, entry) {
+                        return false;
+                    }
+                    last = entry.id;
+                }
+                last.term <= self.term
+            }
+            _ => true,
+        }
     }
 }
 
@@ -134,7 +185,6 @@ impl Body {
 fn can_follow(previous: LogId, entry: &LogEntry) -> bool {
     let lacks_voters =
         matches!(&entry.payload, Payload::Membership(next) if next.voters().next().is_none());
-    previous.index.checked_add(entry.payload.width()) == Some(entry.id.index)
-        && previous.term <= entry.id.term
-        && !lacks_voters
+    let next_index = previous.index.checked_add(entry.payload.width());
+    next_index == Some(entry.id.index) && previous.term <= entry.id.term && !lacks_voters
 }

@@ -1,12 +1,16 @@
-//! The leader's side of log replication to one follower (Ongaro's thesis, §3.5 and §10.2.2).
+//! The leader's side of log replication to one follower (§3.5 and §10.2.2).
 //!
 //! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
 //! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
+//!
+//! Only `matched` and `round` affect safety, since the leader counts them for commits and reads. `matched` rises only
+//! to an entry of the leader's log that the follower has reported as durable in this term. Neither falls, unless the
+//! follower has provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::message::Body;
+use super::inflights::Inflights;
+use super::message::{Attempt, Body, Round};
 use super::node::Node;
 use super::thrift::MAX_DELAY;
 use crate::entry::LogEntry;
@@ -22,19 +26,17 @@ pub(crate) struct Progress {
     /// The greatest value that `sent` has had.
     max_sent: u64,
     /// Counts the rewinds. One loss causes many rejections, and only the first one may cause a retransmission.
-    attempt: u64,
-    /// The last index and the size of each unacknowledged message.
-    inflights: VecDeque<(u64, usize)>,
-    inflight_bytes: usize,
+    attempt: Attempt,
+    inflights: Inflights,
     until_probe: Duration,
     /// Runs while the leader holds back entries or its commit index. Both then share a message with later ones.
     until_flush: Option<Duration>,
     /// The round of the last heartbeat.
-    sent_round: u64,
+    sent_round: Round,
     /// The commit index in the last message.
     sent_commit: u64,
     /// The last round of heartbeats that the follower has confirmed.
-    round: u64,
+    round: Round,
     since_last_contact: Duration,
 }
 
@@ -75,17 +77,19 @@ impl Progress {
         self.state == State::RolledBack
     }
 
-    pub(super) fn round(&self) -> u64 {
+    pub(super) fn round(&self) -> Round {
         self.round
     }
 
-    pub(super) fn sent_round(&self) -> u64 {
+    pub(super) fn sent_round(&self) -> Round {
         self.sent_round
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.since_last_contact += elapsed;
-        self.until_flush = self.until_flush.map(|time| time.saturating_sub(elapsed));
+        if let Some(remaining) = &mut self.until_flush {
+            *remaining = remaining.saturating_sub(elapsed);
+        }
         if let Some(remaining) = self.next_probe() {
             self.until_probe = remaining.saturating_sub(elapsed);
         }
@@ -94,7 +98,7 @@ impl Progress {
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         // A flush that is due waits for an acknowledgement to make room.
         let flush = self.until_flush.filter(|time| !time.is_zero());
-        self.next_probe().into_iter().chain(flush).min()
+        [self.next_probe(), flush].into_iter().flatten().min()
     }
 
     /// Returns when the next probe is due, if the leader waits for the follower.
@@ -118,8 +122,10 @@ impl Progress {
     }
 
     pub(super) fn handle_response(&mut self, node: &Node, response: &Body) {
+        if self.has_lost_entries() {
+            return;
+        }
         match *response {
-            _ if self.has_lost_entries() => return,
             Body::AppendEntriesResponse { received, durable } => {
                 self.acknowledge(node, received, durable);
             }
@@ -130,14 +136,14 @@ impl Progress {
             }
             Body::HeartbeatResponse { round, durable } => {
                 self.round = self.round.max(round);
-                if node.log.id(durable.index) == Some(durable) {
+                if node.log().id(durable.index) == Some(durable) {
                     self.acknowledge(node, durable.index, durable);
                 }
             }
             // The heartbeat named the entry, so it left after the acknowledgement. Within a term, only the snapshot of
             // a later leader can remove such an entry. That snapshot would contradict this log.
             Body::HeartbeatRejected { missing, start }
-                if (1..=self.matched.index).contains(&missing) && node.log.matches(start) =>
+                if (1..=self.matched.index).contains(&missing) && node.log().matches(start) =>
             {
                 *self = Self { state: State::RolledBack, ..Self::default() };
             }
@@ -154,26 +160,37 @@ impl Progress {
 
     /// Returns the next `AppendEntries` to send.
     fn poll_append(&mut self, node: &Node) -> Option<Body> {
-        if self.sent < node.log.start().index && !self.has_lost_entries() {
+        if self.sent < node.log().start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }
         // Probes continue during a snapshot. The follower may have more entries than the leader knows.
-        let previous = node.log.id(self.sent).unwrap_or(node.log.start());
+        let previous = node.log().id(self.sent).unwrap_or(node.log().start());
         let entries =
             if self.state == State::Replicate { self.take_entries(node) } else { Vec::new() };
-        if entries.is_empty() && self.next_probe() != Some(Duration::ZERO) {
+        if entries.is_empty() && !self.is_probe_due() {
             return None;
         }
         // A message with entries reveals an earlier loss just as a probe does.
         self.until_probe = node.config.heartbeat_interval();
-        self.sent_commit = node.commit;
-        self.until_flush.take_if(|_| self.sent == node.log.last().index);
-        Some(Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit })
+        self.sent_commit = node.commit();
+        if self.sent == node.log().last().index {
+            self.until_flush = None;
+        }
+        Some(Body::AppendEntries {
+            attempt: self.attempt,
+            previous,
+            entries,
+            commit: node.commit(),
+        })
     }
 
-    pub(super) fn heartbeat(&mut self, round: u64, commit: u64) -> Body {
-        (self.sent_round, self.sent_commit) = (round, commit);
-        Body::Heartbeat { round, matched: self.matched, commit }
+    /// Sends a heartbeat. Unlike in the thesis, it is no `AppendEntries`, so it can overtake entries on a busy link.
+    ///
+    /// It names the last acknowledged entry. So the follower can commit up to there, whatever is still in flight.
+    pub(super) fn send_heartbeat(&mut self, node: &mut Node, to: MemberId, round: Round) {
+        self.sent_round = round;
+        self.sent_commit = node.commit();
+        node.send(to, Body::Heartbeat { round, matched: self.matched, commit: node.commit() });
     }
 
     /// Sends the entries and the commit index in this turn, since the follower waits for them.
@@ -183,46 +200,57 @@ impl Progress {
 
     /// Starts or stops the timer for a flush, after the messages of a turn.
     pub(super) fn schedule_flush(&mut self, node: &Node) {
-        let is_behind = self.sent < node.log.last().index || self.lacks_commit(node);
-        let delay = if self.state == State::Replicate { MAX_DELAY } else { Duration::ZERO };
-        self.until_flush = is_behind.then(|| self.until_flush.unwrap_or(delay));
+        let is_behind = self.sent < node.log().last().index || self.lacks_commit(node);
+        if !is_behind {
+            self.until_flush = None;
+        } else if self.until_flush.is_none() {
+            let delay = if self.state == State::Replicate { MAX_DELAY } else { Duration::ZERO };
+            self.until_flush = Some(delay);
+        }
     }
 
     /// Returns whether the follower needs its next `AppendEntries` now, even if the commit does not.
     pub(super) fn awaits_entries(&self, node: &Node, id: MemberId) -> bool {
-        [self.until_flush, self.next_probe()].contains(&Some(Duration::ZERO))
-            || node.log.entries_from(self.sent + 1).any(|entry| entry.is_awaited_by(id))
+        self.is_flush_due()
+            || self.is_probe_due()
+            || node.log().entries_from(self.sent + 1).any(|entry| entry.is_awaited_by(id))
     }
 
     /// Returns whether the follower needs the commit index now. Otherwise that can wait for the next message.
     pub(super) fn awaits_commit(&self, node: &Node, id: MemberId) -> bool {
-        let untold = node.log.entries_from(self.sent_commit + 1);
-        let mut committed = untold.take_while(|entry| entry.id.index <= node.commit);
-        let is_flushing = self.until_flush == Some(Duration::ZERO);
-        self.lacks_commit(node) && (is_flushing || committed.any(|entry| entry.is_awaited_by(id)))
+        let untold = node.log().entries_from(self.sent_commit + 1);
+        let mut committed = untold.take_while(|entry| entry.id.index <= node.commit());
+        self.lacks_commit(node)
+            && (self.is_flush_due() || committed.any(|entry| entry.is_awaited_by(id)))
+    }
+
+    fn is_flush_due(&self) -> bool {
+        self.until_flush == Some(Duration::ZERO)
+    }
+
+    fn is_probe_due(&self) -> bool {
+        self.next_probe() == Some(Duration::ZERO)
     }
 
     fn lacks_commit(&self, node: &Node) -> bool {
-        self.state == State::Replicate && self.sent_commit < node.commit.min(self.sent)
+        self.state == State::Replicate && self.sent_commit < node.commit().min(self.sent)
     }
 
+    /// Notes that the follower has the log up to `received` in memory, and up to `durable` on its disk (§3.5).
     fn acknowledge(&mut self, node: &Node, received: u64, durable: LogId) {
         // The follower can have committed entries from a snapshot.
-        let possible = durable.index..=self.max_sent.max(node.commit);
-        if !possible.contains(&received)
-            || !node.log.matches(durable)
-            || durable.term > node.state.term
-        {
+        let possible = durable.index..=self.max_sent.max(node.commit());
+        let is_own_entry = node.log().matches(durable) && durable.term <= node.term();
+        if !possible.contains(&received) || !is_own_entry {
             return;
         }
-        if received >= self.sent && node.log.id(received).is_some() {
-            (self.state, self.sent) = (State::Replicate, received);
+        if received >= self.sent && node.log().id(received).is_some() {
+            self.state = State::Replicate;
+            self.sent = received;
         }
         if durable.index > self.matched.index {
             self.matched = durable;
-            let count = self.inflights.partition_point(|(last, _)| *last <= durable.index);
-            self.inflight_bytes -=
-                self.inflights.drain(..count).map(|(_, size)| size).sum::<usize>();
+            self.inflights.remove_up_to(durable.index);
             if self.state == State::Probe {
                 // The link has room again.
                 self.until_probe = Duration::ZERO;
@@ -230,10 +258,13 @@ impl Progress {
         }
     }
 
+    /// Goes back to the last entry at which the logs can agree. Both sides skip whole terms in this search (§3.5).
     fn handle_rejection(&mut self, node: &Node, hint: LogId) {
         let before = self.sent;
-        self.rewind(node.log.find_conflict(hint).map_or(0, |id| id.index).min(before));
-        if node.log.id(self.sent) == Some(hint) {
+        let can_agree = node.log().find_conflict(hint).map_or(0, |id| id.index);
+        self.rewind(can_agree.min(before));
+        if node.log().id(self.sent) == Some(hint) {
+            // The follower has named this very entry, so no probe is needed.
             self.state = State::Replicate;
         } else if self.sent < before {
             self.until_probe = Duration::ZERO;
@@ -242,30 +273,31 @@ impl Progress {
 
     /// Probes at an index, and regards all later entries as lost.
     fn rewind(&mut self, index: u64) {
-        (self.state, self.sent) = (State::Probe, index.max(self.matched.index));
-        self.attempt += 1;
-        let count = self.inflights.partition_point(|(last, _)| *last <= self.sent);
-        self.inflight_bytes -= self.inflights.drain(count..).map(|(_, size)| size).sum::<usize>();
+        self.state = State::Probe;
+        self.sent = index.max(self.matched.index);
+        self.attempt = self.attempt.next();
+        self.inflights.remove_after(self.sent);
     }
 
     /// Returns the entries for the next message, and records them as in flight.
     fn take_entries(&mut self, node: &Node) -> Vec<LogEntry> {
-        let room = node.config.max_inflight_bytes.saturating_sub(self.inflight_bytes);
+        let room = node.config.max_inflight_bytes.saturating_sub(self.inflights.bytes());
+        // The first entry may exceed the limit for a message. On an idle link, it may exceed the window too.
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { room };
-        let (mut entries, mut size) = (Vec::new(), 0);
-        for entry in node.log.entries_from(self.sent + 1) {
-            if size + entry.size() > limit {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for entry in node.log().entries_from(self.sent + 1) {
+            if bytes + entry.size() > limit {
                 break;
             }
-            size += entry.size();
+            bytes += entry.size();
             entries.push(entry.clone());
             limit = room.min(node.config.max_append_bytes);
         }
         if let Some(last) = entries.last() {
             self.sent = last.id.index;
             self.max_sent = self.max_sent.max(self.sent);
-            self.inflights.push_back((self.sent, size));
-            self.inflight_bytes += size;
+            self.inflights.push(self.sent, bytes);
         }
         entries
     }

@@ -1,18 +1,27 @@
-//! The linearizable reads of this process (`ReadIndex`; Ongaro's thesis, §6.4).
+//! The linearizable reads of this process (`ReadIndex`; §6.4).
+//!
+//! A read must see every entry that was committed before it began. A request names the last read that has begun, so the
+//! leader receives it after the start of that read and of all earlier ones. The leader's response thus holds for all of
+//! them, however late it arrives. The nonce keeps it from confirming a read of a later process with the same number.
 
 use std::time::Duration;
 
-use super::message::{Nonce, ReadId};
+use super::message::{Nonce, ReadId, ReadNumber};
 
-/// Reads are numbered. The confirmation of one read also holds for all earlier ones.
+/// The reads up to `number` may run once the state machine has applied the log up to `index`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct ConfirmedRead {
+    pub number: ReadNumber,
+    pub index: u64,
+}
+
+/// The last read that has reached each stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     nonce: Nonce,
-    begun: u64,
-    requested: u64,
-    confirmed: u64,
-    /// The confirmed reads must see the log up to this index.
-    index: u64,
+    begun: ReadNumber,
+    requested: ReadNumber,
+    confirmed: ConfirmedRead,
     unanswered_for: Duration,
 }
 
@@ -21,37 +30,40 @@ impl Reads {
         Self { nonce, ..Self::default() }
     }
 
-    pub(super) fn begin(&mut self) -> u64 {
-        self.begun += 1;
+    pub(super) fn begin(&mut self) -> ReadNumber {
+        self.begun = self.begun.next();
         self.begun
     }
 
-    /// Returns the number and the index of the last confirmed read.
-    pub(super) fn confirmed(&self) -> (u64, u64) {
-        (self.confirmed, self.index)
+    pub(super) fn confirmed(&self) -> ConfirmedRead {
+        self.confirmed
     }
 
     /// Returns one request for all reads that have begun since the last request.
     pub(super) fn poll_request(&mut self) -> Option<ReadId> {
-        let requested = std::mem::replace(&mut self.requested, self.begun);
-        (self.begun > requested).then_some(ReadId { nonce: self.nonce, number: self.begun })
+        if self.requested == self.begun {
+            return None;
+        }
+        self.requested = self.begun;
+        Some(ReadId { nonce: self.nonce, number: self.begun })
     }
 
     pub(super) fn confirm(&mut self, id: ReadId, index: u64) {
-        if id.nonce == self.nonce && id.number > self.confirmed && id.number <= self.begun {
-            (self.confirmed, self.index) = (id.number, index);
+        let is_open = self.confirmed.number < id.number && id.number <= self.begun;
+        if id.nonce == self.nonce && is_open {
+            self.confirmed = ConfirmedRead { number: id.number, index };
             self.unanswered_for = Duration::ZERO;
         }
     }
 
     /// Repeats the request, since it or its response may be lost.
     pub(super) fn retry(&mut self) {
-        self.requested = self.confirmed;
+        self.requested = self.confirmed.number;
         self.unanswered_for = Duration::ZERO;
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration, timeout: Duration) {
-        if self.requested > self.confirmed {
+        if self.requested > self.confirmed.number {
             self.unanswered_for += elapsed;
             if self.unanswered_for >= timeout {
                 self.retry();

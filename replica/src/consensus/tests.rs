@@ -7,13 +7,16 @@ mod elections;
 mod exploration;
 mod membership;
 mod model;
+mod notation;
 mod probes;
 mod reads;
 mod replication;
 mod rollback;
 mod steps;
 mod timing;
+mod transcripts;
 mod validation;
+mod violations;
 
 use std::time::Duration;
 

@@ -20,37 +20,47 @@ const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
 /// Times one request at a time. Requests have growing numbers: indexes or rounds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Thrift {
+pub(super) struct Thrift<N> {
     /// The followers to serve first, or `None` for all.
     quorum: Option<Vec<MemberId>>,
-    /// The number and the age of the timed request.
-    request: Option<(u64, Duration)>,
+    request: Option<TimedRequest<N>>,
     /// The moving average of the latency.
     latency: Duration,
     /// The cost of the recent late requests that is not paid yet.
     debt: u32,
 }
 
-impl Thrift {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct TimedRequest<N> {
+    number: N,
+    age: Duration,
+}
+
+impl<N: Copy + Ord> Thrift<N> {
     pub(super) fn includes(&self, id: MemberId) -> bool {
         self.quorum.as_ref().is_none_or(|quorum| quorum.contains(&id))
     }
 
-    pub(super) fn handle_request(&mut self, number: u64) {
-        self.request.get_or_insert((number, Duration::ZERO));
+    pub(super) fn handle_request(&mut self, number: N) {
+        self.request.get_or_insert(TimedRequest { number, age: Duration::ZERO });
     }
 
     /// Notes that these followers have completed a quorum for all requests up to a number.
-    pub(super) fn handle_quorum(&mut self, number: u64, quorum: impl Iterator<Item = MemberId>) {
-        let Some((_, age)) = self.request.take_if(|(timed, _)| *timed <= number) else { return };
+    pub(super) fn handle_quorum(&mut self, number: N, quorum: impl Iterator<Item = MemberId>) {
+        let Some(TimedRequest { number: timed, age }) = self.request else { return };
+        if number < timed {
+            return;
+        }
+        self.request = None;
         self.debt = self.debt.saturating_sub(1);
-        self.quorum = (age < self.timeout() && self.debt < MAX_DEBT).then(|| quorum.collect());
+        let is_reliable = age < self.timeout() && self.debt < MAX_DEBT;
+        self.quorum = if is_reliable { Some(quorum.collect()) } else { None };
         self.latency = (self.latency * 7 + age.min(MAX_DELAY)) / 8;
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
-        if let Some((_, age)) = &mut self.request {
-            *age += elapsed;
+        if let Some(request) = &mut self.request {
+            request.age += elapsed;
         }
         if self.poll_timeout() == Some(Duration::ZERO) {
             self.quorum = None;
@@ -60,8 +70,12 @@ impl Thrift {
 
     /// Returns when the other followers get the timed request.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
-        let (_, age) = self.request.filter(|_| self.quorum.is_some())?;
-        Some(self.timeout().saturating_sub(age))
+        match self.request {
+            Some(request) if self.quorum.is_some() => {
+                Some(self.timeout().saturating_sub(request.age))
+            }
+            _ => None,
+        }
     }
 
     fn timeout(&self) -> Duration {

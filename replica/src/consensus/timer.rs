@@ -1,4 +1,8 @@
-//! The randomized election timeout (Ongaro's thesis, §3.4).
+//! The randomized election timeout (§3.4).
+//!
+//! Members time out at different moments, so one of them usually wins before the next one campaigns. Unlike in the
+//! thesis, the random part grows after failed elections, until it suits slow links and disks. Any timeout is safe: the
+//! timer decides when a member campaigns, but never who may win (§3.9).
 
 use std::time::Duration;
 
@@ -23,10 +27,12 @@ impl ElectionTimer {
         self.remaining
     }
 
-    /// Lets time pass. Returns whether the timer has expired.
-    pub(super) fn tick(&mut self, elapsed: Duration) -> bool {
-        self.remaining = self.remaining.saturating_sub(elapsed);
+    pub(super) fn has_expired(&self) -> bool {
         self.remaining.is_zero()
+    }
+
+    pub(super) fn tick(&mut self, elapsed: Duration) {
+        self.remaining = self.remaining.saturating_sub(elapsed);
     }
 
     pub(super) fn reset(&mut self) {
@@ -35,7 +41,8 @@ impl ElectionTimer {
 
     /// Makes the timer expire soon.
     pub(super) fn shorten(&mut self) {
-        self.remaining = self.remaining.min(self.jitter() / 4);
+        let soon = self.jitter() / 4;
+        self.remaining = self.remaining.min(soon);
     }
 
     pub(super) fn handle_new_term(&mut self) {

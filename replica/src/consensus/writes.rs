@@ -1,4 +1,11 @@
-//! Tracks which changes are on the disk. The protocol continues during a write (Ongaro's thesis, §10.2.1).
+//! Tracks which changes are on the disk. The protocol continues during a write (§10.2.1).
+//!
+//! In the thesis, a member writes before it responds (§3.8). Here, memory runs ahead of the disk. This is safe because
+//! other members rely only on what a crash cannot take back:
+//!
+//! - A granted vote or an acknowledgement of new entries travels in [`Write::then`], and leaves after that write.
+//! - The disk has the *current* log up to [`Writes::durable`]. A truncation lowers this index, and that of each write
+//!   in flight. So the write of a replaced entry never counts for its replacement.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,10 +19,14 @@ use crate::id::MemberId;
 /// since a write may have to wait for the one before it.
 const LAG_FACTOR: u32 = 4;
 
+/// Counts the writes of one process. The first one is 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct WriteNumber(u64);
+
 /// Changes for the disk. Writes must complete in order, and entries must not become durable before the state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Write {
-    pub number: u64,
+    pub number: WriteNumber,
     pub state: HardState,
     /// New entries. They replace everything from the index of the first one on.
     pub entries: Vec<LogEntry>,
@@ -26,7 +37,7 @@ pub(crate) struct Write {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Writes {
     /// The number of the last write.
-    number: u64,
+    number: WriteNumber,
     in_flight: VecDeque<InFlight>,
     durable: u64,
     durable_state: HardState,
@@ -40,7 +51,7 @@ pub(super) struct Writes {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct InFlight {
-    number: u64,
+    number: WriteNumber,
     state: HardState,
     /// After this write, the disk has the current log up to this index.
     last: u64,
@@ -84,8 +95,9 @@ impl Writes {
 
     /// Returns whether the disk has stalled for this time, on entries that a quorum has written much faster.
     pub(super) fn lags_behind_quorum(&self, limit: Duration) -> bool {
-        let quorum_latency = self.in_flight.front().and_then(|write| write.quorum_latency);
-        quorum_latency.is_some_and(|latency| self.stalled_for() >= limit.max(LAG_FACTOR * latency))
+        let Some(write) = self.in_flight.front() else { return false };
+        let Some(quorum_latency) = write.quorum_latency else { return false };
+        self.stalled_for() >= limit.max(LAG_FACTOR * quorum_latency)
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
@@ -105,21 +117,30 @@ impl Writes {
         if entries.is_empty() && state == submitted_state {
             return None;
         }
-        self.number += 1;
-        let (number, last, began_at) = (self.number, log.last().index, self.clock);
-        self.in_flight.push_back(InFlight { number, state, last, began_at, quorum_latency: None });
+        assert!(state.term >= submitted_state.term, "the term on the disk must not fall");
+        let number = WriteNumber(self.number.0 + 1);
+        self.number = number;
+        self.in_flight.push_back(InFlight {
+            number,
+            state,
+            last: log.last().index,
+            began_at: self.clock,
+            quorum_latency: None,
+        });
         // A later term may have replaced the vote or the entries that an earlier message reports.
-        let then =
-            self.deferred.drain(..).filter(|(_, message)| message.term == state.term).collect();
+        self.deferred.retain(|(_, message)| message.term == state.term);
+        let then = self.deferred.drain(..).collect();
         Some(Write { number, state, entries, then })
     }
 
     /// Notes that all writes up to a number are durable.
-    pub(super) fn complete(&mut self, number: u64) {
+    pub(super) fn complete(&mut self, number: WriteNumber) {
         let count = self.in_flight.partition_point(|write| write.number <= number);
         for write in self.in_flight.drain(..count) {
-            (self.durable, self.durable_state) = (write.last, write.state);
-            (self.latency, self.last_completed_at) = (self.clock - write.began_at, self.clock);
+            self.durable = write.last;
+            self.durable_state = write.state;
+            self.latency = self.clock - write.began_at;
+            self.last_completed_at = self.clock;
         }
     }
 
@@ -142,6 +163,8 @@ impl Writes {
     /// Notes that a durable snapshot up to an index has replaced the log.
     pub(super) fn restore(&mut self, index: u64) {
         self.durable = index;
-        self.in_flight.iter_mut().for_each(|write| write.last = index);
+        for write in &mut self.in_flight {
+            write.last = index;
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::output::ApplyJob;
-use crate::consensus::Raft;
+use crate::consensus::{ConfirmedRead, Raft, ReadNumber};
 use crate::entry::LogEntry;
 use crate::machine::{Sessions, StoredSnapshot};
 
@@ -19,9 +19,9 @@ pub(super) struct ApplyQueue {
     applied: u64,
     /// The last entry of the last snapshot that was passed to the state machine.
     restored: u64,
-    /// The numbers of the confirmed reads, with their read indexes.
-    reads: VecDeque<(u64, u64)>,
-    ready_reads: u64,
+    /// The confirmed reads that wait for the state machine.
+    reads: VecDeque<ConfirmedRead>,
+    ready_reads: ReadNumber,
 }
 
 impl ApplyQueue {
@@ -65,15 +65,15 @@ impl ApplyQueue {
         Some(entries)
     }
 
-    /// Takes the number and the read index of the last confirmed read. Returns the last read that may run
-    /// (Ongaro's thesis, §6.4).
-    pub(super) fn poll_reads(&mut self, (number, index): (u64, u64)) -> u64 {
-        if number > self.reads.back().map_or(self.ready_reads, |(last, _)| *last) {
+    /// Takes the last confirmed read. Returns the last read that may run (Ongaro's thesis, §6.4).
+    pub(super) fn poll_reads(&mut self, confirmed: ConfirmedRead) -> ReadNumber {
+        let known = self.reads.back().map_or(self.ready_reads, |read| read.number);
+        if confirmed.number > known {
             self.reads.truncate(MAX_READS);
-            self.reads.push_back((number, index));
+            self.reads.push_back(confirmed);
         }
-        if let Some(last) = self.reads.iter().rposition(|(_, index)| *index <= self.applied) {
-            self.ready_reads = self.reads[last].0;
+        if let Some(last) = self.reads.iter().rposition(|read| read.index <= self.applied) {
+            self.ready_reads = self.reads[last].number;
             self.reads.drain(..=last);
         }
         self.ready_reads
@@ -88,10 +88,12 @@ mod tests {
     fn a_read_waits_for_its_own_index_and_not_for_later_ones() {
         let mut queue = ApplyQueue::default();
         queue.handle_applied(6);
-        assert_eq!([(1, 7), (2, 9)].map(|read| queue.poll_reads(read)), [0, 0]);
+        let read = |number, index| ConfirmedRead { number: ReadNumber(number), index };
+        assert_eq!(queue.poll_reads(read(1, 7)), ReadNumber(0));
+        assert_eq!(queue.poll_reads(read(2, 9)), ReadNumber(0));
         queue.handle_applied(7);
-        assert_eq!(queue.poll_reads((2, 9)), 1);
+        assert_eq!(queue.poll_reads(read(2, 9)), ReadNumber(1));
         queue.handle_applied(9);
-        assert_eq!(queue.poll_reads((3, 9)), 3);
+        assert_eq!(queue.poll_reads(read(3, 9)), ReadNumber(3));
     }
 }

@@ -10,6 +10,7 @@ use super::context::Context;
 use super::membership::{handle_set_target, target};
 use super::packet::{Content, SetTarget};
 use super::timer::Timer;
+use crate::consensus::{ConfirmedRead, ReadNumber};
 use crate::membership::{Membership, Servers};
 use crate::status::ReconfigureError;
 
@@ -60,7 +61,7 @@ struct OpenCall {
 #[derive(Debug)]
 enum Stage {
     /// Waits for the linearizable read with this number, so that the call sees all earlier changes.
-    Reading(u64),
+    Reading(ReadNumber),
     /// Waits until this read index is committed.
     CatchingUp(u64),
     /// The request to the leader is based on this membership.
@@ -70,7 +71,7 @@ enum Stage {
 }
 
 impl Calls {
-    pub(super) fn begin(&mut self, call: Call, timeout: Duration, read: u64) -> CallId {
+    pub(super) fn begin(&mut self, call: Call, timeout: Duration, read: ReadNumber) -> CallId {
         self.last.0 += 1;
         let (id, stage) = (self.last, Stage::Reading(read));
         let (deadline, retry) = (Timer::after(timeout), Timer::default());
@@ -97,7 +98,7 @@ impl Calls {
 
 impl OpenCall {
     fn poll(&mut self, cx: &mut Context) -> Option<Result<(), CallError>> {
-        let (confirmed, index) = cx.raft.confirmed_read();
+        let ConfirmedRead { number: confirmed, index } = cx.raft.confirmed_read();
         if matches!(self.stage, Stage::Reading(read) if read <= confirmed) {
             self.stage = Stage::CatchingUp(index);
         }

@@ -8,6 +8,7 @@ use super::output::{LogJob, LogWrite, Output};
 use super::packet::Content;
 use super::routing::Router;
 use super::settings::Settings;
+use super::violations::Violations;
 use crate::consensus::{Progress, Raft, Write};
 use crate::entry::Timestamp;
 use crate::id::MemberId;
@@ -22,6 +23,7 @@ pub(super) struct Context {
     pub clock: Clock,
     pub router: Router,
     pub applying: ApplyQueue,
+    pub violations: Violations,
     pub output: Output,
 }
 
@@ -49,6 +51,10 @@ impl Context {
         self.router.handle_membership(self.raft.log().membership());
         let Some(cluster) = self.router.cluster() else { return };
         let output = self.raft.poll_output();
+        if let Some(violation) = output.violation {
+            let event = self.violations.handle(violation, &self.router);
+            self.output.events.extend(event);
+        }
         for (to, message) in output.messages {
             self.router.send(to, Content::Raft(message));
         }

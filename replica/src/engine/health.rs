@@ -112,7 +112,9 @@ impl Health {
 
     /// Returns what is wrong with this server itself.
     pub(super) fn own_problem(&self, cx: &Context, snapshots: &Snapshots) -> Option<Problem> {
-        if let Some(error) = &self.write_error {
+        if let Some(violation) = cx.violations.problem() {
+            Some(violation)
+        } else if let Some(error) = &self.write_error {
             Some(Problem::WriteFailed(error.clone()))
         } else if self.is_stalled(cx.raft.disk_stalled_for()) {
             Some(Problem::DiskStalled)

@@ -10,6 +10,7 @@ use super::inquiries::Answer;
 use super::packet::{Chunk, ChunkResult, Packet};
 use super::proposals::GateChange;
 use super::settings::Settings;
+use crate::consensus::{ReadNumber, WriteNumber};
 use crate::entry::{HardState, LogEntry};
 use crate::event::Event;
 use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
@@ -28,7 +29,7 @@ pub(crate) struct Output {
     pub apply: Vec<ApplyJob>,
     pub snapshots: Vec<SnapshotJob>,
     /// The reads up to this number may run.
-    pub ready_reads: u64,
+    pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
     /// The inquiries that have ended, by their ids.
     pub answers: Vec<(u64, Answer)>,
@@ -50,7 +51,7 @@ pub(crate) enum LogJob {
 
 #[derive(Debug)]
 pub(crate) struct LogWrite {
-    pub number: u64,
+    pub number: WriteNumber,
     pub cluster: ClusterId,
     pub state: HardState,
     pub entries: Vec<LogEntry>,
@@ -80,7 +81,7 @@ pub(crate) enum SnapshotJob {
 pub(crate) enum Report {
     /// All writes up to this number are durable.
     Written {
-        number: u64,
+        number: WriteNumber,
         is_awaited: bool,
     },
     /// A write has failed, and the worker tries it again.

@@ -235,7 +235,7 @@ fn proves_membership(content: &Content) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::Log;
+    use crate::consensus::{Log, Round};
     use crate::encoding::Slice;
     use crate::engine::packet::{Chunk, JoinRequest};
     use crate::engine::tests::{follower, keys, peer, pids};
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_new_server_adopts_only_a_cluster_that_treats_it_as_a_member() {
-        let body = Body::Heartbeat { round: 1, matched: LogId::default(), commit: 0 };
+        let body = Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: 0 };
         assert!(admit(None, packet(CLUSTER, 2, Content::Raft(Message { term: 1, body }))).0);
         assert!(!admit(None, packet(CLUSTER, 2, ORDINARY)).0);
     }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
+use crate::consensus::ReadNumber;
 use crate::engine::{GateChange, Refusal};
 
 /// The engine asks the leader once for a batch. A batch waits until the earlier ones are complete, but at most for
@@ -24,7 +25,7 @@ struct State {
     fresh: Arc<Slot>,
     count: usize,
     /// The batches that it has begun, with their numbers, in order.
-    begun: Vec<(u64, Arc<Slot>)>,
+    begun: Vec<(ReadNumber, Arc<Slot>)>,
     /// For how long the fresh batch still waits for these.
     hold: Duration,
     is_closed: bool,
@@ -53,7 +54,7 @@ impl Reads {
     }
 
     /// Lets time pass. If a batch is due, calls `begin` for its number.
-    pub(crate) fn poll(&self, elapsed: Duration, begin: impl FnOnce() -> u64) {
+    pub(crate) fn poll(&self, elapsed: Duration, begin: impl FnOnce() -> ReadNumber) {
         let state = &mut *self.state.lock();
         state.hold = state.hold.saturating_sub(elapsed);
         if state.count == 0 || !state.hold.is_zero() || state.is_closed {
@@ -74,7 +75,7 @@ impl Reads {
     }
 
     /// Lets the batches up to a number run.
-    pub(crate) fn complete(&self, ready: u64) {
+    pub(crate) fn complete(&self, ready: ReadNumber) {
         let mut state = self.state.lock();
         let count = state.begun.partition_point(|(number, _)| *number <= ready);
         let completed: Vec<_> = state.begun.drain(..count).collect();
@@ -123,14 +124,14 @@ mod tests {
     fn a_read_does_not_join_a_batch_that_has_begun() {
         let reads = Reads::new(Signal::new().0);
         let first = reads.submit();
-        reads.poll(Duration::ZERO, || 1);
+        reads.poll(Duration::ZERO, || ReadNumber(1));
         let second = reads.submit();
         reads.poll(MAX_HOLD / 2, || unreachable!("the batch waits for the first one"));
-        reads.poll(reads.poll_timeout().unwrap(), || 2);
+        reads.poll(reads.poll_timeout().unwrap(), || ReadNumber(2));
         let third = reads.submit();
-        reads.complete(1);
+        reads.complete(ReadNumber(1));
         assert_eq!([first, second, third].map(|claim| claim.is_ready()), [true, false, false]);
-        reads.complete(2);
+        reads.complete(ReadNumber(2));
         assert_eq!(reads.poll_timeout(), Some(Duration::ZERO));
     }
 
@@ -140,7 +141,7 @@ mod tests {
         let waiting = reads.submit();
         for number in 0..1_000 {
             drop(reads.submit());
-            reads.poll(MAX_HOLD, || number);
+            reads.poll(MAX_HOLD, || ReadNumber(number));
         }
         assert!(reads.state.lock().begun.len() < 10);
         reads.close();

@@ -71,7 +71,10 @@ pub(super) fn event(event: &Event) {
         Event::Leader(_) | Event::Snapshot(_) | Event::SnapshotReceived(_) => {
             info!(target: TARGET, "{event}");
         }
-        Event::Damaged(_) | Event::SnapshotDamaged(_) | Event::Divergence { .. } => {
+        Event::Damaged(_)
+        | Event::SnapshotDamaged(_)
+        | Event::Divergence { .. }
+        | Event::SafetyViolation(_) => {
             error!(target: TARGET, "{event}");
         }
         _ => warn!(target: TARGET, "{event}"),

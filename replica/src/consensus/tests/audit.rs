@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::consensus::{Raft, Write};
+use crate::consensus::{Raft, Violation, Write};
 use crate::entry::LogEntry;
 use crate::id::{LogId, MemberId};
 
@@ -12,10 +12,19 @@ pub(super) struct Audit {
     leaders: BTreeMap<u64, MemberId>,
     /// All entries that were ever in a log, each with the position before it.
     entries: BTreeMap<LogId, (LogId, LogEntry)>,
-    /// The committed entry of each index, with the term of the server that was the first to commit it.
-    committed: Vec<(LogEntry, u64)>,
+    /// The committed entry of each index.
+    committed: Vec<Commit>,
     /// The only member that may be suspected of having lost entries.
     pub(super) rolled_back: Option<MemberId>,
+    /// The test has forged a message, so servers may report violations.
+    pub(super) has_forgeries: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Commit {
+    entry: LogEntry,
+    /// The term of the server that was the first to commit the entry.
+    term: u64,
 }
 
 impl Audit {
@@ -38,24 +47,35 @@ impl Audit {
         }
     }
 
+    /// Without forged messages, no server has a reason to report a violation.
+    pub(super) fn check_report(&self, violation: Option<Violation>) {
+        if !self.has_forgeries {
+            assert_eq!(violation, None);
+        }
+    }
+
     /// Each term has at most one leader, and a leader has all entries of earlier terms that were
     /// committed.
     fn check_leader(&mut self, server: &Raft) {
         if !server.is_leader() || self.leaders.get(&server.term()) == Some(&server.id()) {
             return;
         }
-        let (term, me) = (server.term(), server.id());
+        let term = server.term();
+        let me = server.id();
         let other = self.leaders.insert(term, me);
         assert_eq!(other, None, "server {me} leads term {term}, too");
-        let earlier = self.committed.iter().rev().find(|(_, committed_in)| *committed_in < term);
-        if let Some((LogEntry { id, .. }, _)) = earlier {
-            assert!(server.log().matches(*id), "leader {me} lacks the committed entry {id:?}");
+        let earlier = self.committed.iter().rev().find(|commit| commit.term < term);
+        if let Some(commit) = earlier {
+            let id = commit.entry.id;
+            assert!(server.log().matches(id), "leader {me} lacks the committed entry {id:?}");
         }
     }
 
     /// All servers commit the same entries, and never fewer than before.
     fn check_commits(&mut self, server: &Raft, before: u64) {
-        let (me, commit, log) = (server.id(), server.commit(), server.log());
+        let me = server.id();
+        let commit = server.commit();
+        let log = server.log();
         assert!(commit >= before, "server {me} has committed {commit} entries after {before}");
         assert!(log.term(commit).is_some(), "server {me} has committed a part of an entry");
         if commit > self.committed() {
@@ -65,11 +85,13 @@ impl Audit {
         for index in before + 1..=commit {
             let own = log.entries_from(index).next().filter(|entry| entry.previous_index() < index);
             match (own, self.committed.get(index as usize - 1)) {
-                (Some(entry), Some((known, _))) => {
+                (Some(entry), Some(Commit { entry: known, .. })) => {
                     assert_eq!(entry, known, "server {me} has committed another entry");
                 }
-                (Some(entry), None) => self.committed.push((entry.clone(), server.term())),
-                (None, Some((known, _))) if index == log.start().index => {
+                (Some(entry), None) => {
+                    self.committed.push(Commit { entry: entry.clone(), term: server.term() })
+                }
+                (None, Some(Commit { entry: known, .. })) if index == log.start().index => {
                     assert_eq!(log.start(), known.id, "the log of server {me} begins elsewhere");
                 }
                 (None, known) => assert!(known.is_some(), "nobody has committed entry {index}"),

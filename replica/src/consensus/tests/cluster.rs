@@ -8,7 +8,7 @@ use crate::consensus::log::Log;
 use crate::consensus::message::{Body, Message};
 use crate::consensus::timer::ElectionTimer;
 use crate::consensus::writes::Writes;
-use crate::consensus::{Config, Raft};
+use crate::consensus::{Config, ConfirmedRead, Raft, ReadNumber};
 use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::{self, Membership};
@@ -46,7 +46,7 @@ pub(super) struct Process {
     /// A snapshot of the leader is being installed. Until then, the protocol stands still.
     pub(super) is_installing: bool,
     /// The reads that wait, each with the last entry that was committed when it began.
-    pub(super) reads: BTreeMap<u64, u64>,
+    pub(super) reads: BTreeMap<ReadNumber, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -159,6 +159,7 @@ impl Cluster {
         let Some(process) = server.process.as_mut() else { return };
         let output = process.raft.poll_output();
         process.check(&mut self.audit);
+        self.audit.check_report(output.violation);
         if let Some(write) = output.write {
             self.audit.check_write(&process.raft, &write);
             server.disk.jobs.push_back(Job::Write(write));
@@ -263,11 +264,13 @@ impl Cluster {
 
     pub(super) fn start(&mut self, number: u64) {
         self.number += 1;
-        let (config, seed) = (self.config.clone(), self.number);
+        let config = self.config.clone();
+        let seed = self.number;
         let server = self.server(number);
         server.disk.starts += 1;
         let (state, log) = server.disk.load();
-        let (seen, seed) = (log.start().index, seed + (server.disk.starts << 20));
+        let seen = log.start().index;
+        let seed = seed + (server.disk.starts << 20);
         let raft = Raft::new(id(number), config, state, log, seed);
         let reads = BTreeMap::new();
         server.process = Some(Process { raft, seen, is_installing: false, reads });
@@ -297,10 +300,10 @@ impl Process {
     fn check(&mut self, audit: &mut Audit) {
         audit.check(&self.raft, self.seen);
         self.seen = self.raft.commit();
-        let (answered, index) = self.raft.confirmed_read();
-        let waiting = self.reads.split_off(&(answered + 1));
+        let ConfirmedRead { number, index } = self.raft.confirmed_read();
+        let waiting = self.reads.split_off(&number.next());
         for (id, committed) in std::mem::replace(&mut self.reads, waiting) {
-            assert!(index >= committed, "read {id} of server {} misses an entry", self.raft.id());
+            assert!(index >= committed, "{id:?} of server {} misses an entry", self.raft.id());
         }
     }
 }

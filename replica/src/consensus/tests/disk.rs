@@ -11,7 +11,7 @@ use crate::id::MemberId;
 pub(super) struct Disk {
     /// How often a process has started with this disk.
     pub(super) starts: u64,
-    state: HardState,
+    pub(super) state: HardState,
     /// The latest snapshot, as an empty log that continues after it.
     pub(super) snapshot: Log,
     entries: BTreeMap<u64, LogEntry>,

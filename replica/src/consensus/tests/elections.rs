@@ -4,7 +4,7 @@ use super::SECOND;
 use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::message::{Body, VoteKind};
-use crate::consensus::{Config, Log, Raft};
+use crate::consensus::{Attempt, Config, Log, Raft};
 use crate::entry::{HardState, Timestamp};
 use crate::id::LogId;
 use crate::membership::Suffrage;
@@ -87,7 +87,9 @@ fn a_leader_without_a_majority_steps_down() {
 fn a_candidate_with_an_old_term_catches_up() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
-    (0..9).for_each(|_| cluster.elect(3));
+    for _ in 0..9 {
+        cluster.elect(3);
+    }
     assert_eq!(cluster.at(3).term(), 10);
     cluster.propose(1);
     cluster.settle();
@@ -108,15 +110,6 @@ fn a_server_with_a_late_term_ends_that_of_the_leader() {
     assert!(cluster.leader().is_some());
     let terms = [1, 2, 3].map(|number| cluster.at(number).term());
     assert_eq!(terms, [terms[0]; 3]);
-}
-
-#[test]
-fn pre_votes_change_nothing() {
-    let mut cluster = Cluster::new(3);
-    cluster.crash(1);
-    cluster.loses = |body| matches!(body, Body::RequestVoteResponse { .. });
-    cluster.pass(5 * SECOND);
-    assert_eq!((cluster.at(2).term(), cluster.at(3).term()), (1, 1));
 }
 
 #[test]
@@ -163,7 +156,12 @@ fn a_member_does_not_follow_the_leader_of_an_earlier_term() {
     cluster.start(3);
     let previous = LogId { term: 1, index: 1 };
     let entries = cluster.at(1).log().entries_from(2).cloned().collect();
-    cluster.inject(1, 3, 1, Body::AppendEntries { attempt: 0, previous, entries, commit: 1 });
+    cluster.inject(
+        1,
+        3,
+        1,
+        Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 1 },
+    );
     assert_eq!(cluster.at(3).leader(), None);
     assert_eq!(cluster.at(3).log().last(), cluster.at(2).log().last());
 }

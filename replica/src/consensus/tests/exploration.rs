@@ -243,7 +243,7 @@ impl Exploration {
         });
         let reads: Vec<_> = (1..=self.servers).map(|number| self.cluster.read(number)).collect();
         self.wait_until(|cluster, _, member| {
-            reads[member as usize - 1] <= Some(cluster.at(member).confirmed_read().0)
+            reads[member as usize - 1] <= Some(cluster.at(member).confirmed_read().number)
         });
     }
 

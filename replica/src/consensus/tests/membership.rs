@@ -3,7 +3,7 @@
 use super::SECOND;
 use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
-use crate::consensus::{Body, VoteKind};
+use crate::consensus::{Body, Round, VoteKind};
 use crate::entry::Timestamp;
 use crate::id::LogId;
 
@@ -13,7 +13,9 @@ fn a_bootstrap_is_silent_until_it_is_durable() {
     cluster.act(1, |server| server.bootstrap(voters(&[1, 2, 3]), Timestamp(0)));
     cluster.read(1);
     cluster.inject(2, 1, 0, request_vote(VoteKind::PreVote, LogId::default()));
-    (0..9).for_each(|_| _ = cluster.act(1, |server| server.tick(SECOND)));
+    for _ in 0..9 {
+        cluster.act(1, |server| server.tick(SECOND));
+    }
     assert_eq!(cluster.network, []);
     assert_eq!(cluster.at(1).poll_timeout(), SECOND / 10);
     cluster.settle();
@@ -143,7 +145,7 @@ fn requests_for_a_transfer_do_not_go_in_circles() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
     // Servers 2 and 3 take each other for the leader.
-    let heartbeat = Body::Heartbeat { round: 1, matched: LogId::default(), commit: 0 };
+    let heartbeat = Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: 0 };
     cluster.inject(3, 2, 2, heartbeat.clone());
     cluster.inject(2, 3, 2, heartbeat);
     cluster.act(2, |server| server.transfer_leadership(id(2)));

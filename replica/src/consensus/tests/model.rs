@@ -15,7 +15,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::audit::Audit;
 use super::cluster::{Cluster, Envelope, Server, id};
-use crate::consensus::{Body, Raft};
+use crate::consensus::{Body, Raft, ReadNumber};
 
 /// How far a search goes.
 #[derive(Clone, Copy, Debug)]
@@ -137,7 +137,8 @@ impl<T: Eq + Hash> Pool<T> {
         if let Some(number) = numbers.get(&value) {
             return *number;
         }
-        let (value, number) = (Arc::new(value), u32::try_from(values.len()).unwrap());
+        let value = Arc::new(value);
+        let number = u32::try_from(values.len()).unwrap();
         values.push(Arc::clone(&value));
         numbers.insert(value, number);
         number
@@ -156,7 +157,8 @@ impl<T> Default for Pool<T> {
 
 impl Search {
     fn new(scope: Scope) -> Self {
-        let (servers, messages) = (Pool::default(), Pool::default());
+        let servers = Pool::default();
+        let messages = Pool::default();
         Self { scope, servers, messages, audits: Pool::default(), steps: Mutex::default() }
     }
 
@@ -235,7 +237,7 @@ impl Search {
             let raft = &server.process.as_ref().unwrap().raft;
             let has_changed = (2..=raft.commit()).contains(&raft.log().membership_index());
             raft.log().term(raft.commit()) == Some(terms)
-                && (budget.reads == 0 || raft.confirmed_read().0 > 0)
+                && (budget.reads == 0 || raft.confirmed_read().number > ReadNumber(0))
                 && (budget.changes == 0 || has_changed)
         })
     }
@@ -376,6 +378,7 @@ fn servers_agree_while_the_membership_changes() {
     check(Scope { budget, ..THREE });
     check_if_large(Scope { voters: 2, terms: 3, budget, ..THREE });
     // The changes of two leaders can have disjoint quorums only with four voters.
-    let (budget, cut) = (Budget { campaigns: 3, ..budget }, &[(1, 2), (1, 3), (3, 4)]);
+    let budget = Budget { campaigns: 3, ..budget };
+    let cut = &[(1, 2), (1, 3), (3, 4)];
     check_if_large(Scope { servers: 4, voters: 4, terms: 3, budget, cut, ..THREE });
 }

@@ -1,14 +1,15 @@
 //! The state that only the checks of the simulation look at.
 
-use crate::consensus::{Nonce, Raft};
+use crate::consensus::{Nonce, Raft, ReadNumber};
 
 impl Raft {
     pub(crate) fn nonce(&self) -> Nonce {
         self.node.nonce
     }
 
-    /// Returns the number that the next read will get.
-    pub(crate) fn next_read(&self) -> u64 {
-        self.node.reads.clone().begin()
+    /// Returns the number of the last read that has begun.
+    pub(crate) fn last_read(&self) -> ReadNumber {
+        let ReadNumber(next) = self.node.reads.clone().begin();
+        ReadNumber(next - 1)
     }
 }

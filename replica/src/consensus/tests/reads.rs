@@ -4,12 +4,13 @@ use super::SECOND;
 use super::cluster::{Cluster, id};
 use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
+use crate::consensus::{ConfirmedRead, ReadNumber};
 
 /// Reads on a server, and returns whether there is an answer.
 fn reads(cluster: &mut Cluster, number: u64) -> bool {
     let read = cluster.read(number);
     cluster.settle();
-    read <= Some(cluster.at(number).confirmed_read().0)
+    read <= Some(cluster.at(number).confirmed_read().number)
 }
 
 #[test]
@@ -26,7 +27,7 @@ fn a_late_confirmation_answers_no_later_read() {
     let read = cluster.read(1);
     cluster.network.extend(answers);
     cluster.settle();
-    assert!(read > Some(cluster.at(1).confirmed_read().0));
+    assert!(read > Some(cluster.at(1).confirmed_read().number));
 }
 
 #[test]
@@ -58,10 +59,10 @@ fn lost_requests_and_answers_are_repeated() {
         cluster.loses = loses;
         let read = cluster.read(2);
         cluster.settle();
-        assert!(read > Some(cluster.at(2).confirmed_read().0));
+        assert!(read > Some(cluster.at(2).confirmed_read().number));
         cluster.heal();
         cluster.pass(SECOND);
-        assert!(read <= Some(cluster.at(2).confirmed_read().0));
+        assert!(read <= Some(cluster.at(2).confirmed_read().number));
     }
 }
 
@@ -71,7 +72,7 @@ fn a_new_leader_gets_the_open_requests_at_once() {
     cluster.crash(1);
     let reads = [2, 3].map(|number| cluster.read(number));
     cluster.elect(2);
-    assert_eq!([2, 3].map(|number| Some(cluster.at(number).confirmed_read().0)), reads);
+    assert_eq!([2, 3].map(|number| Some(cluster.at(number).confirmed_read().number)), reads);
 }
 
 #[test]
@@ -91,17 +92,23 @@ fn the_answer_to_an_earlier_process_does_not_count() {
     let read = cluster.read(2);
     cluster.network.extend(request);
     cluster.settle();
-    assert!(read > Some(cluster.at(2).confirmed_read().0));
+    assert!(read > Some(cluster.at(2).confirmed_read().number));
 }
 
 #[test]
 fn a_leader_keeps_a_limited_number_of_reads() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
-    (0..=MAX_PENDING_READS).for_each(|_| _ = cluster.read(1));
+    for _ in 0..=MAX_PENDING_READS {
+        cluster.read(1);
+    }
     cluster.heal();
     cluster.pass(SECOND / 5);
-    assert_eq!(cluster.at(1).confirmed_read(), (MAX_PENDING_READS as u64, 1));
+    let last_kept = ReadNumber(MAX_PENDING_READS as u64);
+    assert_eq!(cluster.at(1).confirmed_read(), ConfirmedRead { number: last_kept, index: 1 });
     cluster.pass(SECOND / 2);
-    assert_eq!(cluster.at(1).confirmed_read(), (MAX_PENDING_READS as u64 + 1, 1));
+    assert_eq!(
+        cluster.at(1).confirmed_read(),
+        ConfirmedRead { number: last_kept.next(), index: 1 }
+    );
 }

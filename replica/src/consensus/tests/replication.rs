@@ -2,8 +2,8 @@
 
 use super::SECOND;
 use super::cluster::{Cluster, Envelope, id};
-use crate::consensus::Config;
 use crate::consensus::message::{Body, Message};
+use crate::consensus::{Attempt, Config, Round};
 use crate::entry::{Payload, Timestamp};
 use crate::id::LogId;
 
@@ -23,47 +23,19 @@ fn a_commit_needs_the_disks_of_a_quorum_but_not_that_of_the_leader() {
     }
 }
 
-/// A majority has an entry of an earlier term, and still it can be lost: figure 8 of the Raft paper.
-#[test]
-fn entries_of_earlier_terms_are_not_counted() {
-    let mut cluster = Cluster::new(5);
-    let one_by_one = Config { max_append_bytes: 1, ..Config::default() };
-    (1..=5).for_each(|number| _ = cluster.act(number, |it| it.node.config = one_by_one.clone()));
-    // Servers 1 and 2 have entry 2 of term 1, and server 5 has one of term 2.
-    cluster.isolate(&[1, 2]);
-    cluster.propose(1);
-    cluster.settle();
-    cluster.loses = carries_entries;
-    cluster.elect(5);
-    cluster.crash(5);
-    // Server 1 leads term 3, and passes entry 2 on to servers 3 and 4, but not entry 3.
-    cluster.heal();
-    cluster.loses = |body| matches!(body, Body::AppendEntries { entries, .. } if entries.iter().any(|entry| entry.id.term == 3));
-    cluster.elect(1);
-    cluster.elect(1);
-    assert!(cluster.at(1).is_leader() && cluster.at(3).log().last().index == 2);
-    // Now server 5 replaces entry 2.
-    cluster.crash(1);
-    cluster.start(5);
-    cluster.heal();
-    cluster.elect(5);
-    cluster.elect(5);
-    assert!(cluster.at(5).is_leader() && cluster.at(2).commit() > 2);
-}
-
 /// Between two terms of a leader, another leader may have replaced the entry on the follower.
 #[test]
 fn responses_of_an_earlier_term_do_not_count() {
     let durable = LogId { term: 1, index: 1 };
     let append_response = Body::AppendEntriesResponse { received: 1, durable };
-    let heartbeat_response = Body::HeartbeatResponse { round: 1, durable };
+    let heartbeat_response = Body::HeartbeatResponse { round: Round(1), durable };
     for response in [append_response, heartbeat_response] {
         let mut cluster = Cluster::new(3);
         cluster.loses = Body::is_from_leader;
         cluster.elect(1);
         cluster.inject(2, 1, 1, response.clone());
         assert_eq!(cluster.progress(1, 2).matched(), 0, "{response:?}");
-        assert_eq!(cluster.progress(1, 2).round(), 0, "{response:?}");
+        assert_eq!(cluster.progress(1, 2).round(), Round(0), "{response:?}");
         cluster.inject(2, 1, 2, response.clone());
         assert_eq!(cluster.progress(1, 2).matched(), 1, "{response:?}");
     }
@@ -95,7 +67,9 @@ fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
     // Server 3 leads. It asks server 1 twice where the logs agree, and then sends entries.
     cluster.heal();
     cluster.act(3, |server| server.tick(Config::default().heartbeat_interval()));
-    (0..5).for_each(|_| cluster.deliver_all());
+    for _ in 0..5 {
+        cluster.deliver_all();
+    }
     assert_eq!(cluster.at(1).log().term(2), Some(2));
 }
 
@@ -175,9 +149,13 @@ fn a_late_message_removes_no_entries() {
 fn a_snapshot_replaces_the_log_while_it_is_written() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
-    (0..9).for_each(|_| _ = cluster.propose(1));
+    for _ in 0..9 {
+        cluster.propose(1);
+    }
     cluster.elect(2);
-    (0..3).for_each(|_| _ = cluster.propose(2));
+    for _ in 0..3 {
+        cluster.propose(2);
+    }
     cluster.settle();
     cluster.take_snapshot(2);
     cluster.heal();
@@ -188,7 +166,8 @@ fn a_snapshot_replaces_the_log_while_it_is_written() {
     cluster.server(1).hangs = false;
     cluster.propose(2);
     cluster.pass(SECOND);
-    let (one, two) = (cluster.at(1), cluster.at(2));
+    let one = cluster.at(1);
+    let two = cluster.at(2);
     assert_eq!((one.commit(), one.log().last()), (two.commit(), two.log().last()));
 }
 
@@ -281,7 +260,7 @@ fn a_write_of_replaced_entries_does_not_count_for_the_new_ones() {
     let replaced = server.poll_output().write.unwrap();
     let previous = LogId { term: 1, index: 1 };
     let entries = cluster.at(2).log().entries_from(2).cloned().collect();
-    let body = Body::AppendEntries { attempt: 0, previous, entries, commit: 1 };
+    let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 1 };
     server.handle_message(id(2), Message { term: 2, body });
     assert_eq!(server.poll_output().write.unwrap().entries.len(), 2);
     server.handle_written(replaced.number);

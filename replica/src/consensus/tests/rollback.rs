@@ -2,7 +2,7 @@
 
 use super::SECOND;
 use super::cluster::{Cluster, id};
-use crate::consensus::{Body, Log, Raft};
+use crate::consensus::{Body, Log, Raft, ReadNumber};
 use crate::entry::Timestamp;
 use crate::id::LogId;
 
@@ -39,7 +39,9 @@ fn a_rolled_back_follower_counts_for_nothing() {
     cluster.propose(1);
     cluster.pass(SECOND * 3 / 4);
     let leader = cluster.at(1);
-    assert_eq!((leader.commit(), leader.confirmed_read().0, leader.successor()), (2, 0, None));
+    assert_eq!(leader.commit(), 2);
+    assert_eq!(leader.confirmed_read().number, ReadNumber(0));
+    assert_eq!(leader.successor(), None);
     assert_eq!((cluster.progress(1, 3).matched(), cluster.at(3).log().last().index), (0, 1));
     cluster.pass(SECOND / 4);
     assert!(!cluster.at(1).is_leader());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
-use crate::consensus::{Body, Message, Nonce, Progress, Raft, VoteKind};
+use crate::consensus::{Body, Message, Nonce, Progress, Raft, ReadNumber, VoteKind};
 use crate::entry::{Batch, Payload, Timestamp};
 use crate::id::{LogId, SessionId};
 
@@ -21,12 +21,13 @@ impl Raft {
 }
 
 impl Cluster {
-    fn numbers(&self) -> Vec<u64> {
+    pub(super) fn numbers(&self) -> Vec<u64> {
         self.servers.keys().map(|id| id.0).collect()
     }
 
-    /// Hands a made-up message to a server.
+    /// Hands a made-up message to a server. From then on, servers may report violations.
     pub(super) fn inject(&mut self, from: u64, to: u64, term: u64, body: Body) {
+        self.audit.has_forgeries = true;
         self.act(to, |server| server.handle_message(id(from), Message { term, body }));
     }
 
@@ -73,7 +74,9 @@ impl Cluster {
     pub(super) fn with_different_logs() -> Self {
         let mut cluster = Self::new(3);
         cluster.isolate(&[1]);
-        (0..9).for_each(|_| _ = cluster.propose(1));
+        for _ in 0..9 {
+            cluster.propose(1);
+        }
         cluster.elect(2);
         cluster.propose(2);
         cluster.settle();
@@ -90,7 +93,7 @@ impl Cluster {
     }
 
     /// Begins a read. Returns its number.
-    pub(super) fn read(&mut self, number: u64) -> Option<u64> {
+    pub(super) fn read(&mut self, number: u64) -> Option<ReadNumber> {
         let committed = self.audit.committed();
         let id = self.act_quietly(number, Raft::read_index)?;
         if let Some(process) = &mut self.server(number).process {
@@ -171,11 +174,13 @@ impl Cluster {
         let mut text = String::new();
         for (id, server) in &self.servers {
             let Some(Process { raft, .. }) = &server.process else { continue };
-            let (term, role, leader) = (raft.term(), &raft.role, raft.leader());
-            let (commit, last) = (raft.commit(), raft.log().last());
+            let term = raft.term();
+            let role = &raft.role;
+            let commit = raft.commit();
+            let last = raft.log().last();
             let members = &raft.log().membership().members;
             text += &format!(
-                "\n{id}: term {term}, {role:?} of {leader:?}, committed {commit} of {last:?}, {members:?}"
+                "\n{id}: term {term}, {role:?}, committed {commit} of {last:?}, {members:?}"
             );
         }
         text

@@ -21,7 +21,9 @@ fn a_fast_candidate_wins_with_a_slow_voter() {
 #[test]
 fn the_election_timeout_begins_when_the_own_vote_is_durable() {
     let mut cluster = Cluster::new(2);
-    (1..=2).for_each(|number| cluster.server(number).hangs = true);
+    for number in 1..=2 {
+        cluster.server(number).hangs = true;
+    }
     cluster.elect(2);
     cluster.pass(2 * SECOND);
     cluster.end_write(2);
@@ -31,13 +33,17 @@ fn the_election_timeout_begins_when_the_own_vote_is_durable() {
 #[test]
 fn a_transfer_waits_for_a_disk_as_slow_as_that_of_the_leader() {
     let mut cluster = Cluster::new(2);
-    (1..=2).for_each(|number| cluster.server(number).hangs = true);
+    for number in 1..=2 {
+        cluster.server(number).hangs = true;
+    }
     cluster.propose(1);
     cluster.pass(2 * SECOND);
     cluster.end_write(1);
     cluster.act(1, |server| server.transfer_leadership(id(2)));
     cluster.pass(4 * SECOND);
-    (1..=2).for_each(|number| cluster.server(number).hangs = false);
+    for number in 1..=2 {
+        cluster.server(number).hangs = false;
+    }
     cluster.settle();
     assert_eq!(cluster.leader(), Some(2));
 }
@@ -66,7 +72,8 @@ fn a_member_that_cannot_write_its_vote_campaigns_no_more() {
 fn a_member_grants_no_pre_vote_while_its_vote_is_written_or_its_disk_stalls() {
     let grants = |cluster: &mut Cluster| {
         cluster.act(3, |server| server.handle_peer_down(id(1)));
-        let (term, last) = (cluster.at(3).term(), cluster.at(3).log().last());
+        let term = cluster.at(3).term();
+        let last = cluster.at(3).log().last();
         cluster.network.clear();
         cluster.inject(2, 3, term, request_vote(VoteKind::PreVote, last));
         matches!(
@@ -138,10 +145,14 @@ fn failed_elections_back_off_until_there_is_a_leader() {
 #[test]
 fn one_loss_causes_one_retransmission() {
     let mut cluster = Cluster::new(2);
-    (0..10).for_each(|_| _ = cluster.propose(1));
+    for _ in 0..10 {
+        cluster.propose(1);
+    }
     cluster.network.remove(0);
     // The follower rejects nine messages, and the leader gets these rejections.
-    (0..2).for_each(|_| cluster.deliver_all());
+    for _ in 0..2 {
+        cluster.deliver_all();
+    }
     assert_eq!(cluster.network.len(), 1);
     cluster.settle();
     assert_eq!(cluster.at(1).commit(), 11);

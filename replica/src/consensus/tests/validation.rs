@@ -8,7 +8,7 @@ use super::SECOND;
 use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::message::{MAX_TERM_STEP, ReadId};
-use crate::consensus::{Body, Message, Raft, VoteKind};
+use crate::consensus::{Attempt, Body, Message, Raft, ReadNumber, Round, VoteKind};
 use crate::entry::{LogEntry, Payload, Timestamp};
 use crate::id::LogId;
 
@@ -19,7 +19,7 @@ fn at(term: u64, index: u64) -> LogId {
 fn append(previous: LogId, ids: &[LogId], payload: &Payload) -> Body {
     let entry = |&id| LogEntry { id, time: Timestamp(0), payload: payload.clone() };
     let entries = ids.iter().map(entry).collect();
-    Body::AppendEntries { attempt: 0, previous, entries, commit: 0 }
+    Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 0 }
 }
 
 #[test]
@@ -27,10 +27,13 @@ fn invalid_messages_change_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     // The leader has entry 3, but has not sent it.
-    (2..=3).for_each(|number| _ = cluster.act(1, |server| server.handle_loss(id(number))));
+    for number in 2..=3 {
+        cluster.act(1, |server| server.handle_loss(id(number)));
+    }
     cluster.propose(1);
     cluster.settle();
-    let (last, noop) = (at(2, 2), &Payload::Noop);
+    let last = at(2, 2);
+    let noop = &Payload::Noop;
     for (from, to, term, body) in [
         (1, 2, u64::MAX, Body::TimeoutNow),
         (1, 2, 3 + MAX_TERM_STEP, Body::TimeoutNow),
@@ -48,11 +51,12 @@ fn invalid_messages_change_nothing() {
         (2, 1, 2, Body::AppendEntriesResponse { received: 3, durable: at(2, 3) }),
         (2, 1, 2, Body::AppendEntriesResponse { received: 2, durable: at(2, 3) }),
         (2, 1, 2, Body::AppendEntriesResponse { received: 2, durable: at(1, 2) }),
-        (2, 1, 2, Body::HeartbeatResponse { round: 2, durable: last }),
+        (2, 1, 2, Body::HeartbeatResponse { round: Round(2), durable: last }),
         (2, 1, 2, Body::HeartbeatRejected { missing: 3, start: at(0, 0) }),
         (2, 1, 2, Body::TransferLeader { to: id(9) }),
     ] {
-        let (before, mut after) = (cluster.at(to), cluster.at(to).clone());
+        let before = cluster.at(to);
+        let mut after = cluster.at(to).clone();
         after.handle_message(id(from), Message { term, body: body.clone() });
         assert_eq!((&after.node, &after.role), (&before.node, &before.role), "{body:?}");
     }
@@ -92,19 +96,21 @@ fn near(random: &mut Rng, real: u64) -> u64 {
 }
 
 fn random_message(random: &mut Rng, to: &Raft) -> Message {
-    let (term, index) = (near(random, to.term()), near(random, to.log().last().index));
+    let term = near(random, to.term());
+    let index = near(random, to.log().last().index);
     let entry = at(near(random, to.log().term(index).unwrap_or(term)), index);
-    let (count, commit) = (near(random, 1), near(random, to.commit()));
+    let count = near(random, 1);
+    let commit = near(random, to.commit());
     let kind = random.choice([VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]).unwrap();
     let nonce = to.node.nonce;
-    let read = ReadId { nonce, number: count };
+    let read = ReadId { nonce, number: ReadNumber(count) };
     let body = match random.u8(..16) {
         0 => request_vote(kind, entry),
         1 => Body::RequestVoteResponse { kind, term, nonce, is_granted: random.bool() },
         2 => Body::AppendEntriesResponse { received: near(random, index), durable: entry },
-        3 => Body::AppendEntriesRejected { attempt: count, hint: entry },
-        4 => Body::Heartbeat { round: count, matched: entry, commit },
-        5 => Body::HeartbeatResponse { round: count, durable: entry },
+        3 => Body::AppendEntriesRejected { attempt: Attempt(count), hint: entry },
+        4 => Body::Heartbeat { round: Round(count), matched: entry, commit },
+        5 => Body::HeartbeatResponse { round: Round(count), durable: entry },
         6 => Body::HeartbeatRejected { missing: commit, start: entry },
         7 => Body::StaleTerm,
         8 => Body::ReadIndex { id: read },
@@ -129,7 +135,8 @@ fn random_messages_leave_a_member_consistent() {
         let mut random = Rng::with_seed(seed);
         let mut raft = cluster.at(1 + seed % 3).clone();
         for _ in 0..50 {
-            let (term, commit) = (raft.term(), raft.commit());
+            let term = raft.term();
+            let commit = raft.commit();
             raft.handle_message(id(random.u64(1..=4)), random_message(&mut random, &raft));
             assert!((term..=term + MAX_TERM_STEP + 1).contains(&raft.term()), "seed {seed}");
             raft.tick(SECOND / random.u32(1..100));
@@ -159,7 +166,9 @@ fn a_cluster_recovers_from_random_messages() {
             }
         }
         cluster.network.clear();
-        (0..200).for_each(|_| cluster.tick(SECOND / 10));
+        for _ in 0..200 {
+            cluster.tick(SECOND / 10);
+        }
         let index = cluster.leader().and_then(|leader| cluster.propose(leader));
         cluster.settle();
         assert_eq!(index, Some(cluster.audit.committed()), "seed {seed}");

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::*;
-use crate::consensus::{Body, Message};
+use crate::consensus::{Attempt, Body, Message};
 use crate::engine::output::{LogJob, Receipt, Report, SnapshotReport};
 use crate::engine::packet::Chunk;
 use crate::engine::{Engine, Stop};
@@ -37,7 +37,7 @@ fn commit(engine: &mut Engine, payload: Payload) {
     let previous = engine.raft().log().last();
     let id = LogId { term: 1, index: previous.index + 1 };
     let entries = vec![LogEntry { id, time: Timestamp(0), payload }];
-    let body = Body::AppendEntries { attempt: 0, previous, entries, commit: id.index };
+    let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: id.index };
     engine.handle_message(LEADER, Message { term: 1, body });
 }
 

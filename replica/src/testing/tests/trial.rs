@@ -274,6 +274,8 @@ fn check_reports(site: &Site) {
     let checks = site.checks.borrow();
     checks.members.check_targets(&site.cluster, checks.safety.memberships());
     for server in site.cluster.servers.values() {
+        let violates = |event: &&Event| matches!(event, Event::SafetyViolation(_));
+        assert_eq!(server.events.iter().find(violates), None);
         let panics =
             |exit: &&Exit| matches!(exit, Exit::MachineFailed(cause) if cause.contains("panicked"));
         assert_eq!(server.exits.iter().find(panics), None);

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::*;
-use crate::consensus::{Body, Message, Nonce, ReadId, VoteKind};
+use crate::consensus::{Attempt, Body, Message, Nonce, ReadId, ReadNumber, Round, VoteKind};
 use crate::encoding::Slice;
 use crate::engine::packet::*;
 use crate::entry::Timestamp;
@@ -68,15 +68,20 @@ fn contents() -> Vec<Content> {
 
 fn bodies() -> Vec<Body> {
     let nonce = Nonce(1);
-    let id = ReadId { nonce, number: 2 };
+    let id = ReadId { nonce, number: ReadNumber(2) };
     let kinds = all_variants([VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]);
     all_variants(kinds.into_iter().map(|kind| Body::RequestVote { kind, last: ID, nonce }).chain([
         Body::RequestVoteResponse { kind: VoteKind::PreVote, term: 2, nonce, is_granted: true },
-        Body::AppendEntries { attempt: 1, previous: ID, entries: files::entries(), commit: 2 },
+        Body::AppendEntries {
+            attempt: Attempt(1),
+            previous: ID,
+            entries: files::entries(),
+            commit: 2,
+        },
         Body::AppendEntriesResponse { received: 1, durable: ID },
-        Body::AppendEntriesRejected { attempt: 1, hint: ID },
-        Body::Heartbeat { round: 1, matched: ID, commit: 2 },
-        Body::HeartbeatResponse { round: 1, durable: ID },
+        Body::AppendEntriesRejected { attempt: Attempt(1), hint: ID },
+        Body::Heartbeat { round: Round(1), matched: ID, commit: 2 },
+        Body::HeartbeatResponse { round: Round(1), durable: ID },
         Body::HeartbeatRejected { missing: 1, start: ID },
         Body::StaleTerm,
         Body::ReadIndex { id },

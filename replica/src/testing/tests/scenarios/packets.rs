@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::*;
-use crate::consensus::{Body, Message};
+use crate::consensus::{Attempt, Body, Message};
 use crate::engine::packet::{Content, Packet, PeerIdentity};
 use crate::engine::{Call, Question};
 use crate::entry::Timestamp;
@@ -180,13 +180,34 @@ fn noise_and_packets_from_outside_the_cluster_change_nothing() {
 }
 
 #[test]
+fn a_second_leader_is_reported_once_and_stops_no_server() {
+    let mut cluster = Scenario::new(3);
+    let captured = cluster.capture(THREE, ONE, seconds(1));
+    let real = Packet::decode(captured.first().unwrap()).unwrap();
+    let term = cluster.term(ONE);
+    let content = Content::Raft(Message { term, body: Body::TimeoutNow });
+    let forged = Packet { content, ..real };
+    let description = format!("both server 1 and server 3 lead term {term}");
+    for id in 0..3 {
+        cluster.inject(THREE, ONE, forged.encode());
+        cluster.write(ONE, [id]);
+        cluster.run(seconds(6));
+        assert_eq!(cluster.problem(ONE), Some(Problem::SafetyViolation(description.clone())));
+    }
+    cluster.run(seconds(5));
+    assert_eq!(cluster.problem(ONE), None);
+    let report = Event::SafetyViolation(description);
+    assert_eq!(cluster.events(ONE).iter().filter(|event| **event == report).count(), 1);
+}
+
+#[test]
 fn a_huge_term_does_not_stop_the_cluster() {
     for term in EXTREMES {
         let mut cluster = Scenario::new(3);
         let real =
             Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
         let (previous, entries) = (LogId::default(), Vec::new());
-        let body = Body::AppendEntries { attempt: 0, previous, entries, commit: 0 };
+        let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 0 };
         let from = PeerIdentity { pid: Pid::new(99), member: MemberId(99) };
         let forged = Packet { from, content: Content::Raft(Message { term, body }), ..real };
         cluster.inject(THREE, ONE, forged.encode());

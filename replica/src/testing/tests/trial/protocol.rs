@@ -20,7 +20,7 @@ use self::memberships::Memberships;
 use self::reads::Reads;
 use self::replication::Replication;
 use super::Journals;
-use crate::consensus::{Message, Raft};
+use crate::consensus::{Message, Raft, ReadNumber};
 use crate::engine::packet::{Content, Packet};
 use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
@@ -61,8 +61,8 @@ struct State {
     /// The last entry on the disk, unless it is compacted.
     durable: Option<LogId>,
     membership: Arc<Membership>,
-    begun_read: u64,
-    confirmed_read: u64,
+    begun_read: ReadNumber,
+    confirmed_read: ReadNumber,
 }
 
 impl Protocol {
@@ -109,7 +109,6 @@ impl State {
     }
 
     fn of(raft: &Raft) -> Self {
-        let (confirmed_read, _) = raft.confirmed_read();
         let index = raft.durable();
         Self {
             term: raft.term(),
@@ -119,8 +118,8 @@ impl State {
             commit: raft.commit(),
             durable: raft.log().term(index).map(|term| LogId { term, index }),
             membership: Arc::clone(raft.log().membership()),
-            begun_read: raft.next_read() - 1,
-            confirmed_read,
+            begun_read: raft.last_read(),
+            confirmed_read: raft.confirmed_read().number,
         }
     }
 }

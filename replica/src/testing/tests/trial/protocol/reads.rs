@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ProcessId, Step};
-use crate::consensus::Body;
+use crate::consensus::{Body, ConfirmedRead, ReadNumber};
 use crate::id::MemberId;
 
 #[derive(Default)]
 pub(super) struct Reads {
     /// The reads of each process, by their numbers.
-    reads: BTreeMap<(ProcessId, u64), Read>,
+    reads: BTreeMap<(ProcessId, ReadNumber), Read>,
     /// When each member has sent its last message of a term.
     last_messages: BTreeMap<(u64, MemberId), Duration>,
 }
@@ -26,9 +26,9 @@ struct Read {
 impl Reads {
     /// Checks a step. `committed` is the greatest commit index before it.
     pub(super) fn check(&mut self, step: &Step, committed: u64) {
-        for number in step.before.begun_read + 1..step.raft.next_read() {
+        for number in step.before.begun_read.0 + 1..=step.raft.last_read().0 {
             let read = Read { began_at: step.now, committed, is_answered: false };
-            self.reads.insert((step.process, number), read);
+            self.reads.insert((step.process, ReadNumber(number)), read);
         }
         for (_, message) in &step.sent {
             self.last_messages.insert((message.term, step.raft.id()), step.now);
@@ -39,7 +39,7 @@ impl Reads {
                 self.reads.entry(key).and_modify(|read| read.is_answered = true);
             }
         }
-        let (number, index) = step.raft.confirmed_read();
+        let ConfirmedRead { number, index } = step.raft.confirmed_read();
         if number != step.before.confirmed_read {
             let read = self.reads.get(&(step.process, number)).expect("the read has begun");
             if !read.is_answered {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::consensus::{Body, VoteKind};
+use crate::consensus::{Body, Round, VoteKind};
 use crate::engine::packet::{Content, Packet};
 use crate::entry::{LogEntry, Payload};
 use crate::membership::Key;
@@ -82,7 +82,7 @@ impl Kind {
             | Body::StaleTerm => Self::Rejection,
             Body::RequestVoteResponse { kind: VoteKind::PreVote, .. } => Self::PreVote,
             Body::RequestVoteResponse { .. } => Self::Vote,
-            Body::Heartbeat { round: 1, .. } => Self::FirstHeartbeat,
+            Body::Heartbeat { round: Round(1), .. } => Self::FirstHeartbeat,
             Body::Heartbeat { .. } => Self::Heartbeat,
             Body::HeartbeatResponse { .. } => Self::HeartbeatResponse,
             Body::AppendEntries { entries, .. } => Self::of_entries(entries),

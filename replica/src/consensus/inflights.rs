@@ -1,0 +1,53 @@
+//! The `AppendEntries` messages that one follower has not acknowledged. Their size limits the pipeline (§10.2.2).
+
+use std::collections::VecDeque;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Inflights {
+    /// The messages in the order of their entries.
+    messages: VecDeque<Inflight>,
+    /// The sum of their sizes.
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Inflight {
+    /// The index of the message's last entry.
+    last: u64,
+    bytes: usize,
+}
+
+impl Inflights {
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn push(&mut self, last: u64, bytes: usize) {
+        self.messages.push_back(Inflight { last, bytes });
+        self.bytes += bytes;
+    }
+
+    /// Removes the messages that end at or before an index, since they are acknowledged.
+    pub(super) fn remove_up_to(&mut self, index: u64) {
+        let count = self.count_up_to(index);
+        for message in self.messages.drain(..count) {
+            self.bytes -= message.bytes;
+        }
+    }
+
+    /// Removes the messages that end after an index, since they are lost.
+    pub(super) fn remove_after(&mut self, index: u64) {
+        let count = self.count_up_to(index);
+        for message in self.messages.drain(count..) {
+            self.bytes -= message.bytes;
+        }
+    }
+
+    fn count_up_to(&self, index: u64) -> usize {
+        self.messages.partition_point(|message| message.last <= index)
+    }
+}

@@ -1,0 +1,23 @@
+//! Evidence that Raft's safety is already broken.
+//!
+//! No loss, delay or duplication of messages causes a violation, and no crash does. It takes a disk that forgets what
+//! it has synced, a copy of a member, a forged message, or a defect. The receiver cannot tell which side is right. So
+//! it keeps its own state, and continues: if it stopped, one bad member could stop all others.
+//!
+//! These cases look similar, but are no violations:
+//!
+//! - A follower lacks an entry that it has acknowledged. A quorum may still have the entry, so the leader only stops
+//!   counting that follower (`progress.rs`).
+//! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot can come
+//!   from a later leader, whose term neither of the two knows.
+//! - A message has an impossible number. That shows a bad message, but no bad decision, so the receiver only drops it.
+
+use crate::id::MemberId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Violation {
+    /// Two members have acted as the leader of one term. This breaks Election Safety.
+    TwoLeaders { term: u64, first: MemberId, second: MemberId },
+    /// The leader has another entry at an index that this member has committed. This breaks Leader Completeness.
+    ContradictedCommit { term: u64, leader: MemberId, index: u64 },
+}

@@ -1,0 +1,84 @@
+//! The voter's side of an election (§3.4 and §3.6.1).
+//!
+//! A member votes for at most one candidate per term, and only for one whose log is at least as up to date as its own.
+//! A granted vote leaves only when it is durable, so these rules also hold across a crash. A refusal is always safe.
+//!
+//! No answer depends on the membership, since this log may lack the entry that made this member a voter (§4.1).
+
+use super::message::{Body, Nonce, VoteKind};
+use super::node::Node;
+use crate::id::{LogId, MemberId};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct VoteRequest {
+    pub candidate: MemberId,
+    pub term: u64,
+    pub kind: VoteKind,
+    /// The candidate's last entry.
+    pub last: LogId,
+    pub nonce: Nonce,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    NewVote,
+    RepeatedVote,
+    Refusal,
+}
+
+impl VoteRequest {
+    /// Grants or refuses the vote of the current term (§3.4).
+    pub(super) fn answer(&self, node: &mut Node) -> Answer {
+        assert_eq!(self.term, node.term(), "a member votes only in its current term");
+        if !self.is_up_to_date(node) {
+            self.refuse(node);
+            return Answer::Refusal;
+        }
+        match node.vote() {
+            None => {
+                node.vote_for(self.candidate);
+                node.send_after_write(self.candidate, self.grant());
+                Answer::NewVote
+            }
+            // The first response may be lost. Until the vote is durable, that response still waits for its write.
+            Some(vote) if vote == self.candidate && node.is_state_durable() => {
+                node.send(self.candidate, self.grant());
+                Answer::RepeatedVote
+            }
+            Some(_) => {
+                self.refuse(node);
+                Answer::Refusal
+            }
+        }
+    }
+
+    /// Returns whether the candidate passes the election restriction (§3.6.1).
+    ///
+    /// The log with the later last term is more up to date. With equal terms, the longer log is.
+    pub(super) fn is_up_to_date(&self, node: &Node) -> bool {
+        self.last >= node.log().last()
+    }
+
+    /// Returns whether the candidate goes first if this member campaigns too. The ids break a tie between the logs.
+    pub(super) fn outranks(&self, node: &Node) -> bool {
+        let by_log = self.last.cmp(&node.log().last());
+        let by_id = self.candidate.cmp(&node.id);
+        by_log.then(by_id).is_gt()
+    }
+
+    /// Grants a `PreVote`. It binds this member to nothing, so it needs no write (§9.6).
+    pub(super) fn grant_pre_vote(&self, node: &mut Node) {
+        assert_eq!(self.kind, VoteKind::PreVote, "a real vote must be durable");
+        node.send(self.candidate, self.grant());
+    }
+
+    pub(super) fn refuse(&self, node: &mut Node) {
+        let Self { candidate, kind, term, nonce, .. } = *self;
+        node.send(candidate, Body::RequestVoteResponse { kind, term, nonce, is_granted: false });
+    }
+
+    fn grant(&self) -> Body {
+        let Self { kind, term, nonce, .. } = *self;
+        Body::RequestVoteResponse { kind, term, nonce, is_granted: true }
+    }
+}
