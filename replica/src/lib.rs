@@ -303,17 +303,22 @@
 //!
 //! # Guarantees
 //!
-//! 1. **Durability.** When [`propose`](Replica::propose) returns a response, a majority of the servers
-//!    has the command on disk. It is not lost as long as a majority of the disks survives, even if all
-//!    servers lose power at once.
-//! 2. **Exactly once.** A command is applied once, whatever happens to leaders and connections. If the
-//!    process that proposed it dies, the command is applied once or not at all.
-//! 3. **Linearizability.** Commands and [reads](Replica::read) see everything that was answered before
-//!    they began, on all servers.
-//! 4. **Availability.** The cluster works as long as a majority of the servers runs and is connected. A
-//!    killed leader is replaced within a second, a silent one within two.
-//! 5. **Bounded resources.** [Snapshots](State) replace the log. If commands arrive
-//!    faster than the cluster can handle them, `propose` fails with [`Busy`](ProposeError::Busy).
+//! 1. **Durability.** When [`propose`](Replica::propose) returns a response, a majority of the *voters* has the command
+//!    on disk. It is not lost as long as a majority of their disks survives, even if all servers lose power at once.
+//!    While servers join or rejoin, there are fewer voters than servers: of five servers, two disks may then be a
+//!    majority. The status [warns](Warning::FewerVoters) about that.
+//! 2. **Exactly once.** A command is applied once, whatever happens to leaders and connections. If the process that
+//!    proposed it dies, the command is applied once or not at all. A client that asks again causes a
+//!    [second command](#clients-of-your-service).
+//! 3. **Linearizability.** Commands and [reads](Replica::read) see everything that was answered before they began, on all
+//!    servers. This needs a deterministic `apply`. The servers notice a [divergence](Problem::Diverged) only in their
+//!    responses, and only after some seconds.
+//! 4. **Availability.** The cluster works as long as a majority of the voters runs and is connected. With the default
+//!    timeouts, a killed leader is replaced within a second, and a silent one within two. A panic in `apply` stops all
+//!    servers, since all apply the same command.
+//! 5. **Bounded resources.** [Snapshots](State) replace the log. If commands arrive faster than the cluster can handle
+//!    them, `propose` fails with [`Busy`](ProposeError::Busy). Your own state has no limit but the memory and the
+//!    [disks](#full-disks).
 //!
 //! Clocks never decide what is committed. They only give the entries their [time](Entry::time).
 //!

@@ -86,7 +86,7 @@ impl<M: StateMachine> Replica<M> {
     /// [`StateMachine::apply`].
     ///
     /// This works on every server. The command is applied exactly once, whatever happens to leaders and
-    /// connections. When this returns, a majority of the servers has the command on disk.
+    /// connections. When this returns, a majority of the voters has the command on disk.
     ///
     /// # Errors
     ///
