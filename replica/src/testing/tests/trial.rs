@@ -128,13 +128,15 @@ fn exercise(
     Storm::end(site);
     Faults::end(&mut site.cluster);
     snapshot_faults.end(&mut site.cluster);
-    let victim = operator.is_idle().then(|| disable_a_server(site, random)).flatten();
+    let fills_disks = operator.is_idle() && space::is_chosen(&site.cluster.settings, random);
+    let has_victim = operator.is_idle() && !fills_disks;
+    let victim = if has_victim { disable_a_server(site, random) } else { None };
     await_recovery(site, victim);
     check_restarts(site, record);
     if has_alarms {
         alarms::await_ring(site, victim);
     }
-    if victim.is_none() && operator.is_idle() && random.u8(..8) == 0 {
+    if fills_disks {
         space::fill_all_disks(site, random);
     }
     check_determinism(site);

@@ -27,6 +27,8 @@ pub(super) struct Safety {
     quorum_offset: Duration,
     /// How many entries come from a backup. They were checked in the old cluster.
     inherited: u64,
+    /// How much larger than its journal a snapshot may be.
+    ballast_bytes: usize,
 }
 
 struct Appended {
@@ -45,6 +47,10 @@ struct Checked {
 }
 
 impl Safety {
+    pub(super) fn allow_ballast(&mut self, bytes: usize) {
+        self.ballast_bytes = bytes;
+    }
+
     /// Begins with a log that has just been restored.
     pub(super) fn restored(log: &Log) -> Self {
         let (inherited, quorum_offset) = (log.last().index - 1, log.last_time().since_epoch());
@@ -153,10 +159,11 @@ impl Safety {
 
     /// A follower may have a full log of committed commands, and the full log of its leader behind it.
     fn check_size(&self, log: &Log, settings: &Settings) {
-        let snapshot = 1_000 + 20 * self.committed.len();
+        let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);
         let packet = settings.raft.max_append_bytes + MAX_PADDING;
-        let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet);
+        let reserve = settings.reserve_bytes(log.membership()) * 3 / 2;
+        let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet + reserve);
         if log.size() > limit {
             let entries = log.entries_from(log.start().index.max(self.inherited) + 1);
             let commands = entries.filter(|entry| matches!(entry.payload, Payload::Command(_)));

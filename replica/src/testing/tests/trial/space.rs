@@ -7,20 +7,21 @@ use crate::testing::tests::journal::Command;
 /// How many commands of ballast fit into the reserve of one member.
 const COMMANDS_PER_RESERVE: usize = 4;
 
+/// Chooses some of the trials whose reserve covers the commands in flight, as it does in production.
+pub(super) fn is_chosen(settings: &Settings, random: &mut Rng) -> bool {
+    let needed = (2 * settings.raft.max_inflight_bytes).max(2_048);
+    settings.reserve_bytes_per_member >= needed && random.u8(..3) == 0
+}
+
 /// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
 pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let membership = site.membership().unwrap();
     let settings = site.cluster.settings.clone();
-    // As in production, the reserve must cover the commands in flight.
-    let is_covered =
-        settings.reserve_bytes_per_member >= (2 * settings.raft.max_inflight_bytes).max(2_048);
-    if !is_covered {
-        return;
-    }
     let members: Vec<Pid> = membership.target.keys().copied().collect();
     let used = members.iter().map(|pid| site.cluster.disk(*pid).used_space()).max().unwrap();
     let size = 3 * used + settings.reserve_bytes(&membership) * random.usize(4..8);
     trace(&site.cluster, format_args!("operator: limits all disks to {size} bytes"));
+    site.checks.borrow_mut().safety.allow_ballast(size);
     for &pid in &members {
         site.cluster.disk(pid).limit_space(Some(size));
     }
@@ -38,10 +39,8 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
         site.cluster.supervise(pid);
     }
 
-    let server = random.choice(&members).copied().unwrap();
-    let deletion = site.cluster.propose(server, Command::DropBallast);
-    await_end(&mut site.cluster, deletion);
-    assert_eq!(site.cluster.refusal(deletion), None);
+    let is_deleted = (0..3).any(|_| drop_ballast(&mut site.cluster, &members, random));
+    assert!(is_deleted, "no deletion passes");
     await_recovery(site, None);
     for pid in members {
         site.cluster.repair_disk(pid);
@@ -58,6 +57,16 @@ fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng)
     let ticket = site.checks.borrow_mut().history.propose(&mut site.cluster, server, 0);
     await_end(&mut site.cluster, ticket);
     ticket
+}
+
+/// Returns whether the deletion has an outcome. It has none if its process ends.
+fn drop_ballast(cluster: &mut Journals, members: &[Pid], random: &mut Rng) -> bool {
+    let server = random.choice(members).copied().unwrap();
+    cluster.supervise(server);
+    let ticket = cluster.propose(server, Command::DropBallast);
+    await_end(cluster, ticket);
+    assert_eq!(cluster.refusal(ticket), None);
+    cluster.outcome(ticket).is_some()
 }
 
 fn await_end(cluster: &mut Journals, ticket: Ticket) {
