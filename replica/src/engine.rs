@@ -266,7 +266,7 @@ impl Engine {
                 self.snapshots.handle_response(from.member, chunk, result, &mut cx.raft);
             }
             Content::Checksums(session, checksums) => {
-                self.handle_checksums(from.pid, session, &checksums)
+                self.handle_checksums(from.pid, session, &checksums);
             }
             Content::SetTarget(request) => membership::handle_set_target(request, cx),
             Content::JoinRequest(request) => {

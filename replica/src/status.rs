@@ -103,8 +103,8 @@ pub enum Waiting {
     ToLeave(Vec<Pid>),
     /// The step would leave no working majority, since these servers do not write the leader's entries.
     ForQuorum(Vec<Pid>),
-    /// The step would replace a working voter, but these servers have not applied a recent entry of the leader.
-    /// Without them, the next voters would be no working majority.
+    /// The step would replace a working voter, but these servers have not applied a recent entry of the leader, or
+    /// have diverged. Without them, the next voters would be no working majority.
     ToApply(Vec<Pid>),
 }
 

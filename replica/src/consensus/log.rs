@@ -128,6 +128,12 @@ impl Log {
         &self.memberships[self.memberships.len() - 1]
     }
 
+    /// Returns the membership with the most members since the start of the log.
+    pub(crate) fn largest_membership(&self) -> &Arc<Membership> {
+        let memberships = self.memberships.iter().map(|change| &change.membership);
+        memberships.max_by_key(|membership| membership.members.len()).unwrap_or(self.membership())
+    }
+
     /// Returns the membership that is valid at an index.
     pub(crate) fn membership_at(&self, index: u64) -> &Arc<Membership> {
         let position = self.memberships.iter().rposition(|change| change.index <= index);

@@ -31,6 +31,7 @@ use crate::consensus::Raft;
 use crate::entry::Payload;
 use crate::event::Event;
 use crate::id::{ClusterId, MemberId};
+use crate::machine::Sessions;
 use crate::membership::{Membership, listed_voters};
 use crate::status::{Problem, Waiting};
 
@@ -85,8 +86,9 @@ impl Members {
     }
 
     /// Returns what the next step of a change waits for.
-    pub(super) fn waiting(&self, raft: &Raft) -> Option<Waiting> {
-        let decision = raft.is_leader().then(|| self.reconfigurer.decide(raft, &self.applicants));
+    pub(super) fn waiting(&self, raft: &Raft, sessions: &Sessions) -> Option<Waiting> {
+        let decision =
+            raft.is_leader().then(|| self.reconfigurer.decide(raft, &self.applicants, sessions));
         match decision {
             Some(Decision::Wait(waiting)) => Some(waiting),
             _ => plan::waiting(raft.log().membership()).or_else(|| plan::waiting(&self.committed)),
@@ -227,7 +229,8 @@ impl Members {
             return;
         }
         let own = cx.router.pid();
-        for &pid in membership.target.keys().filter(|pid| **pid != own) {
+        // The question of a member is also its answer. So it must reach a leader that is no longer listed.
+        for (pid, _) in membership.addresses().filter(|(pid, _)| *pid != own) {
             cx.router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
         }
     }
@@ -269,7 +272,7 @@ impl Members {
         if let Some(next) = addresses {
             return append(next, cx);
         }
-        match self.reconfigurer.decide(&cx.raft, &self.applicants) {
+        match self.reconfigurer.decide(&cx.raft, &self.applicants, cx.applying.sessions()) {
             Decision::Done => self.reconfigurer.handle_done(),
             Decision::Wait(_) => {}
             Decision::Probe => {

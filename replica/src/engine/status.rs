@@ -27,7 +27,7 @@ impl Engine {
             snapshot: self.snapshots.compaction().latest_index(),
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
-            waiting: members.waiting(&cx.raft),
+            waiting: members.waiting(&cx.raft, cx.applying.sessions()),
             config_mismatches: members.addresses().mismatches(),
             diverged: membership.pids(cx.applying.sessions().diverged()),
             problem: problem.or_else(|| health.cluster_problem(cx, &faults)),

@@ -89,7 +89,7 @@ impl Audit {
                     assert_eq!(entry, known, "server {me} has committed another entry");
                 }
                 (Some(entry), None) => {
-                    self.committed.push(Commit { entry: entry.clone(), term: server.term() })
+                    self.committed.push(Commit { entry: entry.clone(), term: server.term() });
                 }
                 (None, Some(Commit { entry: known, .. })) if index == log.start().index => {
                     assert_eq!(log.start(), known.id, "the log of server {me} begins elsewhere");

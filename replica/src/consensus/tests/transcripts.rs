@@ -84,10 +84,10 @@ impl Transcript {
             ("read", &[server]) => self.observe(server, |cluster| _ = cluster.read(server)),
             ("voters", &[server, ref next @ ..]) => self.change_voters(server, next),
             ("transfer", &[server, to]) => {
-                self.act(server, |raft| raft.transfer_leadership(id(to)))
+                self.act(server, |raft| raft.transfer_leadership(id(to)));
             }
             ("snapshot", &[server]) => {
-                self.observe(server, |cluster| cluster.take_snapshot(server))
+                self.observe(server, |cluster| cluster.take_snapshot(server));
             }
             ("send_snapshots", &[server]) => self.cluster.send_snapshots(server),
 

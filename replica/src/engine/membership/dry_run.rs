@@ -22,7 +22,8 @@ pub(in crate::engine) fn dry_run(
     let mut steps = address_steps(committed, &servers);
     let dropped_voters = dropped_voters(committed, &servers);
     let mut current = target::with_target(committed, servers);
-    let survey = survey(&current, status, cx.raft.leader().unwrap_or(cx.raft.id()));
+    let mut survey = survey(&current, status, cx.raft.leader().unwrap_or(cx.raft.id()));
+    survey.distrust(cx.applying.sessions().diverged());
     loop {
         match next_step(&current, &survey) {
             Ok(Some(next)) => {

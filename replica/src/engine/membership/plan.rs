@@ -24,6 +24,16 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Counts diverged members only as writers, since their state is probably wrong. So they are not promoted, and
+    /// no working voter is removed in their favour.
+    pub(super) fn distrust(&mut self, diverged: impl Iterator<Item = MemberId>) {
+        for id in diverged {
+            if let Some(capability) = self.capabilities.get_mut(&id) {
+                *capability = Capability::Write;
+            }
+        }
+    }
+
     fn can(&self, id: MemberId, capability: Capability) -> bool {
         self.capabilities.get(&id).is_some_and(|shown| *shown >= capability)
     }

@@ -8,6 +8,7 @@ use super::plan::{Survey, next_step};
 use crate::consensus::Raft;
 use crate::engine::settings::Settings;
 use crate::id::{LogId, MemberId};
+use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::{Capability, Waiting};
 
@@ -82,7 +83,12 @@ impl Reconfigurer {
     }
 
     /// Returns what a leader does next.
-    pub(super) fn decide(&self, raft: &Raft, applicants: &Applicants) -> Decision {
+    pub(super) fn decide(
+        &self,
+        raft: &Raft,
+        applicants: &Applicants,
+        sessions: &Sessions,
+    ) -> Decision {
         let current = raft.log().membership();
         let has_loss = raft.progress().any(|(_, progress)| progress.has_lost_entries());
         if current.has_reached_target() && applicants.is_empty() && !has_loss {
@@ -91,7 +97,9 @@ impl Reconfigurer {
         let probe = self.probe.filter(|Probe { entry, .. }| {
             entry.term == raft.term() && entry.index >= raft.log().membership_index()
         });
-        match (next_step(current, &self.survey(raft, applicants, probe)), probe) {
+        let mut survey = self.survey(raft, applicants, probe);
+        survey.distrust(sessions.diverged());
+        match (next_step(current, &survey), probe) {
             (Ok(None), _) => Decision::Done,
             (Ok(Some(next)), Some(probe)) if probe.age < probe.lifetime => Decision::Step(next),
             (Err(waiting), Some(_)) => Decision::Wait(waiting),
@@ -170,7 +178,7 @@ mod tests {
         }
 
         fn decide(&self) -> Decision {
-            self.reconfigurer.decide(&self.raft, &self.applicants)
+            self.reconfigurer.decide(&self.raft, &self.applicants, &Sessions::default())
         }
 
         fn removes(&self, member: u64) -> bool {

@@ -166,8 +166,9 @@ impl Compaction {
         self.committed_bytes = 0;
     }
 
+    /// Removed members may have used their share of the reserve. So the limit falls only with a snapshot.
     fn hard_limit_bytes(&self, log: &Log) -> usize {
-        let reserve = self.settings.reserve_bytes(log.membership());
+        let reserve = self.settings.reserve_bytes(log.largest_membership());
         self.max_log_bytes().saturating_add(reserve + reserve / 2)
     }
 
@@ -190,7 +191,9 @@ impl Compaction {
 mod tests {
     use super::*;
     use crate::engine::tests::{INSTANT, election_timeouts};
+    use crate::entry::{LogEntry, Payload, Timestamp};
     use crate::id::LogId;
+    use crate::membership::tests::voters;
 
     fn snapshot(index: u64, size: u64) -> SnapshotId {
         SnapshotId { last: LogId { term: 1, index }, size }
@@ -204,6 +207,17 @@ mod tests {
             ..Settings::default()
         };
         Compaction::new(Some(latest), settings)
+    }
+
+    #[test]
+    fn the_removal_of_members_does_not_lower_the_limit_of_the_log() {
+        let seven = voters(&[1, 2, 3, 4, 5, 6, 7]);
+        let mut log = Log::after(LogId::default(), Timestamp(0), seven.into());
+        let mut compaction = after(snapshot(1, 40));
+        compaction.handle_committed(compaction.hard_limit_bytes(&log));
+        let payload = Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into());
+        log.push(LogEntry { id: LogId { term: 1, index: 1 }, time: Timestamp(0), payload });
+        assert!(compaction.accepts_entries(&log));
     }
 
     #[test]

@@ -69,6 +69,18 @@ fn a_diverged_leader_hands_over_and_serves_again_after_it_has_rejoined() {
     assert_eq!(cluster.ready(ONE), Ok(()));
 }
 
+#[test]
+fn a_diverged_server_does_not_replace_the_correct_ones() {
+    let mut cluster = with_faulty(3, &[THREE]);
+    cluster.write(ONE, [3]);
+    cluster.run(DETECTION);
+    cluster.reconfigure(ONE, [THREE]);
+    cluster.run(seconds(10));
+    assert_eq!(cluster.members(), ALL);
+    let leader = cluster.leader().unwrap();
+    assert_eq!(cluster.status(leader).unwrap().waiting, Some(Waiting::ToApply(vec![THREE])));
+}
+
 /// A `HashMap` in a response can do this: another server is in the minority each time.
 #[test]
 fn a_quorum_of_the_voters_stays_unmarked() {

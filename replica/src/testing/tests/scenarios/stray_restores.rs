@@ -155,3 +155,17 @@ fn a_survivor_that_appears_late_keeps_each_leader_from_promoting_a_learner() {
     cluster.kill(FIVE);
     cluster.write(THREE, [11]);
 }
+
+#[test]
+fn a_restored_server_that_is_no_longer_listed_still_promotes_its_successor() {
+    let mut cluster = Scenario::new(3);
+    cluster.write(ONE, 0..10);
+    let backup = cluster.backup(ONE).unwrap();
+    cluster.rebuild(&file(ALL), ONE, &backup);
+    cluster.server(TWO).snapshot_delay = seconds(10);
+    cluster.restart(&[ONE, TWO]);
+    cluster.until(|it| it.members() == [ONE, TWO]);
+    cluster.reconfigure(ONE, [TWO]);
+    cluster.wait_for_promotion(TWO);
+    cluster.assert_reads(TWO, 0..10);
+}

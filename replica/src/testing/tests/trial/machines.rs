@@ -49,7 +49,9 @@ pub(super) fn diverge(site: &mut Site, seed: u64, random: &mut Rng) {
         check_marks(site, &faulty);
     }
     Faults::end(&mut site.cluster);
-    restart(&mut site.cluster, &faulty);
+    // A faulty single voter has marked the correct learners too.
+    let all = site.cluster.pids();
+    restart(&mut site.cluster, &all);
     await_recovery(site, None);
     await_mark(site, faulty[0]);
     restart(&mut site.cluster, &faulty);

@@ -162,7 +162,7 @@ impl Safety {
         let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);
         let packet = settings.raft.max_append_bytes + MAX_PADDING;
-        let reserve = settings.reserve_bytes(log.membership()) * 3 / 2;
+        let reserve = settings.reserve_bytes(log.largest_membership()) * 3 / 2;
         let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet + reserve);
         if log.size() > limit {
             let entries = log.entries_from(log.start().index.max(self.inherited) + 1);
