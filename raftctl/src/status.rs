@@ -36,10 +36,9 @@ pub fn describe(cluster: &ClusterStatus) -> Outcome {
         let label = format!("On {}:", servers(&finding.servers));
         lines.push(format!("{} {}", style(label).red(), finding.text));
     }
-    // A server with a warning is healthy in the table. So each warning gets a paragraph, where the output ends.
+    // A server with a warning is healthy in the table. So the warnings stand out where the output ends.
     for finding in warnings(cluster).0 {
         let label = format!("WARNING on {}:", servers(&finding.servers));
-        lines.push(String::new());
         lines.push(format!("{} {}", style(label).yellow().bold(), finding.text));
     }
     Outcome::new(lines.join("\n"), to_json(cluster))

@@ -40,5 +40,5 @@ fn a_warning_shows_in_the_table_and_in_a_paragraph_of_its_own() {
     let _servers = site.start_all();
     site.stdout(&format!("-d 1 member add 2 {} --no-wait", site.url(2)));
     let status = site.until("-d 1 status", 0, "healthy (warning)");
-    assert!(status.contains("\n\nWARNING on server 1: fewer voters than listed"), "{status}");
+    assert!(status.contains("\nWARNING on server 1: fewer voters than listed"), "{status}");
 }
