@@ -118,7 +118,7 @@ impl fmt::Display for PeerFault {
             Self::Cloned => "is cloned: two processes run with its pid, so stop one of them",
             Self::ForeignCluster => "runs with the data directory of another cluster",
             Self::LostData => "has lost its data, and rejoins once the other voters have a leader",
-            Self::NotListed => "connects, but is not listed: add it with `reconfigure`, or stop it",
+            Self::NotListed => "connects, but is not listed: add it to the cluster, or stop it",
         })
     }
 }
