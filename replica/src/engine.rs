@@ -8,14 +8,14 @@ mod calls;
 mod clock;
 mod context;
 mod deadlines;
-mod diagnosis;
 mod divergence;
-mod health;
+mod faults;
 mod inquiries;
 mod lifecycle;
 mod membership;
 pub(crate) mod output;
 pub(crate) mod packet;
+mod problems;
 mod proposals;
 mod routing;
 mod settings;
@@ -40,10 +40,9 @@ pub(crate) use self::calls::{Call, CallError, CallId};
 use self::clock::Clock;
 use self::context::Context;
 use self::deadlines::Deadlines;
-use self::diagnosis::Diagnosis;
-pub(crate) use self::diagnosis::Incident;
 use self::divergence::Divergence;
-use self::health::Health;
+use self::faults::Faults;
+pub(crate) use self::faults::TransportFault;
 use self::inquiries::Inquiries;
 pub(crate) use self::inquiries::{Answer, Question};
 use self::lifecycle::Lifecycle;
@@ -52,6 +51,7 @@ pub(crate) use self::membership::Link;
 use self::membership::Members;
 use self::output::{ApplyJob, LogJob, Output, Report};
 use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit, Versions};
+use self::problems::Problems;
 use self::proposals::{Admission, Proposer};
 pub(crate) use self::proposals::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
@@ -83,8 +83,8 @@ pub(crate) struct Engine {
     calls: Calls,
     deadlines: Deadlines,
     divergence: Divergence,
-    health: Health,
-    diagnosis: Diagnosis,
+    problems: Problems,
+    faults: Faults,
     inquiries: Inquiries,
     /// The leader that the last event has named.
     reported_leader: Option<Pid>,
@@ -132,8 +132,8 @@ impl Engine {
             calls: Calls::default(),
             deadlines: Deadlines::default(),
             divergence: Divergence::new(session),
-            health: Health::new(settings.clone()),
-            diagnosis: Diagnosis::new(&settings),
+            problems: Problems::new(settings.clone()),
+            faults: Faults::new(&settings),
             inquiries: Inquiries::new(settings, session.nonce),
             reported_leader: None,
             cx,
@@ -163,7 +163,7 @@ impl Engine {
         cx.clock.tick(elapsed, cx.raft.log().last_time());
         cx.clock.observe(cx.raft.id(), wall_clock);
         self.calls.tick(elapsed);
-        self.diagnosis.tick(elapsed);
+        self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
         // After a pause of the process, the packets that have arrived meanwhile come before any timeout.
         let elapsed = elapsed.min(2 * cx.settings.heartbeat_interval());
@@ -177,7 +177,7 @@ impl Engine {
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
-        self.health.tick(elapsed, cx, &self.snapshots, &self.space, self.proposer.pending());
+        self.problems.tick(elapsed, cx, &self.snapshots, &self.space, self.proposer.pending());
     }
 
     /// Proposes the next commands of this process.
@@ -221,7 +221,7 @@ impl Engine {
         if link == Link::Up {
             self.space.handle_link_up();
         }
-        self.diagnosis.handle_link(pid, link);
+        self.faults.handle_link(pid, link);
         self.members.handle_link(pid, link, &mut self.cx);
     }
 
@@ -234,7 +234,7 @@ impl Engine {
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
         let keys = self.members.addresses().keys(pid).filter(|_| self.lifecycle.takes_part());
         let Some(keys) = keys else { return };
-        let Some(packet) = self.diagnosis.decode(pid, bytes, &self.cx) else { return };
+        let Some(packet) = self.faults.decode(pid, bytes, &self.cx) else { return };
         if let Some(packet) = self.cx.router.admit(Neighbor { pid, keys }, packet, &self.cx.raft) {
             self.dispatch(packet);
         }
@@ -329,10 +329,10 @@ impl Engine {
         match report {
             Report::Written { number, .. } => {
                 self.cx.raft.handle_written(number);
-                self.health.handle_written();
+                self.problems.handle_written();
             }
             Report::WriteDelayed(error) => {
-                self.cx.output.events.extend(self.health.handle_write_error(&error));
+                self.cx.output.events.extend(self.problems.handle_write_error(&error));
             }
             Report::Retired => self.lifecycle.end_waiting(),
             Report::Measured(space) => self.space.handle_measured(space),
@@ -364,7 +364,7 @@ impl Engine {
             if self.has_room_for_commands() {
                 self.deadlines.poll(&mut self.cx);
             }
-            if let Some(successor) = self.health.poll_successor(&self.cx.raft) {
+            if let Some(successor) = self.problems.poll_successor(&self.cx.raft) {
                 self.cx.raft.transfer_leadership(successor);
             }
             let pause = self.cx.settings.peer_timeout();

@@ -16,7 +16,6 @@ pub(crate) mod commands;
 mod engine_thread;
 mod events;
 pub(crate) mod histogram;
-mod incidents;
 pub(crate) mod memory;
 mod network;
 pub(crate) mod reads;
@@ -27,6 +26,7 @@ mod snapshot_requests;
 mod stack;
 #[cfg(feature = "tracing")]
 mod trace;
+mod transport_faults;
 pub(crate) mod workers;
 
 use std::io;

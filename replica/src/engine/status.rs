@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 use super::lifecycle::Lifecycle;
 use super::membership::dry_run;
 use super::packet::{Baseline, Content, Goal, PeerIdentity, StatusRequest, StatusResponse};
-use super::{Engine, Incident, Question};
+use super::{Engine, Question, TransportFault};
 use crate::entry::Payload;
 use crate::membership::Servers;
 use crate::status::{
@@ -16,13 +16,13 @@ use crate::status::{
 
 impl Engine {
     pub(crate) fn status(&self) -> Status {
-        let Self { cx, members, health, .. } = self;
+        let Self { cx, members, problems, .. } = self;
         let membership = cx.raft.log().membership();
         let diverged = self.has_diverged().then_some(Problem::Diverged);
         let problem = diverged
-            .or_else(|| health.own_problem(cx, &self.snapshots))
+            .or_else(|| problems.own_problem(cx, &self.snapshots))
             .or_else(|| members.problem(&cx.raft));
-        let faults = self.diagnosis.faults(cx);
+        let faults = self.faults.current(cx);
         Status {
             snapshot: self.snapshots.compaction().latest_index(),
             pending: self.proposer.pending(),
@@ -30,7 +30,7 @@ impl Engine {
             waiting: members.waiting(&cx.raft, cx.applying.sessions()),
             config_mismatches: members.addresses().mismatches(),
             diverged: membership.pids(cx.applying.sessions().diverged()),
-            problem: problem.or_else(|| health.cluster_problem(cx, &faults)),
+            problem: problem.or_else(|| problems.cluster_problem(cx, &faults)),
             warnings: self.warnings(),
             faults,
             ..cx.status()
@@ -47,7 +47,7 @@ impl Engine {
         warnings.extend(self.snapshots.warnings());
         warnings.extend(self.space.warnings(&self.cx));
         warnings.extend(self.cx.clock.warning(self.raft()));
-        warnings.extend(self.diagnosis.survivor(committed));
+        warnings.extend(self.faults.survivor(committed));
         let different = self.divergence.unexplained(self.cx.applying.sessions());
         if !different.is_empty() {
             warnings.push(Warning::DifferentResponses(committed.pids(different)));
@@ -74,8 +74,8 @@ impl Engine {
         dry_run(servers, status, &self.cx)
     }
 
-    pub(crate) fn handle_incident(&mut self, incident: Incident) {
-        self.diagnosis.handle_incident(incident);
+    pub(crate) fn handle_transport_fault(&mut self, fault: TransportFault) {
+        self.faults.handle_transport_fault(fault);
     }
 
     pub(super) fn handle_status_request(&mut self, from: PeerIdentity, request: StatusRequest) {
@@ -102,7 +102,7 @@ impl Engine {
             baseline: request.goal.and_then(|goal| self.baseline(goal)),
             version: self.proposer.version(),
             is_serving: has_session && self.lifecycle == Lifecycle::Running,
-            contacts: self.diagnosis.contacts(),
+            contacts: self.faults.contacts(),
             report: ServerReport {
                 role,
                 term,

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, select_biased};
 use raft_cluster::{Envelope, Event};
 
-use super::incidents::Incidents;
 use super::network::Network;
 use super::shared::{Failure, Inputs, Request, Shared, deliver};
 use super::snapshot_requests::SnapshotRequests;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
+use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
-use crate::engine::{Answer, CallError, CallId, Engine, Incident, Link, Stop};
+use crate::engine::{Answer, CallError, CallId, Engine, Link, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::PeerFault;
 
@@ -31,7 +31,7 @@ pub(super) struct EngineThread {
     replies: BTreeMap<CallId, Sender<Result<(), CallError>>>,
     snapshot_requests: SnapshotRequests,
     answers: BTreeMap<u64, Sender<Answer>>,
-    incidents: Incidents,
+    transport_faults: TransportFaults,
     monitored_at: Instant,
     #[cfg(feature = "tracing")]
     status_log: StatusLog,
@@ -61,7 +61,7 @@ impl EngineThread {
             replies: BTreeMap::new(),
             snapshot_requests: SnapshotRequests::default(),
             answers: BTreeMap::new(),
-            incidents: Incidents::default(),
+            transport_faults: TransportFaults::default(),
             monitored_at: Instant::now(),
             #[cfg(feature = "tracing")]
             status_log: StatusLog::new(),
@@ -93,8 +93,8 @@ impl EngineThread {
             return;
         }
         self.monitored_at = now;
-        for incident in self.incidents.poll(self.network.stats()) {
-            self.engine.handle_incident(incident);
+        for fault in self.transport_faults.poll(self.network.stats()) {
+            self.engine.handle_transport_fault(fault);
         }
         #[cfg(feature = "tracing")]
         self.status_log.update(self.engine.status());
@@ -124,7 +124,7 @@ impl EngineThread {
             engine.handle_packet(envelope.from, &envelope.msg);
         }
         for event in first.event.into_iter().chain(network.events().try_iter().take(MAX_PER_TURN)) {
-            handle_event(engine, &mut self.incidents, &event);
+            handle_event(engine, &mut self.transport_faults, &event);
         }
         match first.request {
             Some(Request::Call(call, timeout, reply)) => {
@@ -182,21 +182,21 @@ impl EngineThread {
     }
 }
 
-fn handle_event(engine: &mut Engine, incidents: &mut Incidents, event: &Event) {
+fn handle_event(engine: &mut Engine, transport_faults: &mut TransportFaults, event: &Event) {
     match *event {
         Event::Up(pid) => engine.handle_link(pid, Link::Up),
         Event::OneWay(pid) => engine.handle_link(pid, Link::OneWay),
         Event::Down(pid) => engine.handle_link(pid, Link::Down),
         Event::Left(pid) => {
             engine.handle_link(pid, Link::Down);
-            engine.handle_incident(Incident::ConnectionFailed(pid, PeerFault::Left));
+            engine.handle_transport_fault(TransportFault::ConnectionFailed(pid, PeerFault::Left));
         }
         Event::Restarted(pid) => {
             engine.handle_link(pid, Link::Down);
             engine.handle_link(pid, Link::Up);
         }
         Event::Undeliverable { peer, .. } => engine.handle_undeliverable(peer),
-        Event::Rejected { reason, .. } => incidents.handle_rejection(reason),
+        Event::Rejected { reason, .. } => transport_faults.handle_rejection(reason),
         _ => {}
     }
 }

@@ -50,7 +50,7 @@ pub struct ServerStatus {
 
 /// A server's own description of its state.
 ///
-/// Diagnostics travel as text, so a later release can add new ones without a new version of the protocol.
+/// Problems, warnings and faults travel as text, so a later release can add new ones without a new protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerReport {

@@ -1,11 +1,13 @@
-//! Why servers cannot talk to each other.
+//! The faults that keep servers from talking to each other.
 
 use std::fmt;
 
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-/// Why a server cannot talk to another one. The cluster may work despite it.
+/// An observation that explains why a server cannot talk to another one.
+///
+/// The cluster may work despite a fault. If the server cannot serve, it also has a [`Problem`](crate::Problem).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Fault {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fixture::roles;
 use super::*;
-use crate::engine::{Answer, Incident, Question};
+use crate::engine::{Answer, Question, TransportFault};
 use crate::membership::Servers;
 use crate::status::{CheckError, ClusterStatus, Fault, PeerFault, Plan, Role, Step};
 
@@ -248,9 +248,9 @@ fn a_rejection_expires_and_a_failed_connection_stays_until_the_link_is_up() {
     cluster.kill(THREE);
     cluster.run(seconds(1));
     let engine = &mut cluster.server(ONE).process.as_mut().unwrap().parts.engine;
-    engine.handle_incident(Incident::Rejected(Fault::UnlistedKey));
+    engine.handle_transport_fault(TransportFault::Rejected(Fault::UnlistedKey));
     for peer in [TWO, THREE] {
-        engine.handle_incident(Incident::ConnectionFailed(peer, PeerFault::Handshake));
+        engine.handle_transport_fault(TransportFault::ConnectionFailed(peer, PeerFault::Handshake));
     }
     let handshake = Fault::Peer(THREE, PeerFault::Handshake);
     cluster.run(seconds(2));

@@ -1,4 +1,4 @@
-//! Remembers why this server cannot talk to others, for as long as the cause lasts.
+//! Remembers the faults that keep this server from talking to others, for as long as they last.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::status::{Fault, PeerFault, Warning};
 const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(super) struct Diagnosis {
+pub(super) struct Faults {
     now: Duration,
     peers: BTreeMap<Pid, Peer>,
     /// When the transport has last reported each rejection.
@@ -39,14 +39,14 @@ struct Peer {
     last_contact: Option<Duration>,
 }
 
-/// Something that went wrong in the transport.
+/// A fault that the transport has observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Incident {
+pub(crate) enum TransportFault {
     ConnectionFailed(Pid, PeerFault),
     Rejected(Fault),
 }
 
-impl Diagnosis {
+impl Faults {
     pub(super) fn new(settings: &Settings) -> Self {
         let rejection_lifetime = settings.peer_timeout().max(MIN_REJECTION_LIFETIME);
         Self { rejection_lifetime, ..Self::default() }
@@ -67,10 +67,10 @@ impl Diagnosis {
         }
     }
 
-    pub(super) fn handle_incident(&mut self, incident: Incident) {
-        match incident {
-            Incident::Rejected(fault) => _ = self.rejections.insert(fault, self.now),
-            Incident::ConnectionFailed(pid, fault) => {
+    pub(super) fn handle_transport_fault(&mut self, fault: TransportFault) {
+        match fault {
+            TransportFault::Rejected(fault) => _ = self.rejections.insert(fault, self.now),
+            TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
                 // The failure may be older than the connection.
                 peer.connection = (peer.link != Link::Up).then_some(fault);
@@ -118,7 +118,7 @@ impl Diagnosis {
     }
 
     /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.
-    pub(super) fn faults(&self, cx: &Context) -> Vec<Fault> {
+    pub(super) fn current(&self, cx: &Context) -> Vec<Fault> {
         let membership = cx.raft.log().membership();
         let is_listed = |pid| membership.target.is_empty() || membership.address(pid).is_some();
         let of_peers =

@@ -4,38 +4,38 @@ use std::mem::discriminant;
 
 use raft_cluster::{ConnectionFailures, Rejection, Rejections, Stats};
 
-use crate::engine::Incident;
+use crate::engine::TransportFault;
 use crate::status::{Fault, PeerFault};
 
 /// Compares successive statistics. Only events have the details of a rejection, but they get up to a minute apart.
 /// So the counters show whether it continues.
 #[derive(Debug, Default)]
-pub(super) struct Incidents {
+pub(super) struct TransportFaults {
     stats: Stats,
     /// The latest rejection of each kind.
     rejections: Vec<Rejection>,
 }
 
-impl Incidents {
+impl TransportFaults {
     pub(super) fn handle_rejection(&mut self, rejection: Rejection) {
         self.rejections.retain(|known| discriminant(known) != discriminant(&rejection));
         self.rejections.push(rejection);
     }
 
-    /// Returns the incidents since the last call.
-    pub(super) fn poll(&mut self, stats: Stats) -> Vec<Incident> {
+    /// Returns the faults since the last call.
+    pub(super) fn poll(&mut self, stats: Stats) -> Vec<TransportFault> {
         let before = std::mem::replace(&mut self.stats, stats);
         let rejected = self.rejections.iter().filter_map(|&rejection| {
             let (fault, count) = rejected(rejection, &self.stats.rejections)?;
             (count > rejected(rejection, &before.rejections)?.1)
-                .then_some(Incident::Rejected(fault))
+                .then_some(TransportFault::Rejected(fault))
         });
         let failed = self.stats.peers.iter().filter_map(|peer| {
             let before =
                 before.peer(peer.pid).map(|peer| peer.connection_failures).unwrap_or_default();
             let mut pairs = failed(peer.connection_failures).into_iter().zip(failed(before));
             let ((fault, _), _) = pairs.find(|(now, before)| now.1 > before.1)?;
-            Some(Incident::ConnectionFailed(peer.pid, fault))
+            Some(TransportFault::ConnectionFailed(peer.pid, fault))
         });
         rejected.chain(failed).collect()
     }
@@ -73,15 +73,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rejection_is_an_incident_while_its_counter_rises() {
-        let mut incidents = Incidents::default();
-        incidents.handle_rejection(Rejection::Version(9));
+    fn a_rejection_is_a_fault_while_its_counter_rises() {
+        let mut transport_faults = TransportFaults::default();
+        transport_faults.handle_rejection(Rejection::Version(9));
         let polls = [1, 2, 2].map(|count| {
             let mut stats = Stats::default();
             stats.rejections.version = count;
-            incidents.poll(stats).pop()
+            transport_faults.poll(stats).pop()
         });
-        let incident = Some(Incident::Rejected(Fault::TransportVersion(9)));
-        assert_eq!(polls, [incident, incident, None]);
+        let fault = Some(TransportFault::Rejected(Fault::TransportVersion(9)));
+        assert_eq!(polls, [fault, fault, None]);
     }
 }

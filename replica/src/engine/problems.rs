@@ -1,4 +1,4 @@
-//! Notices work that does not move, and names the cause.
+//! Notices work that does not move, and names the problem.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::status::{Fault, PeerFault, Problem};
 const MAX_SNAPSHOT_WAIT: u32 = 120;
 
 #[derive(Debug, Default)]
-pub(super) struct Health {
+pub(super) struct Problems {
     settings: Settings,
     commit: Stall,
     apply: Stall,
@@ -49,7 +49,7 @@ impl Stall {
     }
 }
 
-impl Health {
+impl Problems {
     pub(super) fn new(settings: Settings) -> Self {
         Self { settings, snapshot_limit: Duration::MAX, ..Self::default() }
     }
