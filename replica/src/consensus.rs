@@ -67,7 +67,7 @@ pub(crate) use self::log::Log;
 #[cfg(test)]
 pub(crate) use self::message::{Attempt, ReadId, Round};
 pub(crate) use self::message::{Body, Message, Nonce, ReadNumber, VoteKind};
-use self::message::{MAX_NUMBER, MAX_TERM_STEP};
+use self::message::{MAX_INDEX, MAX_TERM_STEP};
 use self::node::Node;
 pub(crate) use self::progress::Progress;
 pub(crate) use self::reads::ConfirmedRead;
@@ -76,7 +76,7 @@ pub(crate) use self::violation::Violation;
 use self::voter::{Answer, VoteRequest};
 pub(crate) use self::writes::{Write, WriteNumber};
 use crate::entry::{HardState, Payload, Timestamp};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
 
 /// The part of one member in the protocol.
@@ -127,10 +127,10 @@ impl Raft {
         // Forged entries without a membership could fill the log of a server that has no cluster.
         debug_assert_eq!(
             self.log().last().index,
-            0,
+            Index::ZERO,
             "only a member without a log starts a cluster"
         );
-        self.node.begin_term(self.term() + 1);
+        self.node.begin_term(self.term().next());
         self.node.vote_for(self.id());
         self.become_leader(Payload::Membership(membership.into()), now);
     }
@@ -139,7 +139,7 @@ impl Raft {
         self.node.id
     }
 
-    pub(crate) fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> Term {
         self.node.term()
     }
 
@@ -163,12 +163,12 @@ impl Raft {
         self.node.log()
     }
 
-    pub(crate) fn commit(&self) -> u64 {
+    pub(crate) fn commit(&self) -> Index {
         self.node.commit()
     }
 
     /// Returns the index of the last entry on this member's disk.
-    pub(crate) fn durable(&self) -> u64 {
+    pub(crate) fn durable(&self) -> Index {
         self.node.writes.durable()
     }
 
@@ -185,7 +185,9 @@ impl Raft {
     /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
     pub(crate) fn is_caught_up(&self) -> bool {
         let has_reached_leader = match &self.role {
-            Role::Follower(follower) => (1..=self.commit()).contains(&follower.leader_commit()),
+            Role::Follower(follower) => {
+                (Index(1)..=self.commit()).contains(&follower.leader_commit())
+            }
             Role::Candidate(_) => false,
             Role::Leader(_) => true,
         };
@@ -204,7 +206,7 @@ impl Raft {
     /// Returns whether a crash would make this member forget the cluster that it has started. It must stay silent,
     /// or it could lead the first term twice.
     fn is_bootstrapping(&self) -> bool {
-        self.is_leader() && self.durable() == 0
+        self.is_leader() && self.durable() == Index::ZERO
     }
 }
 
@@ -329,7 +331,7 @@ impl Raft {
     }
 
     /// Handles a message whose sender claims to lead its term (§3.3 and §3.4).
-    fn handle_leader_message(&mut self, from: MemberId, term: u64, body: Body) {
+    fn handle_leader_message(&mut self, from: MemberId, term: Term, body: Body) {
         if term < self.term() {
             self.node.send(from, Body::StaleTerm);
             return;
@@ -387,7 +389,7 @@ impl Raft {
 /// Elections: the transitions between the roles (§3.4, figure 3.3).
 impl Raft {
     /// Becomes a follower without a leader. Enters `term` if that is later than the current one.
-    fn become_follower(&mut self, term: u64) {
+    fn become_follower(&mut self, term: Term) {
         if term > self.term() {
             self.node.begin_term(term);
             self.timer.handle_new_term();
@@ -428,7 +430,7 @@ impl Raft {
             return;
         }
         if kind != VoteKind::PreVote {
-            self.become_follower(self.term() + 1);
+            self.become_follower(self.term().next());
             self.node.vote_for(self.id());
         }
         let mut candidate = match &mut self.role {
@@ -531,7 +533,7 @@ impl Raft {
     }
 
     /// Appends an entry, and returns its index. The member must [accept proposals](Self::accepts_proposals).
-    pub(crate) fn propose(&mut self, payload: Payload, now: Timestamp) -> u64 {
+    pub(crate) fn propose(&mut self, payload: Payload, now: Timestamp) -> Index {
         assert!(self.is_leader(), "only a leader appends entries");
         assert!(!matches!(payload, Payload::Membership(_)), "a membership has rules of its own");
         self.node.append(payload, now)
@@ -547,7 +549,7 @@ impl Raft {
     ///
     /// The membership is in force at once. Its quorums overlap with those of the one before it, since they differ in at
     /// most one voter (§4.1). No older membership can still decide anything: see [`Self::can_change_membership`].
-    pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<u64> {
+    pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<Index> {
         let is_single_change = self.log().membership().is_single_change_to(&next);
         let has_voter = next.voters().next().is_some();
         if !is_single_change || !has_voter || !self.can_change_membership() {
@@ -599,14 +601,14 @@ impl Raft {
 /// Snapshots (§5.1). The caller writes and transfers them.
 impl Raft {
     /// Notes that a follower has installed a snapshot up to an index.
-    pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: u64) {
+    pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         let index = index.min(self.commit());
         self.with_leader(|leader, _| leader.handle_snapshot_sent(id, index));
     }
 
     /// Returns whether the last entry of a snapshot is valid, and missing from the log.
     pub(crate) fn needs_snapshot(&self, last: LogId) -> bool {
-        let is_valid = last.index <= MAX_NUMBER && last.term <= self.term() + MAX_TERM_STEP;
+        let is_valid = last.index <= MAX_INDEX && last.term <= self.term() + MAX_TERM_STEP;
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
@@ -621,7 +623,7 @@ impl Raft {
     }
 
     /// Drops entries that a snapshot has, while the log is larger than `keep_bytes`. The rest serves slow followers.
-    pub(crate) fn compact(&mut self, to: u64, keep_bytes: usize) {
+    pub(crate) fn compact(&mut self, to: Index, keep_bytes: usize) {
         // Entries that the leader has only held back must not cost a follower a snapshot.
         self.with_leader(Leader::flush);
         self.node.compact(to, keep_bytes);

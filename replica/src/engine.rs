@@ -64,7 +64,7 @@ use crate::backup::Excerpt;
 use crate::consensus::{Body, Log, Message, Raft, ReadNumber};
 use crate::entry::{Batch, OpenSession, Timestamp};
 use crate::event::Event;
-use crate::id::{MemberId, SessionId};
+use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Checksum, StoredSnapshot};
 use crate::storage::Recovered;
 
@@ -196,12 +196,14 @@ impl Engine {
     }
 
     /// Begins a snapshot, unless nothing is committed. Returns the index that it will reach.
-    pub(crate) fn snapshot(&mut self) -> Option<u64> {
-        Some(self.raft().commit()).filter(|index| *index > 0).inspect(|_| self.snapshots.request())
+    pub(crate) fn snapshot(&mut self) -> Option<Index> {
+        Some(self.raft().commit())
+            .filter(|index| *index > Index::ZERO)
+            .inspect(|_| self.snapshots.request())
     }
 
     /// Returns the next entries for a backup.
-    pub(crate) fn excerpt(&self, after: u64) -> Excerpt {
+    pub(crate) fn excerpt(&self, after: Index) -> Excerpt {
         Excerpt::new(self.raft(), self.snapshots.compaction().latest_index(), after)
     }
 
@@ -313,7 +315,7 @@ impl Engine {
     fn handle_checksums(&mut self, from: Pid, session: SessionId, checksums: &[Checksum]) {
         let sessions = self.cx.applying.sessions();
         if let Some(different) = self.divergence.handle_checksums(session, checksums, sessions) {
-            let entries = different.first..=different.last;
+            let entries = different.first.0..=different.last.0;
             self.cx.output.events.push(Event::Divergence { server: from, entries });
         }
         if !self.accepts_proposals() {

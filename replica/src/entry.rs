@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::batch::{Batch, INDEX_OVERHEAD, OpenBatch};
-use crate::id::{LogId, MemberId, SessionId};
+use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership};
 
 /// The state that a member keeps on its disk, together with its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct HardState {
-    pub term: u64,
+    pub term: Term,
     /// The candidate that has this member's vote in this term.
     pub vote: Option<MemberId>,
 }
@@ -115,7 +115,7 @@ impl Payload {
 
 impl LogEntry {
     /// Returns the index of the entry before this one.
-    pub(crate) fn previous_index(&self) -> u64 {
+    pub(crate) fn previous_index(&self) -> Index {
         self.id.index.saturating_sub(self.payload.width())
     }
 

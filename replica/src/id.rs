@@ -1,6 +1,7 @@
 //! The ids of clusters, members, sessions and entries.
 
 use std::fmt;
+use std::ops::{Add, Sub};
 
 use postcard::fixint;
 use serde::{Deserialize, Serialize};
@@ -26,13 +27,21 @@ pub(crate) struct SessionId {
     pub nonce: u64,
 }
 
+/// The number of an election, and of the time until the next one (Ongaro's thesis, §3.3). The first term is 1.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Term(pub u64);
+
+/// A position in the log. The first index is 1.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Index(pub u64);
+
 /// The term and index of an entry. The greater id is more up to date (Ongaro's thesis, §3.6.1).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub(crate) struct LogId {
-    pub term: u64,
-    pub index: u64,
+    pub term: Term,
+    pub index: Index,
 }
 
 /// Identifies the file of a snapshot.
@@ -42,6 +51,91 @@ pub(crate) struct SnapshotId {
     pub last: LogId,
     /// The size of the file in bytes.
     pub size: u64,
+}
+
+impl Term {
+    /// The term before the first election.
+    pub(crate) const ZERO: Self = Self(0);
+
+    pub(crate) fn next(self) -> Self {
+        self + 1
+    }
+}
+
+impl Add<u64> for Term {
+    type Output = Self;
+
+    fn add(self, count: u64) -> Self {
+        Self(self.0 + count)
+    }
+}
+
+impl Index {
+    /// The end of an empty log.
+    pub(crate) const ZERO: Self = Self(0);
+
+    pub(crate) fn next(self) -> Self {
+        self + 1
+    }
+
+    pub(crate) fn checked_add(self, count: u64) -> Option<Self> {
+        self.0.checked_add(count).map(Self)
+    }
+
+    pub(crate) fn checked_sub(self, count: u64) -> Option<Self> {
+        self.0.checked_sub(count).map(Self)
+    }
+
+    pub(crate) fn saturating_sub(self, count: u64) -> Self {
+        Self(self.0.saturating_sub(count))
+    }
+
+    /// Returns how many indexes this is after another one, or zero.
+    pub(crate) fn ahead_of(self, other: Self) -> u64 {
+        self.0.saturating_sub(other.0)
+    }
+}
+
+impl Add<u64> for Index {
+    type Output = Self;
+
+    fn add(self, count: u64) -> Self {
+        Self(self.0 + count)
+    }
+}
+
+impl Sub<u64> for Index {
+    type Output = Self;
+
+    fn sub(self, count: u64) -> Self {
+        Self(self.0 - count)
+    }
+}
+
+impl fmt::Display for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Display for Index {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Prints only the number, so that traces stay short.
+impl fmt::Debug for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Prints only the number, so that traces stay short.
+impl fmt::Debug for Index {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 impl fmt::Display for MemberId {

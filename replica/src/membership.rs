@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_cluster::{Config, Pid, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ClusterId, MemberId};
+use crate::id::{ClusterId, Index, MemberId};
 
 /// The members of a cluster, and the servers that it shall consist of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub(crate) struct Membership {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// The index of its first membership. Earlier entries come from the backup.
-    pub index: u64,
+    pub index: Index,
     /// The difference between `Entry::index` and the index in the log.
     pub offset: u64,
 }

@@ -6,6 +6,7 @@ use fastrand::Rng;
 
 use super::format::{self, Manifest, Reader};
 use crate::entry::{Batch, LogEntry, Payload, Timestamp};
+use crate::id::{Index, Term};
 use crate::machine::Header;
 use crate::membership::Membership;
 
@@ -57,9 +58,9 @@ impl Forgery {
         let membership = Arc::new(any_membership(&self.manifest.membership, random));
         let later = &mut self.entries[position..];
         match random.u8(..12) {
-            0 => later[0].id.index = number,
-            1 => later[0].id.term = number,
-            2 => later.iter_mut().for_each(|entry| entry.id.term = number),
+            0 => later[0].id.index = Index(number),
+            1 => later[0].id.term = Term(number),
+            2 => later.iter_mut().for_each(|entry| entry.id.term = Term(number)),
             3 => later.iter_mut().for_each(|entry| entry.time = Timestamp(number)),
             4 => later[0].payload = Payload::Membership(membership),
             5 => remove_commands(&mut later[0]),
@@ -68,16 +69,16 @@ impl Forgery {
             8 => self.shift_indexes(number),
             9 => self.manifest.membership = membership,
             10 => self.header.iter_mut().for_each(|header| header.membership = membership.clone()),
-            _ => self.header.iter_mut().for_each(|header| header.last.term = number),
+            _ => self.header.iter_mut().for_each(|header| header.last.term = Term(number)),
         }
     }
 
     fn shift_indexes(&mut self, distance: u64) {
         if let Some(header) = &mut self.header {
-            header.last.index = header.last.index.saturating_add(distance);
+            header.last.index.0 = header.last.index.0.saturating_add(distance);
         }
         for entry in &mut self.entries {
-            entry.id.index = entry.id.index.saturating_add(distance);
+            entry.id.index.0 = entry.id.index.0.saturating_add(distance);
         }
     }
 
@@ -107,7 +108,7 @@ fn any_membership(original: &Membership, random: &mut Rng) -> Membership {
     match random.u8(..6) {
         0 => membership.members.clear(),
         1 => membership.target.clear(),
-        2 => membership.origin.index = any_number(random),
+        2 => membership.origin.index = Index(any_number(random)),
         3 => membership.origin.offset = any_number(random),
         4 => membership.version = any_number(random),
         _ => membership.awaits_voters = true,

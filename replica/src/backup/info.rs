@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::Manifest;
 use crate::entry::{MAX_TIME_AHEAD, Timestamp};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::membership::Member;
 
 /// Describes a backup, or the readable part of a data directory.
@@ -68,11 +68,12 @@ impl BackupInfo {
         Self {
             pid,
             member_id: member.to_string(),
-            cluster_id: (last.index > 0).then(|| format!("{:016x}", membership.cluster.0)),
+            cluster_id: (last.index > Index::ZERO)
+                .then(|| format!("{:016x}", membership.cluster.0)),
             members,
-            snapshot: snapshot.map_or(0, |last| last.index),
-            index: last.index,
-            term: last.term,
+            snapshot: snapshot.map_or(0, |last| last.index.0),
+            index: last.index.0,
+            term: last.term.0,
             time: time.to_system_time(),
             version,
             size,

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use super::format::{Manifest, Reader};
 use super::{BackupError, BackupInfo};
 use crate::entry::{HardState, LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
-use crate::id::{ClusterId, LogId};
+use crate::id::{ClusterId, Index, LogId, Term};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::storage::{Files, Import, Owner, WriteError};
 
@@ -97,8 +97,8 @@ impl NewCluster {
 
     fn first_entry(&self, old: &Manifest) -> LogEntry {
         let id = LogId {
-            term: old.last.term.saturating_add(1),
-            index: old.last.index.saturating_add(1),
+            term: Term(old.last.term.0.saturating_add(1)),
+            index: Index(old.last.index.0.saturating_add(1)),
         };
         let time = match self.time {
             RestoreTime::Check | RestoreTime::Keep => self.wall_clock.max(old.time),
@@ -124,9 +124,9 @@ impl NewCluster {
     ///
     /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one has reached. The
     /// time of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
-    fn origin(&self, index: u64, old: Origin) -> Origin {
+    fn origin(&self, index: Index, old: Origin) -> Origin {
         let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
-        let offset = nanoseconds.saturating_sub(index).max(old.offset);
+        let offset = nanoseconds.saturating_sub(index.0).max(old.offset);
         Origin { index, offset }
     }
 }

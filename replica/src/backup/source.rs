@@ -8,7 +8,7 @@ use super::format::{self, Manifest};
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::machine::{Header, StoredSnapshot};
 use crate::storage::{self, Files, Inspection, Recovered, Snapshots, Standing};
 
@@ -20,13 +20,13 @@ const MAX_EXCERPT: usize = 16_384;
 pub(crate) struct Excerpt {
     member: MemberId,
     /// The disk has a snapshot that reaches at least this index.
-    snapshot: u64,
+    snapshot: Index,
     entries: Vec<LogEntry>,
 }
 
 impl Excerpt {
     /// Returns the first entries that follow both the snapshot and an index.
-    pub(crate) fn new(raft: &Raft, snapshot: u64, after: u64) -> Self {
+    pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index) -> Self {
         let entries = raft.log().entries_from(snapshot.max(after) + 1).take(MAX_EXCERPT);
         let committed = entries.take_while(|entry| entry.id.index <= raft.commit());
         Self { member: raft.id(), snapshot, entries: committed.cloned().collect() }
@@ -51,11 +51,11 @@ impl Source {
     pub(crate) fn running(
         pid: Pid,
         snapshots: &Snapshots<impl Files>,
-        mut excerpt: impl FnMut(u64) -> Option<Excerpt>,
+        mut excerpt: impl FnMut(Index) -> Option<Excerpt>,
     ) -> Result<Self, BackupError> {
         let mut entries: Vec<LogEntry> = Vec::new();
         let (member, compacted) = loop {
-            let after = entries.last().map_or(0, |last| last.id.index);
+            let after = entries.last().map_or(Index::ZERO, |last| last.id.index);
             let next = excerpt(after).ok_or(BackupError::Stopped)?;
             let is_last = next.entries.len() < MAX_EXCERPT;
             entries.extend(next.entries);
@@ -64,7 +64,7 @@ impl Source {
             }
         };
         let snapshot = open_latest(snapshots).map_err(BackupError::Directory)?;
-        let start = snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
+        let start = snapshot.as_ref().map_or(Index::ZERO, |snapshot| snapshot.id.last.index);
         if start < compacted {
             let text = "its snapshot is missing; take a new one, and try again";
             return Err(BackupError::Directory(io::Error::new(ErrorKind::NotFound, text)));

@@ -3,14 +3,15 @@
 use super::BackupError;
 use super::format::Manifest;
 use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::id::{Index, Term};
 use crate::machine::Header;
 use crate::membership::Origin;
 
 /// An empty server raises its term by at most 2³² for each message. It must reach that of the new cluster soon.
-const MAX_TERM: u64 = 1 << 40;
+const MAX_TERM: Term = Term(1 << 40);
 
 /// Leaves the new cluster half of the indexes that the consensus accepts.
-const MAX_INDEX: u64 = 1 << 61;
+const MAX_INDEX: Index = Index(1 << 61);
 
 /// The end of the year 9999. Later times have no notation in RFC 3339.
 const MAX_TIME: Timestamp = Timestamp(253_402_300_799_999_999);
@@ -32,7 +33,7 @@ impl Validator {
             return Err(BackupError::Invalid("the header of its snapshot cannot be decoded"));
         };
         require(Some(state.last) == manifest.snapshot, "its snapshot ends at the wrong entry")?;
-        require(state.last.index > 0, "its snapshot includes no entry")?;
+        require(state.last.index > Index::ZERO, "its snapshot includes no entry")?;
         require(state.is_consistent(), "the sessions in its snapshot are inconsistent")?;
         let validator = Self { state };
         validator.check_state()?;
@@ -40,7 +41,7 @@ impl Validator {
     }
 
     /// Returns the index before the next entry.
-    pub(super) fn index(&self) -> u64 {
+    pub(super) fn index(&self) -> Index {
         self.state.last.index
     }
 
@@ -60,7 +61,7 @@ impl Validator {
     /// Checks that the manifest describes the state after the last entry. The new cluster is made from the manifest.
     pub(super) fn check_end(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let state = &self.state;
-        require(state.last.index > 0, "it has no entry")?;
+        require(state.last.index > Index::ZERO, "it has no entry")?;
         let agrees = manifest.last == state.last
             && manifest.time == state.time
             && manifest.membership == state.membership

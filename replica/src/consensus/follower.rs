@@ -11,16 +11,16 @@ use super::message::{Attempt, Body, Round};
 use super::node::Node;
 use super::violation::Violation;
 use crate::entry::LogEntry;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
     leader: Option<MemberId>,
     since_last_contact: Duration,
     /// The log is known to match the leader's up to this index.
-    matched: u64,
+    matched: Index,
     /// The leader's commit index. Heartbeats overtake entries, so these may still be in flight.
-    leader_commit: u64,
+    leader_commit: Index,
 }
 
 impl Follower {
@@ -32,7 +32,7 @@ impl Follower {
         self.leader
     }
 
-    pub(super) fn leader_commit(&self) -> u64 {
+    pub(super) fn leader_commit(&self) -> Index {
         self.leader_commit
     }
 
@@ -129,7 +129,7 @@ impl Follower {
 }
 
 /// Checks whether the leader's log may differ from this one at an index. That is normal for uncommitted entries.
-fn check_mismatch(node: &Node, leader: MemberId, index: u64) -> Result<(), Violation> {
+fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Violation> {
     if node.leader_must_have(index) {
         return Err(Violation::ContradictedCommit { term: node.term(), leader, index });
     }

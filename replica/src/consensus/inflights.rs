@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::id::Index;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Inflights {
     /// The messages in the order of their entries.
@@ -13,7 +15,7 @@ pub(super) struct Inflights {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Inflight {
     /// The index of the message's last entry.
-    last: u64,
+    last: Index,
     bytes: usize,
 }
 
@@ -26,13 +28,13 @@ impl Inflights {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, last: u64, bytes: usize) {
+    pub(super) fn push(&mut self, last: Index, bytes: usize) {
         self.messages.push_back(Inflight { last, bytes });
         self.bytes += bytes;
     }
 
     /// Removes the messages that end at or before an index, since they are acknowledged.
-    pub(super) fn remove_up_to(&mut self, index: u64) {
+    pub(super) fn remove_up_to(&mut self, index: Index) {
         let count = self.count_up_to(index);
         for message in self.messages.drain(..count) {
             self.bytes -= message.bytes;
@@ -40,14 +42,14 @@ impl Inflights {
     }
 
     /// Removes the messages that end after an index, since they are lost.
-    pub(super) fn remove_after(&mut self, index: u64) {
+    pub(super) fn remove_after(&mut self, index: Index) {
         let count = self.count_up_to(index);
         for message in self.messages.drain(count..) {
             self.bytes -= message.bytes;
         }
     }
 
-    fn count_up_to(&self, index: u64) -> usize {
+    fn count_up_to(&self, index: Index) -> usize {
         self.messages.partition_point(|message| message.last <= index)
     }
 }

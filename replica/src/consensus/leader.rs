@@ -15,7 +15,7 @@ use super::message::{Body, ReadId, Round};
 use super::node::Node;
 use super::progress::Progress;
 use super::thrift::Thrift;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 
 /// The leader drops further `ReadIndex` requests. Their senders retry.
 pub(super) const MAX_PENDING_READS: usize = 4096;
@@ -27,7 +27,7 @@ pub(super) struct Leader {
     round: Round,
     until_heartbeat: Duration,
     /// The followers that get new entries at once. The others get them in batches.
-    write_quorum: Thrift<u64>,
+    write_quorum: Thrift<Index>,
     /// The followers that get the heartbeats for reads.
     read_quorum: Thrift<Round>,
     /// The reads that wait for a quorum, in the order of their rounds.
@@ -40,7 +40,7 @@ struct PendingRead {
     from: MemberId,
     id: ReadId,
     /// The commit index when the request arrived, if the leader knew it by then.
-    index: Option<u64>,
+    index: Option<Index>,
     /// The first round that began after the request.
     round: Round,
 }
@@ -125,7 +125,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn handle_snapshot_sent(&mut self, id: MemberId, index: u64) {
+    pub(super) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         if let Some(progress) = self.followers.get_mut(&id) {
             progress.handle_snapshot_sent(index);
         }

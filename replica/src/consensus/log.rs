@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::entry::{LogEntry, Payload, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -31,7 +31,7 @@ pub(crate) struct Log {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct IndexedMembership {
     /// The membership is valid from this index on.
-    index: u64,
+    index: Index,
     membership: Arc<Membership>,
 }
 
@@ -58,10 +58,10 @@ impl Log {
     }
 
     /// Estimates how many bytes the entries after an index take, from the mean size of the entries in memory.
-    pub(crate) fn size_after(&self, index: u64) -> usize {
-        let in_memory = self.last().index - self.start.index;
+    pub(crate) fn size_after(&self, index: Index) -> usize {
+        let in_memory = self.last().index.ahead_of(self.start.index);
         let mean = self.size as u64 / in_memory.max(1);
-        let later = self.last().index.saturating_sub(index);
+        let later = self.last().index.ahead_of(index);
         let size = later.saturating_mul(mean);
         usize::try_from(size).unwrap_or(usize::MAX)
     }
@@ -75,7 +75,7 @@ impl Log {
     }
 
     /// Returns the term of an entry, or `None` if it is not in memory.
-    pub(crate) fn term(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.start.index {
             return Some(self.start.term);
         }
@@ -83,7 +83,7 @@ impl Log {
     }
 
     /// Returns the id of an entry, or `None` if it is not in memory.
-    pub(super) fn id(&self, index: u64) -> Option<LogId> {
+    pub(super) fn id(&self, index: Index) -> Option<LogId> {
         self.term(index).map(|term| LogId { term, index })
     }
 
@@ -94,12 +94,12 @@ impl Log {
     }
 
     /// Returns the entry that ends at an index.
-    pub(crate) fn get(&self, index: u64) -> Option<&LogEntry> {
+    pub(crate) fn get(&self, index: Index) -> Option<&LogEntry> {
         self.entries_from(index).next().filter(|entry| entry.id.index == index)
     }
 
     /// Returns the entries from an index on.
-    pub(crate) fn entries_from(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
+    pub(crate) fn entries_from(&self, index: Index) -> impl Iterator<Item = &LogEntry> {
         let first = self.entries.partition_point(|entry| entry.id.index < index);
         self.entries.range(first..)
     }
@@ -120,7 +120,7 @@ impl Log {
     }
 
     /// Returns the index from which the current membership is valid.
-    pub(crate) fn membership_index(&self) -> u64 {
+    pub(crate) fn membership_index(&self) -> Index {
         self.last_membership().index
     }
 
@@ -135,7 +135,7 @@ impl Log {
     }
 
     /// Returns the membership that is valid at an index.
-    pub(crate) fn membership_at(&self, index: u64) -> &Arc<Membership> {
+    pub(crate) fn membership_at(&self, index: Index) -> &Arc<Membership> {
         let position = self.memberships.iter().rposition(|change| change.index <= index);
         &self.memberships[position.unwrap_or(0)].membership
     }
@@ -157,7 +157,7 @@ impl Log {
     }
 
     /// Removes the entries from an index on.
-    pub(super) fn truncate(&mut self, from: u64) {
+    pub(super) fn truncate(&mut self, from: Index) {
         let kept = self.entries.partition_point(|entry| entry.id.index < from);
         for entry in self.entries.drain(kept..) {
             self.size -= entry.size();
@@ -167,7 +167,7 @@ impl Log {
     }
 
     /// Forgets entries up to an index, as long as all entries take more than `keep_bytes`.
-    pub(super) fn compact(&mut self, to: u64, keep_bytes: usize) {
+    pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         while let Some(first) = self.entries.front() {
             if first.id.index > to || self.size <= keep_bytes {
                 break;
@@ -191,14 +191,14 @@ mod tests {
     fn log(terms: &[u64]) -> Log {
         let mut log = Log::default();
         for (index, &term) in (1..).zip(terms) {
-            let id = LogId { term, index };
+            let id = LogId { term: Term(term), index: Index(index) };
             log.push(LogEntry { id, time: Timestamp(index), payload: Payload::Noop });
         }
         log
     }
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId { term, index }
+        LogId { term: Term(term), index: Index(index) }
     }
 
     #[test]
@@ -213,22 +213,25 @@ mod tests {
     #[test]
     fn a_compacted_log_still_knows_the_id_before_its_first_entry() {
         let mut log = log(&[1, 1, 2, 2]);
-        log.compact(3, 0);
+        log.compact(Index(3), 0);
         assert_eq!((log.start(), log.last(), log.last_time()), (id(2, 3), id(2, 4), Timestamp(4)));
-        assert_eq!([2, 3, 4, 5].map(|index| log.term(index)), [None, Some(2), Some(2), None]);
+        assert_eq!(
+            [2, 3, 4, 5].map(|index| log.term(Index(index))),
+            [None, Some(Term(2)), Some(Term(2)), None]
+        );
         assert_eq!(log.find_conflict(id(1, 9)), None, "before the first entry in memory");
-        log.compact(4, 0);
+        log.compact(Index(4), 0);
         assert_eq!((log.last(), log.last_time()), (id(2, 4), Timestamp(4)));
     }
 
     #[test]
     fn sizes_follow_truncation_and_compaction() {
         let mut log = log(&[1; 6]);
-        let entry = log.get(1).unwrap().size();
-        log.truncate(6);
-        log.compact(4, 3 * entry);
-        assert_eq!((log.start().index, log.size()), (2, 3 * entry));
-        assert_eq!([1, 3, 9].map(|index| log.size_after(index)), [4 * entry, 2 * entry, 0]);
+        let entry = log.get(Index(1)).unwrap().size();
+        log.truncate(Index(6));
+        log.compact(Index(4), 3 * entry);
+        assert_eq!((log.start().index, log.size()), (Index(2), 3 * entry));
+        assert_eq!([1, 3, 9].map(|index| log.size_after(Index(index))), [4 * entry, 2 * entry, 0]);
     }
 
     #[test]
@@ -239,11 +242,11 @@ mod tests {
             let payload = Payload::Membership(members(crate::id::ClusterId(cluster)));
             log.push(LogEntry { id: id(1, index), time: Timestamp(0), payload });
         }
-        assert_eq!((log.membership().cluster.0, log.membership_index()), (40, 4));
-        assert_eq!(log.membership_at(3).cluster.0, 30);
-        log.truncate(4);
-        assert_eq!((log.membership().cluster.0, log.membership_index()), (30, 3));
-        log.compact(3, 0);
+        assert_eq!((log.membership().cluster.0, log.membership_index()), (40, Index(4)));
+        assert_eq!(log.membership_at(Index(3)).cluster.0, 30);
+        log.truncate(Index(4));
+        assert_eq!((log.membership().cluster.0, log.membership_index()), (30, Index(3)));
+        log.compact(Index(3), 0);
         assert_eq!(log.membership().cluster.0, 30);
         assert_eq!(log.last(), id(1, 3));
     }

@@ -9,10 +9,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{LogEntry, Payload};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 
-/// No real term or index is greater. The limit keeps all arithmetic far from an overflow.
-pub(super) const MAX_NUMBER: u64 = 1 << 62;
+/// No real term or index is greater. The limits keep all arithmetic far from an overflow.
+const MAX_TERM: Term = Term(1 << 62);
+pub(super) const MAX_INDEX: Index = Index(1 << 62);
 
 /// One message raises the term of a member by at most this much.
 pub(super) const MAX_TERM_STEP: u64 = 1 << 32;
@@ -20,7 +21,7 @@ pub(super) const MAX_TERM_STEP: u64 = 1 << 32;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Message {
     /// The sender's current term, also in a `PreVote`.
-    pub term: u64,
+    pub term: Term,
     pub body: Body,
 }
 
@@ -35,7 +36,7 @@ pub(crate) enum Body {
     RequestVoteResponse {
         kind: VoteKind,
         /// The term of the request.
-        term: u64,
+        term: Term,
         /// The nonce of the request.
         nonce: Nonce,
         is_granted: bool,
@@ -45,11 +46,11 @@ pub(crate) enum Body {
         attempt: Attempt,
         previous: LogId,
         entries: Vec<LogEntry>,
-        commit: u64,
+        commit: Index,
     },
     AppendEntriesResponse {
         /// The index at which the request ended.
-        received: u64,
+        received: Index,
         /// The follower acknowledges that its disk has the log up to this entry.
         durable: LogId,
     },
@@ -64,7 +65,7 @@ pub(crate) enum Body {
         round: Round,
         /// The last entry that the follower has acknowledged to this leader.
         matched: LogId,
-        commit: u64,
+        commit: Index,
     },
     HeartbeatResponse {
         round: Round,
@@ -74,7 +75,7 @@ pub(crate) enum Body {
     /// The follower lacks the matched entry of a `Heartbeat`.
     HeartbeatRejected {
         /// The index of that entry.
-        missing: u64,
+        missing: Index,
         /// The follower's last compacted entry.
         start: LogId,
     },
@@ -86,7 +87,7 @@ pub(crate) enum Body {
     },
     ReadIndexResponse {
         id: ReadId,
-        index: u64,
+        index: Index,
     },
     /// Asks the leader to transfer its leadership.
     TransferLeader {
@@ -154,7 +155,7 @@ pub(crate) struct Nonce(#[serde(with = "postcard::fixint::le")] pub u64);
 impl Message {
     /// Checks everything that does not depend on the state of the receiver.
     pub(super) fn is_valid(&self) -> bool {
-        if self.term > MAX_NUMBER {
+        if self.term > MAX_TERM {
             return false;
         }
         match &self.body {

@@ -15,7 +15,7 @@ use super::message::{Body, Message, Nonce};
 use super::reads::Reads;
 use super::writes::{Write, Writes};
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,9 +28,9 @@ pub(super) struct Node {
     state: HardState,
     log: Log,
     /// All entries up to this index are committed. A new process knows that only of its snapshot (§3.8).
-    commit: u64,
+    commit: Index,
     /// The last commit index that came from a snapshot, and not from a leader.
-    snapshot_commit: u64,
+    snapshot_commit: Index,
     messages: Vec<(MemberId, Message)>,
 }
 
@@ -57,7 +57,7 @@ impl Node {
         }
     }
 
-    pub(super) fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> Term {
         self.state.term
     }
 
@@ -66,7 +66,7 @@ impl Node {
     }
 
     /// Enters a later term, in which this member has not voted yet (§3.3).
-    pub(super) fn begin_term(&mut self, term: u64) {
+    pub(super) fn begin_term(&mut self, term: Term) {
         assert!(term > self.term(), "term {term} does not follow term {}", self.term());
         self.state = HardState { term, vote: None };
     }
@@ -92,12 +92,12 @@ impl Node {
         &self.log
     }
 
-    pub(super) fn commit(&self) -> u64 {
+    pub(super) fn commit(&self) -> Index {
         self.commit
     }
 
     /// Appends a new entry of this leader, and returns its index (§3.5).
-    pub(super) fn append(&mut self, payload: Payload, now: Timestamp) -> u64 {
+    pub(super) fn append(&mut self, payload: Payload, now: Timestamp) -> Index {
         assert_eq!(self.vote(), Some(self.id), "a leader has voted for itself");
         let index = self.log.last().index + payload.width();
         let id = LogId { term: self.term(), index };
@@ -112,14 +112,14 @@ impl Node {
     }
 
     /// Removes the entries from an index on, since they conflict with those of the leader (§3.5).
-    pub(super) fn truncate(&mut self, from: u64) {
+    pub(super) fn truncate(&mut self, from: Index) {
         assert!(from > self.commit, "the committed entry {from} must stay");
         self.log.truncate(from);
         self.writes.truncate(from);
     }
 
     /// Raises the commit index. The index of a late message can be lower, and that of a forged one beyond the log.
-    pub(super) fn commit_to(&mut self, index: u64) {
+    pub(super) fn commit_to(&mut self, index: Index) {
         let index = index.min(self.log.last().index);
         self.commit = self.commit.max(index);
     }
@@ -132,7 +132,7 @@ impl Node {
     ///
     /// That holds for entries that were committed in this term or before. But a snapshot does not tell in which term
     /// its entries were committed. A deposed leader may lack them, and this member may not know of the later term.
-    pub(super) fn leader_must_have(&self, index: u64) -> bool {
+    pub(super) fn leader_must_have(&self, index: Index) -> bool {
         index <= self.commit && self.commit > self.snapshot_commit
     }
 
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Drops entries up to an index, unless they are uncommitted, or the next write still needs them (§5.1).
-    pub(super) fn compact(&mut self, to: u64, keep_bytes: usize) {
+    pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         let to = to.min(self.commit).min(self.writes.submitted());
         self.log.compact(to, keep_bytes);
     }

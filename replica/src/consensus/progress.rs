@@ -14,7 +14,7 @@ use super::message::{Attempt, Body, Round};
 use super::node::Node;
 use super::thrift::MAX_DELAY;
 use crate::entry::LogEntry;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
@@ -22,9 +22,9 @@ pub(crate) struct Progress {
     /// The last entry that the follower has acknowledged. The term lets heartbeats check it after compaction.
     matched: LogId,
     /// The next message continues after this index. It is `nextIndex - 1` in the thesis.
-    sent: u64,
+    sent: Index,
     /// The greatest value that `sent` has had.
-    max_sent: u64,
+    max_sent: Index,
     /// Counts the rewinds. One loss causes many rejections, and only the first one may cause a retransmission.
     attempt: Attempt,
     inflights: Inflights,
@@ -34,7 +34,7 @@ pub(crate) struct Progress {
     /// The round of the last heartbeat.
     sent_round: Round,
     /// The commit index in the last message.
-    sent_commit: u64,
+    sent_commit: Index,
     /// The last round of heartbeats that the follower has confirmed.
     round: Round,
     since_last_contact: Duration,
@@ -55,12 +55,12 @@ enum State {
 
 impl Progress {
     /// Returns the progress of a follower that probably has the log up to this index.
-    pub(super) fn new(sent: u64) -> Self {
+    pub(super) fn new(sent: Index) -> Self {
         Self { sent, max_sent: sent, ..Self::default() }
     }
 
     /// Returns the index up to which the follower has the leader's log on its disk.
-    pub(crate) fn matched(&self) -> u64 {
+    pub(crate) fn matched(&self) -> Index {
         self.matched.index
     }
 
@@ -114,7 +114,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn handle_snapshot_sent(&mut self, index: u64) {
+    pub(super) fn handle_snapshot_sent(&mut self, index: Index) {
         if self.needs_snapshot() {
             self.rewind(index);
             self.until_probe = Duration::ZERO;
@@ -143,7 +143,8 @@ impl Progress {
             // The heartbeat named the entry, so it left after the acknowledgement. Within a term, only the snapshot of
             // a later leader can remove such an entry. That snapshot would contradict this log.
             Body::HeartbeatRejected { missing, start }
-                if (1..=self.matched.index).contains(&missing) && node.log().matches(start) =>
+                if (Index(1)..=self.matched.index).contains(&missing)
+                    && node.log().matches(start) =>
             {
                 *self = Self { state: State::RolledBack, ..Self::default() };
             }
@@ -213,7 +214,7 @@ impl Progress {
     pub(super) fn awaits_entries(&self, node: &Node, id: MemberId) -> bool {
         self.is_flush_due()
             || self.is_probe_due()
-            || node.log().entries_from(self.sent + 1).any(|entry| entry.is_awaited_by(id))
+            || node.log().entries_from(self.sent.next()).any(|entry| entry.is_awaited_by(id))
     }
 
     /// Returns whether the follower needs the commit index now. Otherwise that can wait for the next message.
@@ -237,7 +238,7 @@ impl Progress {
     }
 
     /// Notes that the follower has the log up to `received` in memory, and up to `durable` on its disk (§3.5).
-    fn acknowledge(&mut self, node: &Node, received: u64, durable: LogId) {
+    fn acknowledge(&mut self, node: &Node, received: Index, durable: LogId) {
         // The follower can have committed entries from a snapshot.
         let possible = durable.index..=self.max_sent.max(node.commit());
         let is_own_entry = node.log().matches(durable) && durable.term <= node.term();
@@ -261,7 +262,7 @@ impl Progress {
     /// Goes back to the last entry at which the logs can agree. Both sides skip whole terms in this search (§3.5).
     fn handle_rejection(&mut self, node: &Node, hint: LogId) {
         let before = self.sent;
-        let can_agree = node.log().find_conflict(hint).map_or(0, |id| id.index);
+        let can_agree = node.log().find_conflict(hint).map_or(Index::ZERO, |id| id.index);
         self.rewind(can_agree.min(before));
         if node.log().id(self.sent) == Some(hint) {
             // The follower has named this very entry, so no probe is needed.
@@ -272,7 +273,7 @@ impl Progress {
     }
 
     /// Probes at an index, and regards all later entries as lost.
-    fn rewind(&mut self, index: u64) {
+    fn rewind(&mut self, index: Index) {
         self.state = State::Probe;
         self.sent = index.max(self.matched.index);
         self.attempt = self.attempt.next();
@@ -286,7 +287,7 @@ impl Progress {
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { room };
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for entry in node.log().entries_from(self.sent + 1) {
+        for entry in node.log().entries_from(self.sent.next()) {
             if bytes + entry.size() > limit {
                 break;
             }

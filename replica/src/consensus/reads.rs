@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use super::message::{Nonce, ReadId, ReadNumber};
+use crate::id::Index;
 
 /// The reads up to `number` may run once the state machine has applied the log up to `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ConfirmedRead {
     pub number: ReadNumber,
-    pub index: u64,
+    pub index: Index,
 }
 
 /// The last read that has reached each stage.
@@ -48,7 +49,7 @@ impl Reads {
         Some(ReadId { nonce: self.nonce, number: self.begun })
     }
 
-    pub(super) fn confirm(&mut self, id: ReadId, index: u64) {
+    pub(super) fn confirm(&mut self, id: ReadId, index: Index) {
         let is_open = self.confirmed.number < id.number && id.number <= self.begun;
         if id.nonce == self.nonce && is_open {
             self.confirmed = ConfirmedRead { number: id.number, index };

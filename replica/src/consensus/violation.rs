@@ -12,12 +12,12 @@
 //!   from a later leader, whose term neither of the two knows.
 //! - A message has an impossible number. That shows a bad message, but no bad decision, so the receiver only drops it.
 
-use crate::id::MemberId;
+use crate::id::{Index, MemberId, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Violation {
     /// Two members have acted as the leader of one term. This breaks Election Safety.
-    TwoLeaders { term: u64, first: MemberId, second: MemberId },
+    TwoLeaders { term: Term, first: MemberId, second: MemberId },
     /// The leader has another entry at an index that this member has committed. This breaks Leader Completeness.
-    ContradictedCommit { term: u64, leader: MemberId, index: u64 },
+    ContradictedCommit { term: Term, leader: MemberId, index: Index },
 }

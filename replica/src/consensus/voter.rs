@@ -7,12 +7,12 @@
 
 use super::message::{Body, Nonce, VoteKind};
 use super::node::Node;
-use crate::id::{LogId, MemberId};
+use crate::id::{LogId, MemberId, Term};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VoteRequest {
     pub candidate: MemberId,
-    pub term: u64,
+    pub term: Term,
     pub kind: VoteKind,
     /// The candidate's last entry.
     pub last: LogId,

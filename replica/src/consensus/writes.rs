@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::log::Log;
 use super::message::Message;
 use crate::entry::{HardState, LogEntry};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 
 /// A disk lags if a write takes this many times as long as on a quorum. Equal disks can differ by a factor of two,
 /// since a write may have to wait for the one before it.
@@ -39,7 +39,7 @@ pub(super) struct Writes {
     /// The number of the last write.
     number: WriteNumber,
     in_flight: VecDeque<InFlight>,
-    durable: u64,
+    durable: Index,
     durable_state: HardState,
     /// The messages for the next write.
     deferred: Vec<(MemberId, Message)>,
@@ -54,19 +54,19 @@ struct InFlight {
     number: WriteNumber,
     state: HardState,
     /// After this write, the disk has the current log up to this index.
-    last: u64,
+    last: Index,
     began_at: Duration,
     /// How long a quorum of followers took to write the same entries.
     quorum_latency: Option<Duration>,
 }
 
 impl Writes {
-    pub(super) fn new(durable_state: HardState, durable: u64) -> Self {
+    pub(super) fn new(durable_state: HardState, durable: Index) -> Self {
         Self { durable, durable_state, ..Self::default() }
     }
 
     /// Returns the index up to which the disk has the current log.
-    pub(super) fn durable(&self) -> u64 {
+    pub(super) fn durable(&self) -> Index {
         self.durable
     }
 
@@ -75,7 +75,7 @@ impl Writes {
     }
 
     /// Returns the index up to which the log is durable or in flight.
-    pub(super) fn submitted(&self) -> u64 {
+    pub(super) fn submitted(&self) -> Index {
         self.in_flight.back().map_or(self.durable, |write| write.last)
     }
 
@@ -84,7 +84,7 @@ impl Writes {
     }
 
     /// Returns whether the disk still works on a write that ends at or before an index.
-    pub(super) fn is_behind(&self, index: u64) -> bool {
+    pub(super) fn is_behind(&self, index: Index) -> bool {
         self.in_flight.front().is_some_and(|write| write.last <= index)
     }
 
@@ -112,7 +112,7 @@ impl Writes {
 
     /// Returns a write with all changes since the last one.
     pub(super) fn poll(&mut self, state: HardState, log: &Log) -> Option<Write> {
-        let entries: Vec<_> = log.entries_from(self.submitted() + 1).cloned().collect();
+        let entries: Vec<_> = log.entries_from(self.submitted().next()).cloned().collect();
         let submitted_state = self.in_flight.back().map_or(self.durable_state, |write| write.state);
         if entries.is_empty() && state == submitted_state {
             return None;
@@ -145,7 +145,7 @@ impl Writes {
     }
 
     /// Notes that a quorum has written the entries up to an index.
-    pub(super) fn handle_commit(&mut self, index: u64) {
+    pub(super) fn handle_commit(&mut self, index: Index) {
         let known = self.in_flight.partition_point(|write| write.quorum_latency.is_some());
         for write in self.in_flight.range_mut(known..).take_while(|write| write.last <= index) {
             write.quorum_latency = Some(self.clock - write.began_at);
@@ -153,7 +153,7 @@ impl Writes {
     }
 
     /// Notes that the entries from an index on are replaced. The writes in flight do not count for the new ones.
-    pub(super) fn truncate(&mut self, from: u64) {
+    pub(super) fn truncate(&mut self, from: Index) {
         self.durable = self.durable.min(from - 1);
         for write in self.in_flight.iter_mut().rev().take_while(|write| write.last >= from) {
             write.last = from - 1;
@@ -161,7 +161,7 @@ impl Writes {
     }
 
     /// Notes that a durable snapshot up to an index has replaced the log.
-    pub(super) fn restore(&mut self, index: u64) {
+    pub(super) fn restore(&mut self, index: Index) {
         self.durable = index;
         for write in &mut self.in_flight {
             write.last = index;

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::output::ApplyJob;
 use crate::consensus::{ConfirmedRead, Raft, ReadNumber};
 use crate::entry::LogEntry;
+use crate::id::Index;
 use crate::machine::{Sessions, StoredSnapshot};
 
 /// Beyond this many confirmed reads, a read waits together with the next one.
@@ -13,19 +14,19 @@ const MAX_READS: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct ApplyQueue {
     /// The last entry that was passed to the state machine.
-    dispatched: u64,
+    dispatched: Index,
     /// The sessions after that entry.
     sessions: Sessions,
-    applied: u64,
+    applied: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
-    restored: u64,
+    restored: Index,
     /// The confirmed reads that wait for the state machine.
     reads: VecDeque<ConfirmedRead>,
     ready_reads: ReadNumber,
 }
 
 impl ApplyQueue {
-    pub(super) fn dispatched(&self) -> u64 {
+    pub(super) fn dispatched(&self) -> Index {
         self.dispatched
     }
 
@@ -33,7 +34,7 @@ impl ApplyQueue {
         &self.sessions
     }
 
-    pub(super) fn applied(&self) -> u64 {
+    pub(super) fn applied(&self) -> Index {
         self.applied
     }
 
@@ -41,7 +42,7 @@ impl ApplyQueue {
         self.applied < self.restored
     }
 
-    pub(super) fn handle_applied(&mut self, index: u64) {
+    pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
     }
 
@@ -55,7 +56,7 @@ impl ApplyQueue {
 
     /// Returns the entries that were committed since the last call.
     pub(super) fn poll_entries(&mut self, raft: &Raft) -> Option<Vec<LogEntry>> {
-        let entries = raft.log().entries_from(self.dispatched + 1);
+        let entries = raft.log().entries_from(self.dispatched.next());
         let entries: Vec<LogEntry> =
             entries.take_while(|entry| entry.id.index <= raft.commit()).cloned().collect();
         self.dispatched = entries.last()?.id.index;
@@ -87,13 +88,13 @@ mod tests {
     #[test]
     fn a_read_waits_for_its_own_index_and_not_for_later_ones() {
         let mut queue = ApplyQueue::default();
-        queue.handle_applied(6);
+        queue.handle_applied(Index(6));
         let read = |number, index| ConfirmedRead { number: ReadNumber(number), index };
-        assert_eq!(queue.poll_reads(read(1, 7)), ReadNumber(0));
-        assert_eq!(queue.poll_reads(read(2, 9)), ReadNumber(0));
-        queue.handle_applied(7);
-        assert_eq!(queue.poll_reads(read(2, 9)), ReadNumber(1));
-        queue.handle_applied(9);
-        assert_eq!(queue.poll_reads(read(3, 9)), ReadNumber(3));
+        assert_eq!(queue.poll_reads(read(1, Index(7))), ReadNumber(0));
+        assert_eq!(queue.poll_reads(read(2, Index(9))), ReadNumber(0));
+        queue.handle_applied(Index(7));
+        assert_eq!(queue.poll_reads(read(2, Index(9))), ReadNumber(1));
+        queue.handle_applied(Index(9));
+        assert_eq!(queue.poll_reads(read(3, Index(9))), ReadNumber(3));
     }
 }

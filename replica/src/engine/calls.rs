@@ -11,6 +11,7 @@ use super::membership::{handle_set_target, target};
 use super::packet::{Content, SetTarget};
 use super::timer::Timer;
 use crate::consensus::{ConfirmedRead, ReadNumber};
+use crate::id::Index;
 use crate::membership::{Membership, Servers};
 use crate::status::ReconfigureError;
 
@@ -63,7 +64,7 @@ enum Stage {
     /// Waits for the linearizable read with this number, so that the call sees all earlier changes.
     Reading(ReadNumber),
     /// Waits until this read index is committed.
-    CatchingUp(u64),
+    CatchingUp(Index),
     /// The request to the leader is based on this membership.
     Requested(Arc<Membership>),
     /// The leader works on the call.

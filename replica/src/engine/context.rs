@@ -79,7 +79,7 @@ impl Context {
         let peer = |(id, progress): (MemberId, &Progress)| {
             Some(PeerStatus {
                 pid: self.router.pid_of(id)?,
-                durable: progress.matched(),
+                durable: progress.matched().0,
                 since_last_contact: progress.since_last_contact(),
                 needs_snapshot: progress.needs_snapshot(),
             })
@@ -88,9 +88,9 @@ impl Context {
         peers.sort_by_key(|peer| peer.pid);
         Status {
             leader: self.leader(),
-            term: self.raft.term(),
-            committed: self.raft.commit(),
-            applied: self.applying.applied(),
+            term: self.raft.term().0,
+            committed: self.raft.commit().0,
+            applied: self.applying.applied().0,
             members,
             target: committed.target.keys().copied().collect(),
             peers,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::timer::Timer;
 use crate::consensus::Raft;
-use crate::id::{MemberId, SessionId};
+use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
 
@@ -31,7 +31,7 @@ pub(super) struct Divergence {
 #[derive(Debug, Default)]
 struct History {
     /// The checksums, by the first entry of their range.
-    checksums: BTreeMap<u64, Checksum>,
+    checksums: BTreeMap<Index, Checksum>,
     /// That process has responded differently than this one.
     differs: bool,
 }
@@ -187,10 +187,10 @@ mod tests {
     /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
     fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
         let mut divergence = Divergence::new(session(1));
-        let mut checksums = Checksums::after(first - 1);
+        let mut checksums = Checksums::after(Index(first - 1));
         for index in first..=last {
             checksums.add_entry(
-                index,
+                Index(index),
                 Timestamp((index - 1) * 1_000_000),
                 Timestamp(index * 1_000_000),
             );

@@ -81,7 +81,7 @@ impl Lifecycle {
 fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
     let mut committed = sessions.version().max(log.membership().first_program_version);
     let mut last_rise: Option<&Command> = None;
-    for entry in log.entries_from(log.start().index + 1) {
+    for entry in log.entries_from(log.start().index.next()) {
         let before = sessions.version();
         sessions.apply(&entry.payload);
         if let Payload::Command(command) = &entry.payload {

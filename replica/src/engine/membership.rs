@@ -30,7 +30,7 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::Payload;
 use crate::event::Event;
-use crate::id::{ClusterId, MemberId};
+use crate::id::{ClusterId, Index, MemberId};
 use crate::machine::Sessions;
 use crate::membership::{Membership, listed_voters};
 use crate::status::{Problem, Waiting};
@@ -111,7 +111,7 @@ impl Members {
     }
 
     /// Notes how far a member has applied the log.
-    pub(super) fn handle_applied(&mut self, member: MemberId, index: u64, raft: &Raft) {
+    pub(super) fn handle_applied(&mut self, member: MemberId, index: Index, raft: &Raft) {
         self.reconfigurer.handle_applied(member, index, raft);
     }
 

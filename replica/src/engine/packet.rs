@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
 use crate::entry::{Batch, OpenSession, Timestamp};
-use crate::id::{ClusterId, MemberId, SessionId, SnapshotId};
+use crate::id::{ClusterId, Index, MemberId, SessionId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
@@ -60,7 +60,7 @@ pub(crate) struct Packet {
     /// The wall clock of the sender.
     pub clock: Timestamp,
     /// The last entry that the sender has applied.
-    pub applied: u64,
+    pub applied: Index,
     /// The servers that have got the packet to forward it.
     pub relays: Vec<Pid>,
     /// The keys that the relays accept from the servers that gave them the packet.
@@ -230,8 +230,8 @@ pub(crate) struct StatusResponse {
 /// The entry that a healthy member must have, and the voters, according to the leader of a term.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
-    pub term: u64,
-    pub index: u64,
+    pub term: Term,
+    pub index: Index,
     pub voters: BTreeMap<Pid, MemberId>,
 }
 

@@ -65,8 +65,8 @@ impl Problems {
     ) {
         let (commit, applied) = (cx.raft.commit(), cx.applying.applied());
         let is_commit_awaited = commit < cx.raft.log().last().index || pending > 0;
-        self.commit.tick(elapsed, is_commit_awaited.then_some(commit));
-        self.apply.tick(elapsed, (applied < commit).then_some(applied));
+        self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
+        self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
         // A short server has a warning instead, and chooses its successor by the room of the others.
         let awaited = if space.is_short() { None } else { snapshots.awaited(&cx.raft) };
         self.snapshot.tick(elapsed, awaited);

@@ -12,7 +12,7 @@ use super::packet::{Content, Eviction, JoinResponse, Packet, PeerIdentity};
 use super::settings::Settings;
 use crate::consensus::{Body, Message, Raft};
 use crate::entry::Timestamp;
-use crate::id::{ClusterId, MemberId};
+use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
 
 /// The only way in and out for packets. The other parts see no packet for another member. From outside the cluster,
@@ -25,7 +25,7 @@ pub(super) struct Router {
     /// This member has entries of the cluster, or may be receiving its snapshot.
     has_data: bool,
     wall_clock: Timestamp,
-    applied: u64,
+    applied: Index,
     /// The pid of each member that the log names, or that has sent a packet.
     pids: BTreeMap<MemberId, Pid>,
     routes: Routes,
@@ -47,7 +47,7 @@ impl Router {
             cluster: None,
             has_data: false,
             wall_clock: Timestamp::default(),
-            applied: 0,
+            applied: Index::ZERO,
             pids,
             routes,
             outgoing: Vec::new(),
@@ -86,7 +86,7 @@ impl Router {
         self.routes.tick(elapsed);
     }
 
-    pub(super) fn handle_applied(&mut self, index: u64) {
+    pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
     }
 
@@ -239,7 +239,7 @@ mod tests {
     use crate::encoding::Slice;
     use crate::engine::packet::{Chunk, JoinRequest};
     use crate::engine::tests::{follower, keys, peer, pids};
-    use crate::id::{LogId, SessionId, SnapshotId};
+    use crate::id::{LogId, SessionId, SnapshotId, Term};
     use crate::membership::tests::voters;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
@@ -314,8 +314,8 @@ mod tests {
 
     #[test]
     fn a_new_server_adopts_only_a_cluster_that_treats_it_as_a_member() {
-        let body = Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: 0 };
-        assert!(admit(None, packet(CLUSTER, 2, Content::Raft(Message { term: 1, body }))).0);
+        let body = Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: Index(0) };
+        assert!(admit(None, packet(CLUSTER, 2, Content::Raft(Message { term: Term(1), body }))).0);
         assert!(!admit(None, packet(CLUSTER, 2, ORDINARY)).0);
     }
 
@@ -323,7 +323,7 @@ mod tests {
     fn a_member_with_entries_or_a_part_of_a_snapshot_never_leaves_its_cluster() {
         let mut routers = [(); 3].map(|()| router(peer(1, 1), CLUSTER));
         routers[1].handle_membership(&voters(&[1, 2]));
-        let snapshot = SnapshotId { last: LogId { term: 1, index: 1 }, size: 1 };
+        let snapshot = SnapshotId { last: LogId { term: Term(1), index: Index(1) }, size: 1 };
         let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
         let packet = packet(CLUSTER, 2, Content::InstallSnapshot(chunk, Slice(vec![0].into())));
         let via = Neighbor { pid: Pid::new(2), keys: &[] };

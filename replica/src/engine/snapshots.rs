@@ -208,13 +208,13 @@ impl Snapshots {
 
     /// Drops the entries that a new snapshot of this server includes.
     fn compact(&mut self, snapshot: SnapshotId, cx: &mut Context) {
-        let later = cx.raft.log().entries_from(snapshot.last.index + 1);
+        let later = cx.raft.log().entries_from(snapshot.last.index.next());
         let committed = later.take_while(|entry| entry.id.index <= cx.applying.dispatched());
         self.compaction.handle_written(snapshot, committed.map(LogEntry::size).sum());
         self.restart_scrub(snapshot);
         cx.raft.compact(snapshot.last.index, self.settings.trailing_bytes);
         cx.output.log.push(LogJob::Compact(snapshot.last));
-        cx.output.events.push(Event::Snapshot(snapshot.last.index));
+        cx.output.events.push(Event::Snapshot(snapshot.last.index.0));
     }
 
     fn handle_receipt(&mut self, from: MemberId, chunk: Chunk, receipt: Receipt, cx: &mut Context) {
@@ -240,7 +240,7 @@ impl Snapshots {
             self.compaction.handle_installed();
             cx.output.log.push(LogJob::Compact(last));
             cx.output.apply.push(cx.applying.restore(snapshot));
-            cx.output.events.push(Event::SnapshotReceived(last.index));
+            cx.output.events.push(Event::SnapshotReceived(last.index.0));
         }
     }
 

@@ -24,7 +24,7 @@ impl Engine {
             .or_else(|| members.problem(&cx.raft));
         let faults = self.faults.current(cx);
         Status {
-            snapshot: self.snapshots.compaction().latest_index(),
+            snapshot: self.snapshots.compaction().latest_index().0,
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
             waiting: members.waiting(&cx.raft, cx.applying.sessions()),
@@ -106,9 +106,9 @@ impl Engine {
             report: ServerReport {
                 role,
                 term,
-                committed: self.raft().commit(),
-                durable: self.raft().durable(),
-                applied: self.cx.applying.applied(),
+                committed: self.raft().commit().0,
+                durable: self.raft().durable().0,
+                applied: self.cx.applying.applied().0,
                 problem: problem.map(|problem| problem.to_string()),
                 warnings: warnings.iter().map(ToString::to_string).collect(),
                 waiting: waiting.map(|waiting| waiting.to_string()),

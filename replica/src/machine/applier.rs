@@ -16,7 +16,7 @@ use super::shared::SharedMachine;
 use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot, catch_panic};
 use super::{Entry, StateMachine};
 use crate::entry::{Command, LogEntry, Payload, Timestamp};
-use crate::id::SessionId;
+use crate::id::{Index, SessionId};
 
 /// Applies entries in order, each command once.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ pub(crate) struct Applier<M> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deadline {
     pub time: Timestamp,
-    pub after: u64,
+    pub after: Index,
 }
 
 /// The progress of the state machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
-    pub index: u64,
+    pub index: Index,
     /// The batches of this process up to this sequence number have their outcomes.
     pub answered: u64,
     pub checksums: Checksums,
@@ -57,7 +57,7 @@ pub(crate) enum MachineError {
     #[error(
         "the application's `{method}` has panicked at entry {index}; correct it, and start the server again"
     )]
-    Panicked { method: &'static str, index: u64 },
+    Panicked { method: &'static str, index: Index },
     #[error(
         "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
     )]
@@ -66,14 +66,14 @@ pub(crate) enum MachineError {
         "the command of entry {index} cannot be decoded: {cause}; start a program that knows it, and give new commands \
          a `required_version`"
     )]
-    UnknownCommand { index: u64, cause: CodecError },
+    UnknownCommand { index: Index, cause: CodecError },
     #[error(transparent)]
     TooOld(#[from] TooOld),
 }
 
 impl MachineError {
     /// Runs code of the application, and turns a panic into an error.
-    fn catch<R>(method: &'static str, index: u64, run: impl FnOnce() -> R) -> Result<R, Self> {
+    fn catch<R>(method: &'static str, index: Index, run: impl FnOnce() -> R) -> Result<R, Self> {
         // The panic hook has reported the message.
         catch_unwind(AssertUnwindSafe(run)).map_err(|_| Self::Panicked { method, index })
     }
@@ -86,7 +86,7 @@ impl<M: StateMachine> Applier<M> {
         own: SessionId,
         max_response_bytes: usize,
     ) -> Self {
-        let (header, checksums) = (Header::default(), Checksums::after(0));
+        let (header, checksums) = (Header::default(), Checksums::after(Index::ZERO));
         Self { machine, header, checksums, deadline: None, own, max_response_bytes }
     }
 
@@ -136,13 +136,14 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         machine: &mut M,
         Command { session, body, .. }: &Command,
-        previous: u64,
+        previous: Index,
     ) -> Result<Outcomes, MachineError> {
         let sessions = &self.header.sessions;
         let older = (body.version > sessions.version()).then(|| sessions.older_than(body.version));
         let (mut outcomes, mut buffer) = (Outcomes::with_capacity(body.count()), Vec::new());
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
-        for (index, command) in (previous + 1..).zip(body.commands()) {
+        for (number, command) in (1..).zip(body.commands()) {
+            let index = previous + number;
             self.handle_deadline(machine, index)?;
             let outcome = match &older {
                 Some(pids) => Err(NoResponse::NotUpgraded(pids.clone())),
@@ -161,7 +162,7 @@ impl<M: StateMachine> Applier<M> {
         &self,
         machine: &mut M,
         command: &[u8],
-        index: u64,
+        index: Index,
         buffer: &'a mut Vec<u8>,
     ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
         let command = codec::decode_command(command)
@@ -174,7 +175,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Calls `on_deadline` if the time of the current entry has reached the deadline.
-    fn handle_deadline(&mut self, machine: &mut M, index: u64) -> Result<(), MachineError> {
+    fn handle_deadline(&mut self, machine: &mut M, index: Index) -> Result<(), MachineError> {
         self.update_deadline(machine)?;
         if self.deadline().is_none_or(|deadline| deadline > self.header.time) {
             return Ok(());
@@ -186,12 +187,12 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Describes an index of the current entry to the application.
-    fn entry_at(&self, index: u64) -> Entry {
+    fn entry_at(&self, index: Index) -> Entry {
         let Header { time, membership, sessions, .. } = &self.header;
         Entry {
-            index: index.saturating_add(membership.origin.offset),
+            index: index.0.saturating_add(membership.origin.offset),
             time: time.to_system_time(),
-            seed: xxh3_64_with_seed(&index.to_le_bytes(), membership.cluster.0 ^ time.0),
+            seed: xxh3_64_with_seed(&index.0.to_le_bytes(), membership.cluster.0 ^ time.0),
             version: sessions.version(),
         }
     }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::entry::Timestamp;
+use crate::id::Index;
 
 /// How much time of the log a checksum covers, in microseconds.
 const WINDOW: u64 = 10_000_000;
@@ -12,8 +13,8 @@ const WINDOW: u64 = 10_000_000;
 /// range, `apply` is not deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checksum {
-    pub first: u64,
-    pub last: u64,
+    pub first: Index,
+    pub last: Index,
     pub value: u64,
 }
 
@@ -30,19 +31,19 @@ pub(crate) struct Checksums {
 }
 
 impl Checksum {
-    fn after(index: u64) -> Self {
+    fn after(index: Index) -> Self {
         Self { first: index + 1, last: index, value: 0 }
     }
 }
 
 impl Checksums {
     /// Begins after an entry.
-    pub(crate) fn after(index: u64) -> Self {
+    pub(crate) fn after(index: Index) -> Self {
         Self { complete: Checksum::after(index), current: Checksum::after(index) }
     }
 
     /// Adds an entry. `before` is the time of the entry before it.
-    pub(crate) fn add_entry(&mut self, index: u64, before: Timestamp, time: Timestamp) {
+    pub(crate) fn add_entry(&mut self, index: Index, before: Timestamp, time: Timestamp) {
         if before.0 / WINDOW != time.0 / WINDOW {
             self.complete = self.current;
             self.current = Checksum::after(self.current.last);

@@ -148,7 +148,7 @@ impl Header {
     /// Returns whether further entries can be applied without an overflow. A decoded header may have any numbers.
     pub(crate) fn is_consistent(&self) -> bool {
         // Each batch takes at least one index.
-        let max_sequence = self.last.index;
+        let max_sequence = self.last.index.0;
         self.sessions.greatest_sequence() <= max_sequence
             && self.responses.is_consistent(max_sequence)
     }

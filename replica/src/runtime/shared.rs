@@ -20,6 +20,7 @@ use super::snapshot_requests::{SnapshotError, SnapshotReply};
 use crate::backup::{BackupError, BackupInfo, Excerpt, Source};
 use crate::engine::output::{Report, SnapshotReport};
 use crate::engine::{Answer, Call, CallError, Question, Settings, Stop};
+use crate::id::Index;
 use crate::machine::MachineError;
 use crate::membership::Servers;
 use crate::status::{ClusterStatus, Plan, Problem, ReconfigureError, Role, Status};
@@ -61,7 +62,7 @@ pub(super) enum Request {
     Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
     Target(Sender<Servers>),
     Snapshot(SnapshotReply),
-    Excerpt(u64, Sender<Excerpt>),
+    Excerpt(Index, Sender<Excerpt>),
     Shutdown,
 }
 

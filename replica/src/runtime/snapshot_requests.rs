@@ -4,6 +4,7 @@ use crossbeam_channel::Sender;
 
 use super::shared::deliver;
 use crate::event::Event;
+use crate::id::Index;
 
 /// Why a snapshot was not written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,10 +28,10 @@ pub(super) type SnapshotReply = Sender<Result<u64, SnapshotError>>;
 
 /// Each caller, with the index that its snapshot must reach.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotRequests(Vec<(u64, SnapshotReply)>);
+pub(super) struct SnapshotRequests(Vec<(Index, SnapshotReply)>);
 
 impl SnapshotRequests {
-    pub(super) fn push(&mut self, index: Option<u64>, reply: SnapshotReply) {
+    pub(super) fn push(&mut self, index: Option<Index>, reply: SnapshotReply) {
         match index {
             Some(index) => self.0.push((index, reply)),
             None => deliver(&reply, Err(SnapshotError::NoState)),
@@ -40,7 +41,7 @@ impl SnapshotRequests {
     pub(super) fn handle_event(&mut self, event: &Event) {
         self.0.retain(|(awaited, reply)| {
             let result = match event {
-                Event::Snapshot(index) if index >= awaited => Ok(*index),
+                Event::Snapshot(index) if Index(*index) >= *awaited => Ok(*index),
                 Event::SnapshotFailed(cause) => Err(SnapshotError::Failed(cause.clone())),
                 _ => return true,
             };

@@ -13,6 +13,7 @@ use crate::engine::output::{
 };
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
+use crate::id::Index;
 use crate::machine::{
     Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, SnapshotCheck, StateMachine,
     StoredSnapshot,
@@ -49,7 +50,7 @@ impl<F: Files> Parts<F> {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
             apply: Box::new(Applier::new(machine, engine.session(), response_bytes)),
-            snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: 0 },
+            snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: Index::ZERO },
             engine,
         })
     }
@@ -175,7 +176,7 @@ pub(crate) struct SnapshotWorker<F: Files> {
     pub check: CheckPolicy,
     incoming: Option<IncomingSnapshot<F>>,
     /// The last entry of the latest snapshot that has arrived.
-    completed: u64,
+    completed: Index,
 }
 
 impl<F: Files> SnapshotWorker<F> {

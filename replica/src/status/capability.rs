@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::Index;
+
 /// What a server has shown that it can do with a recent entry of the leader. Each capability includes the ones
 /// before it.
 ///
@@ -21,7 +23,7 @@ pub enum Capability {
 
 impl Capability {
     /// Returns what a server has shown with the entry at index `recent`. The indexes say nothing about serving.
-    pub(crate) fn shown(recent: u64, durable: u64, applied: u64) -> Option<Self> {
+    pub(crate) fn shown(recent: Index, durable: Index, applied: Index) -> Option<Self> {
         if durable < recent {
             None
         } else if applied < recent {

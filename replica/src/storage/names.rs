@@ -8,7 +8,7 @@ use std::io;
 
 use super::error::{Damage, if_found};
 use super::files::{File, Files};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 
 /// A file of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +51,7 @@ impl Name {
         let mut parts = stem.split('-');
         let member = MemberId(u64::from_str_radix(parts.next()?, 16).ok()?);
         let numbers: Vec<u64> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;
+        let log_id = |index, term| LogId { term: Term(term), index: Index(index) };
         let name = match (extension, &numbers[..]) {
             ("new", []) => Self::NewIdentity,
             ("notes", []) => Self::Notes,
@@ -59,9 +60,9 @@ impl Name {
             ("allocating", []) => Self::NewSegment,
             // The limit leaves room to count further segments.
             ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
-            ("snapshot", &[index, term]) => Self::Snapshot(LogId { term, index }),
+            ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
-            ("incoming", &[index, term, size]) => Self::Incoming(LogId { term, index }, size),
+            ("incoming", &[index, term, size]) => Self::Incoming(log_id(index, term), size),
             _ => return None,
         };
         (name.of(member) == text).then_some((member, name))

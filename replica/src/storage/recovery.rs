@@ -21,7 +21,7 @@ use super::salvage::Salvage;
 use super::segment::{self, Content, Needed};
 use super::snapshot_file::SnapshotReader;
 use crate::entry::LogEntry;
-use crate::id::{ClusterId, LogId, SnapshotId};
+use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
 
 /// The readable data of a member.
 #[derive(Debug, Default)]
@@ -248,8 +248,8 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
 #[derive(Debug, Default)]
 struct Replay {
     /// The index before the first entry, and its term if it is known.
-    base: u64,
-    base_term: Option<u64>,
+    base: Index,
+    base_term: Option<Term>,
     entries: Vec<LogEntry>,
 }
 
@@ -272,7 +272,7 @@ impl Replay {
     }
 
     /// Returns how many entries it takes to reach an index, or `None` if none of them ends there.
-    fn count_to(&self, index: u64) -> Option<usize> {
+    fn count_to(&self, index: Index) -> Option<usize> {
         let count = self.entries.partition_point(|entry| entry.id.index <= index);
         let end = self.entries[..count].last().map_or(self.base, |entry| entry.id.index);
         (end == index).then_some(count)

@@ -15,7 +15,7 @@ use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
 use super::record;
 use crate::entry::LogEntry;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 
 /// The room for the record with the size, in bytes.
 const SIZE_RECORD: usize = 32;
@@ -28,7 +28,7 @@ pub(super) const START: u64 = SIZE_RECORD as u64;
 pub(super) struct Needed {
     pub number: u64,
     /// The index of the last entry before the segment.
-    pub after: u64,
+    pub after: Index,
 }
 
 /// A file that the log can write to.

@@ -33,7 +33,7 @@ pub(super) struct Checksums(u64);
 
 impl Checksums {
     pub(super) fn new(last: LogId) -> Self {
-        Self(xxh3_64_with_seed(&last.index.to_le_bytes(), last.term))
+        Self(xxh3_64_with_seed(&last.index.0.to_le_bytes(), last.term.0))
     }
 
     pub(super) fn add(&mut self, block: &[u8]) -> [u8; CHECKSUM] {

@@ -26,7 +26,7 @@ use super::{
     WriteError, open,
 };
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
-use crate::id::{ClusterId, LogId, MemberId, SessionId, SnapshotId};
+use crate::id::{ClusterId, Index, LogId, MemberId, SessionId, SnapshotId, Term};
 
 const PID: Pid = Pid::new(1);
 const CLUSTER: ClusterId = ClusterId(7);
@@ -71,11 +71,11 @@ fn batches(disk: &SimulatedDisk, number: u64) -> Vec<Batch> {
 }
 
 fn at(term: u64, index: u64) -> LogId {
-    LogId { term, index }
+    LogId { term: Term(term), index: Index(index) }
 }
 
 fn voted(term: u64, vote: u64) -> HardState {
-    HardState { term, vote: Some(MemberId(vote)) }
+    HardState { term: Term(term), vote: Some(MemberId(vote)) }
 }
 
 /// Returns an entry. Its command depends on the position, and has up to 255 bytes.
@@ -100,7 +100,7 @@ fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<LogEntry> {
 /// Writes a snapshot whose state is as many bytes as its index.
 fn create_snapshot(snapshots: &Snapshots<SimulatedFiles>, at: LogId) -> io::Result<SnapshotId> {
     let mut writer = snapshots.create(at)?;
-    writer.write_all(&vec![7; usize::try_from(at.index).unwrap()])?;
+    writer.write_all(&vec![7; usize::try_from(at.index.0).unwrap()])?;
     writer.finish()
 }
 

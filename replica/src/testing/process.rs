@@ -15,7 +15,7 @@ use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
 use crate::entry::Timestamp;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::machine::{MachineError, Outcomes, SharedMachine, StateMachine};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
@@ -82,7 +82,7 @@ pub(super) struct Process {
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<u64, Answer>,
     /// The last entry that the state machine has applied.
-    pub applied: u64,
+    pub applied: Index,
     /// When the engine needs its next turn.
     pub next_turn: Duration,
     last_turn: Duration,
@@ -150,7 +150,7 @@ impl Process {
             epoch: Instant::now(),
             calls: BTreeMap::new(),
             answers: BTreeMap::new(),
-            applied: 0,
+            applied: Index::ZERO,
             next_turn: now,
             last_turn: now,
             reports: Vec::new(),

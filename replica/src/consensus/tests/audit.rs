@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::consensus::{Raft, Violation, Write};
 use crate::entry::LogEntry;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 
 /// Everything that the servers of a cluster have ever decided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Audit {
-    leaders: BTreeMap<u64, MemberId>,
+    leaders: BTreeMap<Term, MemberId>,
     /// All entries that were ever in a log, each with the position before it.
     entries: BTreeMap<LogId, (LogId, LogEntry)>,
     /// The committed entry of each index.
@@ -24,13 +24,13 @@ pub(super) struct Audit {
 struct Commit {
     entry: LogEntry,
     /// The term of the server that was the first to commit the entry.
-    term: u64,
+    term: Term,
 }
 
 impl Audit {
     /// Returns the index of the last entry that any server has committed.
-    pub(super) fn committed(&self) -> u64 {
-        self.committed.len() as u64
+    pub(super) fn committed(&self) -> Index {
+        Index(self.committed.len() as u64)
     }
 
     /// Forgets the entries that no log has any more.
@@ -39,7 +39,7 @@ impl Audit {
     }
 
     /// Checks a server. `before` is the last entry that it had committed when it was checked last.
-    pub(super) fn check(&mut self, server: &Raft, before: u64) {
+    pub(super) fn check(&mut self, server: &Raft, before: Index) {
         self.check_leader(server);
         self.check_commits(server, before);
         for (id, _) in server.progress().filter(|(_, progress)| progress.has_lost_entries()) {
@@ -72,7 +72,7 @@ impl Audit {
     }
 
     /// All servers commit the same entries, and never fewer than before.
-    fn check_commits(&mut self, server: &Raft, before: u64) {
+    fn check_commits(&mut self, server: &Raft, before: Index) {
         let me = server.id();
         let commit = server.commit();
         let log = server.log();
@@ -82,9 +82,9 @@ impl Audit {
             let term = Some(server.term());
             assert_eq!(log.term(commit), term, "server {me} commits an entry of an earlier term");
         }
-        for index in before + 1..=commit {
+        for index in (before.0 + 1..=commit.0).map(Index) {
             let own = log.entries_from(index).next().filter(|entry| entry.previous_index() < index);
-            match (own, self.committed.get(index as usize - 1)) {
+            match (own, self.committed.get(index.0 as usize - 1)) {
                 (Some(entry), Some(Commit { entry: known, .. })) => {
                     assert_eq!(entry, known, "server {me} has committed another entry");
                 }

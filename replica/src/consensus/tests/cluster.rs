@@ -10,7 +10,7 @@ use crate::consensus::timer::ElectionTimer;
 use crate::consensus::writes::Writes;
 use crate::consensus::{Config, ConfirmedRead, Raft, ReadNumber};
 use crate::entry::Timestamp;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::membership::{self, Membership};
 
 #[derive(Clone, Debug)]
@@ -42,11 +42,11 @@ pub(super) struct Server {
 pub(super) struct Process {
     pub(super) raft: Raft,
     /// The last committed entry that the audit has seen.
-    seen: u64,
+    seen: Index,
     /// A snapshot of the leader is being installed. Until then, the protocol stands still.
     pub(super) is_installing: bool,
     /// The reads that wait, each with the last entry that was committed when it began.
-    pub(super) reads: BTreeMap<ReadNumber, u64>,
+    pub(super) reads: BTreeMap<ReadNumber, Index>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -61,7 +61,7 @@ pub(super) enum Content {
     Message(Message),
     Snapshot(Log),
     /// The receiver of a snapshot up to this index has it on its disk.
-    Installed(u64),
+    Installed(Index),
 }
 
 pub(super) fn id(number: u64) -> MemberId {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, VoteKind, Write};
 use crate::entry::{HardState, LogEntry};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Disk {
@@ -14,7 +14,7 @@ pub(super) struct Disk {
     pub(super) state: HardState,
     /// The latest snapshot, as an empty log that continues after it.
     pub(super) snapshot: Log,
-    entries: BTreeMap<u64, LogEntry>,
+    entries: BTreeMap<Index, LogEntry>,
     /// What the server has asked for, in order. A crash loses it.
     pub(super) jobs: VecDeque<Job>,
 }
@@ -57,7 +57,7 @@ impl Disk {
             }
             Body::AppendEntriesResponse { durable, .. }
             | Body::HeartbeatResponse { durable, .. }
-                if durable.index > 0 =>
+                if durable.index > Index(0) =>
             {
                 let has_entry = self.snapshot.matches(durable)
                     || self.entries.get(&durable.index).is_some_and(|entry| entry.id == durable);

@@ -6,7 +6,7 @@ use super::steps::request_vote;
 use crate::consensus::message::{Body, VoteKind};
 use crate::consensus::{Attempt, Config, Log, Raft};
 use crate::entry::{HardState, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::membership::Suffrage;
 
 #[test]
@@ -72,7 +72,7 @@ fn a_server_that_misses_the_leader_does_not_unseat_it() {
     let mut cluster = Cluster::new(3);
     cluster.cut.insert((id(1), id(3)));
     cluster.pass(5 * SECOND);
-    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(1), 1));
+    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(1), Term(1)));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_candidate_with_an_old_term_catches_up() {
     for _ in 0..9 {
         cluster.elect(3);
     }
-    assert_eq!(cluster.at(3).term(), 10);
+    assert_eq!(cluster.at(3).term(), Term(10));
     cluster.propose(1);
     cluster.settle();
     cluster.crash(1);
@@ -142,10 +142,10 @@ fn earlier_votes_pre_votes_and_the_votes_of_learners_elect_nobody() {
     let vote = |kind, term| Body::RequestVoteResponse { kind, term, nonce, is_granted: true };
     let cases = [(2, VoteKind::Transfer, 2), (2, VoteKind::PreVote, 3), (4, VoteKind::Transfer, 3)];
     for (voter, kind, term) in cases {
-        cluster.inject(voter, 3, term, vote(kind, term));
+        cluster.inject(voter, 3, term, vote(kind, Term(term)));
         assert!(cluster.at(3).is_candidate(), "{kind:?} of server {voter} in term {term}");
     }
-    cluster.inject(2, 3, 3, vote(VoteKind::Transfer, 3));
+    cluster.inject(2, 3, 3, vote(VoteKind::Transfer, Term(3)));
     assert!(cluster.at(3).is_leader());
 }
 
@@ -154,13 +154,13 @@ fn a_member_does_not_follow_the_leader_of_an_earlier_term() {
     let mut cluster = Cluster::with_different_logs();
     cluster.crash(3);
     cluster.start(3);
-    let previous = LogId { term: 1, index: 1 };
-    let entries = cluster.at(1).log().entries_from(2).cloned().collect();
+    let previous = LogId { term: Term(1), index: Index(1) };
+    let entries = cluster.at(1).log().entries_from(Index(2)).cloned().collect();
     cluster.inject(
         1,
         3,
         1,
-        Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 1 },
+        Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: Index(1) },
     );
     assert_eq!(cluster.at(3).leader(), None);
     assert_eq!(cluster.at(3).log().last(), cluster.at(2).log().last());
@@ -179,7 +179,11 @@ fn a_snapshot_ends_a_campaign_for_the_log_that_it_replaces() {
 
 #[test]
 fn a_process_starts_in_the_term_of_its_snapshot_if_that_is_later() {
-    let log = Log::after(LogId { term: 2, index: 3 }, Timestamp(0), voters(&[1, 2, 3]).into());
-    let state = HardState { term: 1, vote: Some(id(1)) };
-    assert_eq!(Raft::new(id(1), Config::default(), state, log, 0).term(), 2);
+    let log = Log::after(
+        LogId { term: Term(2), index: Index(3) },
+        Timestamp(0),
+        voters(&[1, 2, 3]).into(),
+    );
+    let state = HardState { term: Term(1), vote: Some(id(1)) };
+    assert_eq!(Raft::new(id(1), Config::default(), state, log, 0).term(), Term(2));
 }

@@ -5,7 +5,7 @@ use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::{Body, Round, VoteKind};
 use crate::entry::Timestamp;
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 
 #[test]
 fn a_bootstrap_is_silent_until_it_is_durable() {
@@ -19,7 +19,10 @@ fn a_bootstrap_is_silent_until_it_is_durable() {
     assert_eq!(cluster.network, []);
     assert_eq!(cluster.at(1).poll_timeout(), SECOND / 10);
     cluster.settle();
-    assert_eq!((cluster.leader(), cluster.at(3).term(), cluster.at(3).commit()), (Some(1), 1, 1));
+    assert_eq!(
+        (cluster.leader(), cluster.at(3).term(), cluster.at(3).commit()),
+        (Some(1), Term(1), Index(1))
+    );
 }
 
 /// Ongaro found this error in the first description of these changes.
@@ -91,8 +94,12 @@ fn the_vote_of_an_empty_disk_does_not_count() {
     cluster.elect(3);
     // Server 2 has lost its disk, and answers with a new id.
     let nonce = cluster.at(3).node.nonce;
-    let vote =
-        Body::RequestVoteResponse { kind: VoteKind::Transfer, term: 2, nonce, is_granted: true };
+    let vote = Body::RequestVoteResponse {
+        kind: VoteKind::Transfer,
+        term: Term(2),
+        nonce,
+        is_granted: true,
+    };
     cluster.inject(22, 3, 2, vote.clone());
     assert!(cluster.at(3).is_candidate());
     cluster.inject(2, 3, 2, vote);
@@ -136,7 +143,7 @@ fn a_transfer_that_fails_changes_nothing() {
     cluster.settle();
     assert_eq!(cluster.propose(1), None, "the successor needs the whole log");
     cluster.pass(SECOND);
-    assert_eq!((cluster.leader(), cluster.at(1).term()), (Some(1), 1));
+    assert_eq!((cluster.leader(), cluster.at(1).term()), (Some(1), Term(1)));
     assert!(cluster.propose(1).is_some());
 }
 
@@ -145,7 +152,8 @@ fn requests_for_a_transfer_do_not_go_in_circles() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
     // Servers 2 and 3 take each other for the leader.
-    let heartbeat = Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: 0 };
+    let heartbeat =
+        Body::Heartbeat { round: Round(1), matched: LogId::default(), commit: Index(0) };
     cluster.inject(3, 2, 2, heartbeat.clone());
     cluster.inject(2, 3, 2, heartbeat);
     cluster.act(2, |server| server.transfer_leadership(id(2)));
@@ -158,6 +166,6 @@ fn a_change_needs_a_quorum_of_the_new_voters() {
     cluster.isolate(&[3, 4]);
     assert!(cluster.change(1, &[1, 2, 3, 4]));
     cluster.pass(SECOND / 5);
-    assert_eq!(cluster.progress(1, 2).matched(), 2);
-    assert_eq!(cluster.at(1).commit(), 1);
+    assert_eq!(cluster.progress(1, 2).matched(), Index(2));
+    assert_eq!(cluster.at(1).commit(), Index(1));
 }

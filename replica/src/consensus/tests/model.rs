@@ -16,6 +16,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use super::audit::Audit;
 use super::cluster::{Cluster, Envelope, Server, id};
 use crate::consensus::{Body, Raft, ReadNumber};
+use crate::id::{Index, Term};
 
 /// How far a search goes.
 #[derive(Clone, Copy, Debug)]
@@ -235,8 +236,8 @@ impl Search {
         let Scope { terms, budget, .. } = self.scope;
         state.servers.iter().map(|&number| self.servers.get(number)).any(|server| {
             let raft = &server.process.as_ref().unwrap().raft;
-            let has_changed = (2..=raft.commit()).contains(&raft.log().membership_index());
-            raft.log().term(raft.commit()) == Some(terms)
+            let has_changed = (Index(2)..=raft.commit()).contains(&raft.log().membership_index());
+            raft.log().term(raft.commit()) == Some(Term(terms))
                 && (budget.reads == 0 || raft.confirmed_read().number > ReadNumber(0))
                 && (budget.changes == 0 || has_changed)
         })
@@ -276,7 +277,7 @@ impl Model for Search {
                 add(Action::Propose);
                 add(Action::Tick);
                 (1..=self.scope.servers).map(Action::Toggle).for_each(add);
-            } else if raft.term() < self.scope.terms {
+            } else if raft.term() < Term(self.scope.terms) {
                 add(Action::Campaign);
             }
         }

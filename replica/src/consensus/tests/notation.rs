@@ -5,14 +5,14 @@ use std::fmt;
 use super::cluster::{Content, Envelope};
 use crate::consensus::{Body, ConfirmedRead, Raft, Role, VoteKind, Write};
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId};
 
 /// The visible state of a server.
 pub(super) struct View {
     role: String,
     start: LogId,
     entries: Vec<LogEntry>,
-    commit: u64,
+    commit: Index,
     read: ConfirmedRead,
     /// The findings of a leader about its followers.
     findings: Vec<String>,
@@ -39,7 +39,7 @@ impl View {
         Self {
             role: format!("{role} in term {}", raft.term()),
             start: raft.log().start(),
-            entries: raft.log().entries_from(0).cloned().collect(),
+            entries: raft.log().entries_from(Index(0)).cloned().collect(),
             commit: raft.commit(),
             read: raft.confirmed_read(),
             findings,
@@ -78,7 +78,7 @@ impl View {
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<25} commit={}", self.role, self.commit)?;
-        if self.start.index > 0 {
+        if self.start.index > Index(0) {
             write!(f, " snapshot={}", entry_id(self.start))?;
         }
         write!(f, " log={}", entry_ids(&self.entries))

@@ -5,6 +5,7 @@ use super::cluster::{Cluster, id};
 use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
 use crate::consensus::{ConfirmedRead, ReadNumber};
+use crate::id::Index;
 
 /// Reads on a server, and returns whether there is an answer.
 fn reads(cluster: &mut Cluster, number: u64) -> bool {
@@ -34,7 +35,7 @@ fn a_late_confirmation_answers_no_later_read() {
 fn a_new_leader_sees_what_was_committed_before() {
     let mut cluster = Cluster::new(3);
     // Only server 1 knows that entry 2 is committed.
-    cluster.loses = |body| matches!(body, Body::Heartbeat { commit: 2.., .. });
+    cluster.loses = |body| matches!(body, Body::Heartbeat { commit: Index(2..), .. });
     cluster.propose(1);
     cluster.settle();
     cluster.crash(1);
@@ -42,7 +43,7 @@ fn a_new_leader_sees_what_was_committed_before() {
     cluster.loses =
         |body| matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty());
     cluster.elect(2);
-    assert_eq!(cluster.at(2).commit(), 1);
+    assert_eq!(cluster.at(2).commit(), Index(1));
     assert!(!reads(&mut cluster, 2));
     cluster.loses = |_| false;
     cluster.pass(SECOND);
@@ -105,10 +106,13 @@ fn a_leader_keeps_a_limited_number_of_reads() {
     cluster.heal();
     cluster.pass(SECOND / 5);
     let last_kept = ReadNumber(MAX_PENDING_READS as u64);
-    assert_eq!(cluster.at(1).confirmed_read(), ConfirmedRead { number: last_kept, index: 1 });
+    assert_eq!(
+        cluster.at(1).confirmed_read(),
+        ConfirmedRead { number: last_kept, index: Index(1) }
+    );
     cluster.pass(SECOND / 2);
     assert_eq!(
         cluster.at(1).confirmed_read(),
-        ConfirmedRead { number: last_kept.next(), index: 1 }
+        ConfirmedRead { number: last_kept.next(), index: Index(1) }
     );
 }

@@ -5,7 +5,7 @@ use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::message::{Body, Message};
 use crate::consensus::{Attempt, Config, Round};
 use crate::entry::{Payload, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 
 fn carries_entries(body: &Body) -> bool {
     matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty())
@@ -19,25 +19,29 @@ fn a_commit_needs_the_disks_of_a_quorum_but_not_that_of_the_leader() {
         cluster.server(hanging).hangs = true;
         cluster.propose(1);
         cluster.pass(SECOND / 2);
-        assert_eq!(cluster.at(1).commit(), commit, "disk {hanging} hangs, without {isolated:?}");
+        assert_eq!(
+            cluster.at(1).commit(),
+            Index(commit),
+            "disk {hanging} hangs, without {isolated:?}"
+        );
     }
 }
 
 /// Between two terms of a leader, another leader may have replaced the entry on the follower.
 #[test]
 fn responses_of_an_earlier_term_do_not_count() {
-    let durable = LogId { term: 1, index: 1 };
-    let append_response = Body::AppendEntriesResponse { received: 1, durable };
+    let durable = LogId { term: Term(1), index: Index(1) };
+    let append_response = Body::AppendEntriesResponse { received: Index(1), durable };
     let heartbeat_response = Body::HeartbeatResponse { round: Round(1), durable };
     for response in [append_response, heartbeat_response] {
         let mut cluster = Cluster::new(3);
         cluster.loses = Body::is_from_leader;
         cluster.elect(1);
         cluster.inject(2, 1, 1, response.clone());
-        assert_eq!(cluster.progress(1, 2).matched(), 0, "{response:?}");
+        assert_eq!(cluster.progress(1, 2).matched(), Index(0), "{response:?}");
         assert_eq!(cluster.progress(1, 2).round(), Round(0), "{response:?}");
         cluster.inject(2, 1, 2, response.clone());
-        assert_eq!(cluster.progress(1, 2).matched(), 1, "{response:?}");
+        assert_eq!(cluster.progress(1, 2).matched(), Index(1), "{response:?}");
     }
 }
 
@@ -47,7 +51,7 @@ fn a_follower_commits_only_what_it_has_compared() {
     cluster.heal();
     cluster.loses = carries_entries;
     cluster.pass(SECOND / 2);
-    assert_eq!(cluster.at(1).commit(), 1);
+    assert_eq!(cluster.at(1).commit(), Index(1));
 }
 
 #[test]
@@ -70,7 +74,7 @@ fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
     for _ in 0..5 {
         cluster.deliver_all();
     }
-    assert_eq!(cluster.at(1).log().term(2), Some(2));
+    assert_eq!(cluster.at(1).log().term(Index(2)), Some(Term(2)));
 }
 
 #[test]
@@ -84,7 +88,7 @@ fn lost_messages_are_repeated() {
         cluster.heal();
         cluster.pass(SECOND);
         let commits = [1, 2, 3].map(|number| Some(cluster.at(number).commit()));
-        assert_eq!((commits, cluster.at(1).term()), ([index; 3], 1));
+        assert_eq!((commits, cluster.at(1).term()), ([index; 3], Term(1)));
     }
 }
 
@@ -98,12 +102,12 @@ fn a_follower_whose_disk_hangs_gets_a_limited_amount() {
         cluster.propose(1);
         cluster.pass(SECOND / 50);
     }
-    assert_eq!(cluster.at(1).commit(), 101);
+    assert_eq!(cluster.at(1).commit(), Index(101));
     let received = cluster.at(3).log().last().index;
-    assert!((10..=20).contains(&received), "it has received {received} entries");
+    assert!((10..=20).contains(&received.0), "it has received {received} entries");
     cluster.server(3).hangs = false;
     cluster.pass(SECOND);
-    assert_eq!(cluster.at(3).commit(), 101);
+    assert_eq!(cluster.at(3).commit(), Index(101));
 }
 
 #[test]
@@ -122,10 +126,10 @@ fn an_entry_that_is_replaced_during_its_write_is_not_acknowledged() {
     cluster.crash(5);
     cluster.loses = |_| false;
     cluster.pass(SECOND);
-    assert!(cluster.at(2).is_leader() && cluster.at(3).log().term(2) == Some(2));
+    assert!(cluster.at(2).is_leader() && cluster.at(3).log().term(Index(2)) == Some(Term(2)));
     cluster.end_write(3);
     cluster.pass(SECOND / 5);
-    assert_eq!(cluster.at(2).commit(), 1);
+    assert_eq!(cluster.at(2).commit(), Index(1));
 }
 
 #[test]
@@ -142,7 +146,7 @@ fn a_late_message_removes_no_entries() {
     cluster.crash(1);
     cluster.heal();
     cluster.elect(2);
-    assert!(cluster.at(2).is_leader() && cluster.at(2).log().term(3) == Some(1));
+    assert!(cluster.at(2).is_leader() && cluster.at(2).log().term(Index(3)) == Some(Term(1)));
 }
 
 #[test]
@@ -182,10 +186,10 @@ fn a_snapshot_of_a_later_term_ends_the_term() {
     let snapshot = cluster.server(2).disk.snapshot.clone();
     cluster.receive_snapshot(id(2), 1, snapshot);
     cluster.settle();
-    assert_eq!(cluster.at(1).term(), 2);
+    assert_eq!(cluster.at(1).term(), Term(2));
     cluster.crash(1);
     cluster.start(1);
-    assert_eq!(cluster.at(1).term(), 2);
+    assert_eq!(cluster.at(1).term(), Term(2));
 }
 
 #[test]
@@ -198,7 +202,7 @@ fn entries_may_arrive_after_their_commit() {
     cluster.settle();
     cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
     cluster.pass(SECOND / 5);
-    assert_eq!((Some(cluster.at(1).commit()), cluster.at(3).commit()), (index, 1));
+    assert_eq!((Some(cluster.at(1).commit()), cluster.at(3).commit()), (index, Index(1)));
     assert!(!cluster.at(3).is_caught_up());
     cluster.network = late;
     cluster.settle();
@@ -216,7 +220,7 @@ fn a_follower_with_a_full_log_learns_commits_from_a_new_leader() {
     cluster.heal();
     cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
     cluster.pass(SECOND / 2);
-    assert_eq!(cluster.at(5).commit(), 2);
+    assert_eq!(cluster.at(5).commit(), Index(2));
 }
 
 #[test]
@@ -228,7 +232,10 @@ fn a_write_from_before_a_snapshot_does_not_count_after_it() {
     let write = server.poll_output().write.unwrap();
     server.install_snapshot(cluster.server(2).disk.snapshot.clone());
     server.handle_written(write.number);
-    assert_eq!((server.durable(), server.commit(), server.is_leader()), (3, 3, false));
+    assert_eq!(
+        (server.durable(), server.commit(), server.is_leader()),
+        (Index(3), Index(3), false)
+    );
 }
 
 #[test]
@@ -241,7 +248,7 @@ fn a_late_snapshot_removes_no_entries() {
     cluster.settle();
     let snapshot = cluster.server(1).disk.snapshot.clone();
     cluster.act(2, |server| server.install_snapshot(snapshot));
-    assert_eq!((cluster.at(2).durable(), cluster.at(2).leader()), (3, Some(id(1))));
+    assert_eq!((cluster.at(2).durable(), cluster.at(2).leader()), (Index(3), Some(id(1))));
 }
 
 #[test]
@@ -249,7 +256,7 @@ fn a_new_leader_needs_no_rejection_from_followers_with_its_log() {
     let mut cluster = Cluster::new(3);
     cluster.loses = |body| matches!(body, Body::AppendEntriesRejected { .. });
     cluster.elect(2);
-    assert_eq!(cluster.at(2).commit(), 2);
+    assert_eq!(cluster.at(2).commit(), Index(2));
 }
 
 #[test]
@@ -258,13 +265,13 @@ fn a_write_of_replaced_entries_does_not_count_for_the_new_ones() {
     let mut server = cluster.at(1).clone();
     server.propose(Payload::Noop, Timestamp(1));
     let replaced = server.poll_output().write.unwrap();
-    let previous = LogId { term: 1, index: 1 };
-    let entries = cluster.at(2).log().entries_from(2).cloned().collect();
-    let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 1 };
-    server.handle_message(id(2), Message { term: 2, body });
+    let previous = LogId { term: Term(1), index: Index(1) };
+    let entries = cluster.at(2).log().entries_from(Index(2)).cloned().collect();
+    let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: Index(1) };
+    server.handle_message(id(2), Message { term: Term(2), body });
     assert_eq!(server.poll_output().write.unwrap().entries.len(), 2);
     server.handle_written(replaced.number);
-    assert_eq!(server.durable(), 1);
+    assert_eq!(server.durable(), Index(1));
 }
 
 #[test]
@@ -275,7 +282,7 @@ fn a_sent_snapshot_is_no_acknowledgement() {
     assert!(cluster.progress(2, 1).needs_snapshot());
     cluster.act(2, |server| server.handle_snapshot_sent(id(1), server.commit()));
     assert!(!cluster.progress(2, 1).needs_snapshot());
-    assert_eq!(cluster.progress(2, 1).matched(), 0);
+    assert_eq!(cluster.progress(2, 1).matched(), Index(0));
 }
 
 #[test]
@@ -293,9 +300,9 @@ fn lost_entries_do_not_shrink_the_window() {
     propose_many(&mut cluster);
     cluster.heal();
     cluster.pass(SECOND);
-    assert_eq!(cluster.at(3).commit(), 31);
+    assert_eq!(cluster.at(3).commit(), Index(31));
     cluster.server(3).hangs = true;
     propose_many(&mut cluster);
     let received = cluster.at(3).log().last().index - 31;
-    assert!(received >= 9, "it has received {received} entries");
+    assert!(received >= Index(9), "it has received {received} entries");
 }

@@ -4,7 +4,7 @@ use super::SECOND;
 use super::cluster::{Cluster, id};
 use crate::consensus::{Body, Log, Raft, ReadNumber};
 use crate::entry::Timestamp;
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 
 /// Returns an idle cluster in which server 3 has just lost the acknowledged entry 2.
 fn rolled_back() -> Cluster {
@@ -39,10 +39,13 @@ fn a_rolled_back_follower_counts_for_nothing() {
     cluster.propose(1);
     cluster.pass(SECOND * 3 / 4);
     let leader = cluster.at(1);
-    assert_eq!(leader.commit(), 2);
+    assert_eq!(leader.commit(), Index(2));
     assert_eq!(leader.confirmed_read().number, ReadNumber(0));
     assert_eq!(leader.successor(), None);
-    assert_eq!((cluster.progress(1, 3).matched(), cluster.at(3).log().last().index), (0, 1));
+    assert_eq!(
+        (cluster.progress(1, 3).matched(), cluster.at(3).log().last().index),
+        (Index(0), Index(1))
+    );
     cluster.pass(SECOND / 4);
     assert!(!cluster.at(1).is_leader());
 }
@@ -60,7 +63,7 @@ fn a_follower_that_is_rolled_back_to_replaced_entries_commits_none() {
     cluster.pass(SECOND / 10);
     assert!(cluster.progress(2, 1).has_lost_entries());
     cluster.pass(SECOND);
-    assert_eq!(cluster.at(1).commit(), 0);
+    assert_eq!(cluster.at(1).commit(), Index(0));
 }
 
 #[test]
@@ -72,7 +75,7 @@ fn a_rolled_back_leader_does_not_win_its_term_again_with_a_late_vote() {
     cluster.end_write(2);
     let late_vote = cluster.network.pop().unwrap();
     cluster.settle();
-    assert_eq!(cluster.at(3).commit(), 2);
+    assert_eq!(cluster.at(3).commit(), Index(2));
 
     cluster.crash(3);
     cluster.server(3).disk = backup;
@@ -94,7 +97,7 @@ fn a_late_rejection_proves_no_rollback() {
     cluster.settle();
     cluster.network = late;
     cluster.settle();
-    assert_eq!(cluster.progress(1, 2).matched(), 2);
+    assert_eq!(cluster.progress(1, 2).matched(), Index(2));
 }
 
 #[test]
@@ -109,7 +112,11 @@ fn a_snapshot_that_contradicts_a_former_leader_proves_no_rollback() {
     // A later leader has committed an entry of term 1. Its snapshot does not tell server 3 the later term.
     let membership = cluster.at(3).log().membership().clone();
     let mut follower = cluster.at(3).clone();
-    follower.install_snapshot(Log::after(LogId { term: 1, index: 2 }, Timestamp(0), membership));
+    follower.install_snapshot(Log::after(
+        LogId { term: Term(1), index: Index(2) },
+        Timestamp(0),
+        membership,
+    ));
     let mut leader = cluster.at(2).clone();
     leader.tick(SECOND / 10);
     let (_, heartbeat) =
@@ -117,6 +124,6 @@ fn a_snapshot_that_contradicts_a_former_leader_proves_no_rollback() {
     follower.handle_message(id(2), heartbeat);
     let (_, response) = follower.poll_output().messages.remove(0);
     assert!(matches!(response.body, Body::HeartbeatRejected { .. }));
-    cluster.inject(3, 2, response.term, response.body);
+    cluster.inject(3, 2, response.term.0, response.body);
     assert!(!cluster.progress(2, 3).has_lost_entries());
 }

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, Nonce, Progress, Raft, ReadNumber, VoteKind};
 use crate::entry::{Batch, Payload, Timestamp};
-use crate::id::{LogId, SessionId};
+use crate::id::{Index, LogId, SessionId, Term};
 
 pub(super) fn request_vote(kind: VoteKind, last: LogId) -> Body {
     Body::RequestVote { kind, last, nonce: Nonce(0) }
@@ -28,7 +28,7 @@ impl Cluster {
     /// Hands a made-up message to a server. From then on, servers may report violations.
     pub(super) fn inject(&mut self, from: u64, to: u64, term: u64, body: Body) {
         self.audit.has_forgeries = true;
-        self.act(to, |server| server.handle_message(id(from), Message { term, body }));
+        self.act(to, |server| server.handle_message(id(from), Message { term: Term(term), body }));
     }
 
     /// Returns what a leader knows of a follower.
@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     /// Proposes a command. Returns its index, or `None` if the server does not accept it.
-    pub(super) fn propose(&mut self, number: u64) -> Option<u64> {
+    pub(super) fn propose(&mut self, number: u64) -> Option<Index> {
         let command = self.command(number);
         self.act(number, |server| {
             let accepts = server.accepts_proposals();

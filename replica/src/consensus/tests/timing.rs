@@ -5,6 +5,7 @@ use super::cluster::{Cluster, Envelope, id};
 use super::steps::request_vote;
 use crate::consensus::timer::ElectionTimer;
 use crate::consensus::{Body, VoteKind};
+use crate::id::{Index, Term};
 
 #[test]
 fn a_fast_candidate_wins_with_a_slow_voter() {
@@ -15,7 +16,7 @@ fn a_fast_candidate_wins_with_a_slow_voter() {
     cluster.pass(9 * SECOND);
     cluster.server(3).hangs = false;
     cluster.settle();
-    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(2), 2));
+    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(2), Term(2)));
 }
 
 #[test]
@@ -53,7 +54,7 @@ fn simultaneous_campaigns_do_not_split_the_vote() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
     cluster.tick(SECOND);
-    assert_eq!((cluster.leader(), cluster.at(3).term()), (Some(3), 2));
+    assert_eq!((cluster.leader(), cluster.at(3).term()), (Some(3), Term(2)));
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn a_member_grants_no_pre_vote_while_its_vote_is_written_or_its_disk_stalls() {
         let term = cluster.at(3).term();
         let last = cluster.at(3).log().last();
         cluster.network.clear();
-        cluster.inject(2, 3, term, request_vote(VoteKind::PreVote, last));
+        cluster.inject(2, 3, term.0, request_vote(VoteKind::PreVote, last));
         matches!(
             cluster.network[0].body(),
             Some(Body::RequestVoteResponse { is_granted: true, .. })
@@ -155,7 +156,7 @@ fn one_loss_causes_one_retransmission() {
     }
     assert_eq!(cluster.network.len(), 1);
     cluster.settle();
-    assert_eq!(cluster.at(1).commit(), 11);
+    assert_eq!(cluster.at(1).commit(), Index(11));
 }
 
 #[test]
@@ -173,5 +174,5 @@ fn an_unreachable_follower_gets_one_probe_per_heartbeat_interval() {
     }
     // The first probe that arrives resumes the replication.
     cluster.settle();
-    assert_eq!(cluster.at(1).commit(), 7);
+    assert_eq!(cluster.at(1).commit(), Index(7));
 }

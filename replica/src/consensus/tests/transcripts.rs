@@ -13,6 +13,7 @@ use super::disk::Job;
 use super::notation::{self, View};
 use crate::consensus::{Body, Raft};
 use crate::entry::Timestamp;
+use crate::id::Term;
 
 /// Makes a test of each transcript.
 macro_rules! transcripts {
@@ -43,7 +44,7 @@ struct Transcript {
     /// These servers reach only each other.
     partition: BTreeSet<u64>,
     /// The network loses the messages with entries of this term.
-    lost_term: Option<u64>,
+    lost_term: Option<Term>,
     output: String,
 }
 
@@ -99,7 +100,7 @@ impl Transcript {
             ("restart", &[server]) => self.cluster.start(server),
             ("roll_back", &[server]) => self.roll_back(server),
             ("partition", servers) => self.partition = servers.iter().copied().collect(),
-            ("lose_entries_of_term", &[term]) => self.lost_term = Some(term),
+            ("lose_entries_of_term", &[term]) => self.lost_term = Some(Term(term)),
             ("heal", []) => self.heal(),
             _ => return Err(format!("unknown command: {name} {numbers:?}")),
         }

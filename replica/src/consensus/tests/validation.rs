@@ -10,16 +10,16 @@ use super::steps::request_vote;
 use crate::consensus::message::{MAX_TERM_STEP, ReadId};
 use crate::consensus::{Attempt, Body, Message, Raft, ReadNumber, Round, VoteKind};
 use crate::entry::{LogEntry, Payload, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 
 fn at(term: u64, index: u64) -> LogId {
-    LogId { term, index }
+    LogId { term: Term(term), index: Index(index) }
 }
 
 fn append(previous: LogId, ids: &[LogId], payload: &Payload) -> Body {
     let entry = |&id| LogEntry { id, time: Timestamp(0), payload: payload.clone() };
     let entries = ids.iter().map(entry).collect();
-    Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 0 }
+    Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: Index(0) }
 }
 
 #[test]
@@ -48,16 +48,16 @@ fn invalid_messages_change_nothing() {
         (3, 2, 2, append(last, &[at(2, 3)], noop)),
         (3, 1, 2, append(last, &[at(2, 3)], noop)),
         (3, 2, 3, request_vote(VoteKind::Transfer, at(4, 9))),
-        (2, 1, 2, Body::AppendEntriesResponse { received: 3, durable: at(2, 3) }),
-        (2, 1, 2, Body::AppendEntriesResponse { received: 2, durable: at(2, 3) }),
-        (2, 1, 2, Body::AppendEntriesResponse { received: 2, durable: at(1, 2) }),
+        (2, 1, 2, Body::AppendEntriesResponse { received: Index(3), durable: at(2, 3) }),
+        (2, 1, 2, Body::AppendEntriesResponse { received: Index(2), durable: at(2, 3) }),
+        (2, 1, 2, Body::AppendEntriesResponse { received: Index(2), durable: at(1, 2) }),
         (2, 1, 2, Body::HeartbeatResponse { round: Round(2), durable: last }),
-        (2, 1, 2, Body::HeartbeatRejected { missing: 3, start: at(0, 0) }),
+        (2, 1, 2, Body::HeartbeatRejected { missing: Index(3), start: at(0, 0) }),
         (2, 1, 2, Body::TransferLeader { to: id(9) }),
     ] {
         let before = cluster.at(to);
         let mut after = cluster.at(to).clone();
-        after.handle_message(id(from), Message { term, body: body.clone() });
+        after.handle_message(id(from), Message { term: Term(term), body: body.clone() });
         assert_eq!((&after.node, &after.role), (&before.node, &before.role), "{body:?}");
     }
 }
@@ -66,11 +66,11 @@ fn invalid_messages_change_nothing() {
 fn members_whose_terms_are_far_apart_find_together() {
     let mut cluster = Cluster::new(3);
     for number in [2, 2, 3, 3, 3, 3] {
-        cluster.inject(1, number, cluster.at(number).term() + MAX_TERM_STEP, Body::StaleTerm);
+        cluster.inject(1, number, cluster.at(number).term().0 + MAX_TERM_STEP, Body::StaleTerm);
     }
     cluster.pass(20 * SECOND);
     for server in [1, 2, 3].map(|number| cluster.at(number)) {
-        assert!(server.is_caught_up() && server.term() > 4 * MAX_TERM_STEP);
+        assert!(server.is_caught_up() && server.term() > Term(4 * MAX_TERM_STEP));
     }
 }
 
@@ -96,25 +96,25 @@ fn near(random: &mut Rng, real: u64) -> u64 {
 }
 
 fn random_message(random: &mut Rng, to: &Raft) -> Message {
-    let term = near(random, to.term());
-    let index = near(random, to.log().last().index);
-    let entry = at(near(random, to.log().term(index).unwrap_or(term)), index);
+    let term = near(random, to.term().0);
+    let index = near(random, to.log().last().index.0);
+    let entry = at(near(random, to.log().term(Index(index)).map_or(term, |term| term.0)), index);
     let count = near(random, 1);
-    let commit = near(random, to.commit());
+    let commit = near(random, to.commit().0);
     let kind = random.choice([VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]).unwrap();
     let nonce = to.node.nonce;
     let read = ReadId { nonce, number: ReadNumber(count) };
     let body = match random.u8(..16) {
         0 => request_vote(kind, entry),
-        1 => Body::RequestVoteResponse { kind, term, nonce, is_granted: random.bool() },
-        2 => Body::AppendEntriesResponse { received: near(random, index), durable: entry },
+        1 => Body::RequestVoteResponse { kind, term: Term(term), nonce, is_granted: random.bool() },
+        2 => Body::AppendEntriesResponse { received: Index(near(random, index)), durable: entry },
         3 => Body::AppendEntriesRejected { attempt: Attempt(count), hint: entry },
-        4 => Body::Heartbeat { round: Round(count), matched: entry, commit },
+        4 => Body::Heartbeat { round: Round(count), matched: entry, commit: Index(commit) },
         5 => Body::HeartbeatResponse { round: Round(count), durable: entry },
-        6 => Body::HeartbeatRejected { missing: commit, start: entry },
+        6 => Body::HeartbeatRejected { missing: Index(commit), start: entry },
         7 => Body::StaleTerm,
         8 => Body::ReadIndex { id: read },
-        9 => Body::ReadIndexResponse { id: read, index },
+        9 => Body::ReadIndexResponse { id: read, index: Index(index) },
         10 => Body::TransferLeader { to: id(count) },
         11 => Body::TimeoutNow,
         choice => {
@@ -125,7 +125,7 @@ fn random_message(random: &mut Rng, to: &Raft) -> Message {
             append(entry, &ids[..random.usize(..=2)], &payload)
         }
     };
-    Message { term, body }
+    Message { term: Term(term), body }
 }
 
 #[test]
@@ -140,14 +140,17 @@ fn random_messages_leave_a_member_consistent() {
             raft.handle_message(id(random.u64(1..=4)), random_message(&mut random, &raft));
             assert!((term..=term + MAX_TERM_STEP + 1).contains(&raft.term()), "seed {seed}");
             raft.tick(SECOND / random.u32(1..100));
-            raft.compact(random.u64(..9), 0);
+            raft.compact(Index(random.u64(..9)), 0);
             if let Some(write) = raft.poll_output().write.filter(|_| random.bool()) {
                 raft.handle_written(write.number);
             }
             let last = raft.log().last();
             assert!((commit..=last.index).contains(&raft.commit()), "seed {seed}");
             assert!(raft.durable() <= last.index && last.term <= raft.term(), "seed {seed}");
-            assert!(raft.log().entries_from(0).is_sorted_by_key(|entry| entry.id), "seed {seed}");
+            assert!(
+                raft.log().entries_from(Index(0)).is_sorted_by_key(|entry| entry.id),
+                "seed {seed}"
+            );
         }
     }
 }
@@ -162,7 +165,7 @@ fn a_cluster_recovers_from_random_messages() {
             let to = random.u64(1..=3);
             let Message { term, body } = random_message(&mut random, cluster.at(to));
             if !matches!(body, Body::AppendEntries { .. } | Body::HeartbeatRejected { .. }) {
-                cluster.inject(random.u64(1..=4), to, term, body);
+                cluster.inject(random.u64(1..=4), to, term.0, body);
             }
         }
         cluster.network.clear();

@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 
 use crate::engine::context::Context;
 use crate::engine::packet::{Baseline, StatusResponse};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId, Term};
 use crate::membership::{Address, Servers};
 use crate::status::{Capability, CheckError, ClusterStatus, ServerStatus, Status};
 
@@ -20,7 +20,7 @@ pub(super) struct Evidence {
 
 impl Evidence {
     pub(super) fn add(&mut self, from: MemberId, mut response: StatusResponse) {
-        self.baseline.take_if(|baseline| baseline.term < response.report.term);
+        self.baseline.take_if(|baseline| baseline.term < Term(response.report.term));
         self.baseline = self.baseline.take().or(response.baseline.take());
         if self.responses.get(&from).is_none_or(|known| known.request.sent <= response.request.sent)
         {
@@ -118,7 +118,9 @@ impl Evidence {
     fn confirmed(&self) -> Option<&Baseline> {
         let baseline = self.baseline.as_ref()?;
         let is_in_term = |id| {
-            self.responses.get(&id).is_some_and(|response| response.report.term == baseline.term)
+            self.responses
+                .get(&id)
+                .is_some_and(|response| Term(response.report.term) == baseline.term)
         };
         surplus(baseline, is_in_term).map(|_| baseline)
     }
@@ -132,10 +134,11 @@ impl Evidence {
         let response = self.responses.get(&id)?;
         let report = &response.report;
         // In another term, the same index may be another entry.
-        if report.term != baseline.term {
+        if Term(report.term) != baseline.term {
             return None;
         }
-        let shown = Capability::shown(baseline.index, report.durable, report.applied)?;
+        let shown =
+            Capability::shown(baseline.index, Index(report.durable), Index(report.applied))?;
         if shown == Capability::Apply && response.is_serving && report.problem.is_none() {
             return Some(Capability::Serve);
         }

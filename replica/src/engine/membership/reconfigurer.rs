@@ -7,7 +7,7 @@ use super::applicants::Applicants;
 use super::plan::{Survey, next_step};
 use crate::consensus::Raft;
 use crate::engine::settings::Settings;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId};
 use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::{Capability, Waiting};
@@ -23,7 +23,7 @@ pub(super) struct Reconfigurer {
     settings: Settings,
     probe: Option<Probe>,
     /// The applied index that each member has last reported since the probe. It falls if the member restarts.
-    applied: BTreeMap<MemberId, u64>,
+    applied: BTreeMap<MemberId, Index>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ impl Reconfigurer {
     }
 
     /// Notes how far a member has applied the log.
-    pub(super) fn handle_applied(&mut self, member: MemberId, index: u64, raft: &Raft) {
+    pub(super) fn handle_applied(&mut self, member: MemberId, index: Index, raft: &Raft) {
         if self.probe.is_some() && raft.log().membership().members.contains_key(&member) {
             self.applied.insert(member, index);
         }
@@ -112,7 +112,7 @@ impl Reconfigurer {
         let is_new = |id| !current.members.contains_key(&id) && !current.removed.contains(&id);
         let applicant = |pid| applicants.verified(pid).filter(|applicant| is_new(applicant.member));
         let shown = |id, durable| {
-            let applied = self.applied.get(&id).copied().unwrap_or(0);
+            let applied = self.applied.get(&id).copied().unwrap_or(Index::ZERO);
             Capability::shown(probe?.entry.index, durable, applied)
         };
         let is_late = probe.is_some_and(|probe| probe.age >= probe.lifetime / 2);
@@ -159,6 +159,7 @@ mod tests {
     use crate::engine::membership::target::with_target;
     use crate::engine::tests::{election_timeouts, flush, leader, peer, pids};
     use crate::entry::{Payload, Timestamp};
+    use crate::id::Term;
     use crate::membership::tests::{servers, voters};
 
     /// The leader of the voters 1, 2 and 3.
@@ -193,7 +194,7 @@ mod tests {
 
         fn acknowledge(&mut self, member: u64, durable: LogId) {
             let body = Body::AppendEntriesResponse { received: durable.index, durable };
-            self.raft.handle_message(MemberId(member), Message { term: 1, body });
+            self.raft.handle_message(MemberId(member), Message { term: Term(1), body });
             flush(&mut self.raft);
         }
 
@@ -241,7 +242,7 @@ mod tests {
         leader.probe();
         leader.replicate_to(2);
         assert!(leader.removes(3));
-        leader.reconfigurer.handle_applied(MemberId(2), 0, &leader.raft);
+        leader.reconfigurer.handle_applied(MemberId(2), Index(0), &leader.raft);
         assert_eq!(leader.decide(), Decision::Wait(Waiting::ToApply(pids(&[2]))));
     }
 
@@ -262,7 +263,7 @@ mod tests {
         let mut leader = Leader::towards(&[1, 2]);
         leader.replicate_to(2);
         for (term, index) in [(0, 1), (1, 0)] {
-            leader.reconfigurer.handle_probe(LogId { term, index });
+            leader.reconfigurer.handle_probe(LogId { term: Term(term), index: Index(index) });
             assert_eq!(leader.decide(), Decision::Probe);
         }
         leader.wait(MIN_LIFETIME, &[2]);

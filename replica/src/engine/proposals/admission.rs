@@ -4,16 +4,16 @@ use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
 use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::entry::{Command, Payload, Timestamp};
-use crate::id::SessionId;
+use crate::id::{Index, SessionId, Term};
 use crate::machine::Sessions;
 
 /// Appends only entries that will take effect. So copies never fill the log, and proposers can repeat freely.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Admission {
     /// The term that this server leads.
-    term: u64,
+    term: Term,
     /// The last entry that `sessions` includes.
-    index: u64,
+    index: Index,
     sessions: Sessions,
 }
 
@@ -66,7 +66,7 @@ impl Admission {
             let sessions = committed.sessions().clone();
             *self = Self { term: raft.term(), index: committed.dispatched(), sessions };
         }
-        for entry in raft.log().entries_from(self.index + 1) {
+        for entry in raft.log().entries_from(self.index.next()) {
             self.sessions.apply(&entry.payload);
             self.index = entry.id.index;
         }
@@ -118,7 +118,7 @@ mod tests {
         ] {
             let before = raft.log().last().index;
             let result = admission.handle_proposal(proposal, &mut raft, &committed, Timestamp(0));
-            assert_eq!((raft.log().last().index - before, result), (entries, response));
+            assert_eq!((raft.log().last().index.ahead_of(before), result), (entries, response));
         }
     }
 
@@ -134,6 +134,6 @@ mod tests {
         raft.compact(index, 0);
         let session = SessionId { member: MemberId(2), nonce: 7 };
         admission.handle_proposal(open(session), &mut raft, &committed, Timestamp(0));
-        assert_eq!((raft.log().start().index, raft.log().last().index), (index, index + 1));
+        assert_eq!((raft.log().start().index, raft.log().last().index), (index, index.next()));
     }
 }

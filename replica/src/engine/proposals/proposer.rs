@@ -8,7 +8,7 @@ use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::entry::{Batch, OpenSession};
-use crate::id::SessionId;
+use crate::id::{SessionId, Term};
 use crate::machine::Sessions;
 
 /// Sends commands to the leader with a sliding window. It retransmits only when the leader reports a gap
@@ -36,7 +36,7 @@ pub(in crate::engine) struct Proposer {
     /// This process has the responses up to this sequence number.
     answered: u64,
     /// The term of the leader that got the last proposal.
-    term: u64,
+    term: Term,
     /// Expires if nothing is committed for a while.
     timer: Timer,
 }
@@ -68,7 +68,7 @@ impl Proposer {
             in_flight_bytes: 0,
             attempt: 0,
             answered: 0,
-            term: 0,
+            term: Term::ZERO,
             timer: Timer::default(),
         }
     }
@@ -168,7 +168,7 @@ impl Proposer {
     }
 
     /// Returns the next proposal for the leader of a term.
-    pub(in crate::engine) fn poll_proposal(&mut self, term: u64) -> Option<Proposal> {
+    pub(in crate::engine) fn poll_proposal(&mut self, term: Term) -> Option<Proposal> {
         let is_due = std::mem::replace(&mut self.term, term) != term || self.timer.has_expired();
         let proposal = match &self.state {
             State::Opening(open) if is_due => Proposal::OpenSession(open.clone()),
@@ -249,7 +249,7 @@ mod tests {
             Proposal::Commands(Commands { previous, commands, .. }) => (previous, commands.len()),
             other => panic!("unexpected {other:?}"),
         };
-        std::iter::from_fn(|| proposer.poll_proposal(term)).take(10).map(summarize).collect()
+        std::iter::from_fn(|| proposer.poll_proposal(Term(term))).take(10).map(summarize).collect()
     }
 
     #[test]
@@ -257,13 +257,13 @@ mod tests {
         let mut proposer = Proposer::new(OpenSession::of(OWN, None), Settings::default());
         let open = |replaces| Some(Proposal::OpenSession(OpenSession::of(OWN, replaces)));
         proposer.push("".into());
-        assert_eq!(proposer.poll_proposal(1), open(None));
+        assert_eq!(proposer.poll_proposal(Term(1)), open(None));
         for expected in [open(Some(OTHER)), None] {
             proposer.handle_committed(&committed(OTHER, 5));
-            assert_eq!(proposer.poll_proposal(1), expected);
+            assert_eq!(proposer.poll_proposal(Term(1)), expected);
         }
         proposer.tick(election_timeouts(1));
-        assert_eq!(proposer.poll_proposal(1), open(Some(OTHER)));
+        assert_eq!(proposer.poll_proposal(Term(1)), open(Some(OTHER)));
     }
 
     #[test]

@@ -119,6 +119,7 @@ mod tests {
     use crate::engine::packet::{Content, JoinResponse};
     use crate::engine::tests::{peer, pids};
     use crate::entry::Timestamp;
+    use crate::id::Index;
 
     const LIFETIME: Duration = Duration::from_secs(1);
     const OVERLAP: Duration = Duration::from_secs(3);
@@ -136,7 +137,7 @@ mod tests {
             to: Pid::new(to),
             to_member: None,
             clock: Timestamp(0),
-            applied: 0,
+            applied: Index(0),
             relays: pids(relays),
             relayed_keys: Vec::new(),
             content: Content::JoinResponse(JoinResponse::Pending),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::consensus::Log;
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
-use crate::id::SnapshotId;
+use crate::id::{Index, SnapshotId};
 
 /// How many election timeouts a server waits after it could not write a snapshot.
 const RETRY: u32 = 10;
@@ -49,8 +49,8 @@ impl Compaction {
     }
 
     /// Returns the index of the last entry that a snapshot includes, or 0.
-    pub(in crate::engine) fn latest_index(&self) -> u64 {
-        self.latest.map_or(0, |latest| latest.last.index)
+    pub(in crate::engine) fn latest_index(&self) -> Index {
+        self.latest.map_or(Index::ZERO, |latest| latest.last.index)
     }
 
     pub(in crate::engine) fn is_writing(&self) -> bool {
@@ -192,11 +192,11 @@ mod tests {
     use super::*;
     use crate::engine::tests::{INSTANT, election_timeouts};
     use crate::entry::{LogEntry, Payload, Timestamp};
-    use crate::id::LogId;
+    use crate::id::{LogId, Term};
     use crate::membership::tests::voters;
 
     fn snapshot(index: u64, size: u64) -> SnapshotId {
-        SnapshotId { last: LogId { term: 1, index }, size }
+        SnapshotId { last: LogId { term: Term(1), index: Index(index) }, size }
     }
 
     fn after(latest: SnapshotId) -> Compaction {
@@ -216,7 +216,11 @@ mod tests {
         let mut compaction = after(snapshot(1, 40));
         compaction.handle_committed(compaction.hard_limit_bytes(&log));
         let payload = Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into());
-        log.push(LogEntry { id: LogId { term: 1, index: 1 }, time: Timestamp(0), payload });
+        log.push(LogEntry {
+            id: LogId { term: Term(1), index: Index(1) },
+            time: Timestamp(0),
+            payload,
+        });
         assert!(compaction.accepts_entries(&log));
     }
 

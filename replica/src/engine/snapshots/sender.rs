@@ -156,10 +156,11 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::LogId;
+    use crate::id::{Index, LogId, Term};
 
     const FOLLOWER: MemberId = MemberId(2);
-    const SNAPSHOT: SnapshotId = SnapshotId { last: LogId { term: 1, index: 9 }, size: 65 };
+    const SNAPSHOT: SnapshotId =
+        SnapshotId { last: LogId { term: Term(1), index: Index(9) }, size: 65 };
     const FIRST: Chunk = Chunk { snapshot: SNAPSHOT, attempt: 0, offset: 0 };
 
     fn sender() -> SnapshotSender {

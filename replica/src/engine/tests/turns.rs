@@ -10,7 +10,7 @@ use crate::engine::output::{LogJob, Receipt, Report, SnapshotReport};
 use crate::engine::packet::Chunk;
 use crate::engine::{Engine, Stop};
 use crate::entry::{LogEntry, OpenSession, Payload};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::machine::StoredSnapshot;
 use crate::storage::Recovered;
 
@@ -35,15 +35,15 @@ fn engine() -> Engine {
 
 fn commit(engine: &mut Engine, payload: Payload) {
     let previous = engine.raft().log().last();
-    let id = LogId { term: 1, index: previous.index + 1 };
+    let id = LogId { term: Term(1), index: previous.index + 1 };
     let entries = vec![LogEntry { id, time: Timestamp(0), payload }];
     let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: id.index };
-    engine.handle_message(LEADER, Message { term: 1, body });
+    engine.handle_message(LEADER, Message { term: Term(1), body });
 }
 
 /// Passes a snapshot to the engine. Returns the report that it is durable.
 fn receive_snapshot(engine: &mut Engine, index: u64) -> Report {
-    let snapshot = StoredSnapshot::of(LogId { term: 1, index }, io::empty());
+    let snapshot = StoredSnapshot::of(LogId { term: Term(1), index: Index(index) }, io::empty());
     let chunk = Chunk { snapshot: snapshot.id, attempt: 0, offset: 0 };
     engine.snapshots.handle_chunk(LEADER, chunk, Bytes::new(), &mut engine.cx);
     assert_eq!(engine.poll_output().snapshots.len(), 1);

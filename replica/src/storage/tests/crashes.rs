@@ -70,7 +70,7 @@ pub(super) fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
     let (mut server, again) = Server::start(disk).unwrap();
     assert_eq!(Expected::from(again), found, "after a power cut");
     let last = found.last();
-    let action = Action::Write(None, entries(9, last.index + 1..last.index + 9));
+    let action = Action::Write(None, entries(9, last.index.0 + 1..last.index.0 + 9));
     server.do_action(&action).unwrap();
     disk.cut_power(|_| false);
     let (_, again) = Server::start(disk).unwrap();
@@ -208,8 +208,8 @@ pub(super) fn random_action(
     before: &Expected,
     term: &mut u64,
 ) -> Action {
-    let first = before.snapshot.index + 1;
-    let end = before.last().index + 1;
+    let first = before.snapshot.index.0 + 1;
+    let end = before.last().index.0 + 1;
     match random.u32(0..10) {
         0 if end > first => Action::Create(random.choice(&before.entries).unwrap().id),
         1 => {
@@ -220,7 +220,7 @@ pub(super) fn random_action(
         3 => {
             *term += 1;
             let replaced = before.entries.get(random.usize(..=before.entries.len()));
-            let begin = replaced.map_or(end, |entry| entry.previous_index() + 1);
+            let begin = replaced.map_or(end, |entry| entry.previous_index().0 + 1);
             Action::Write(Some(voted(*term, 0)), random_entries(random, *term, begin))
         }
         _ => Action::Write(None, random_entries(random, *term, end)),

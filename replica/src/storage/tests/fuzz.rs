@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 use super::crashes::random_action;
 use super::*;
+use crate::id::Index;
 use crate::storage::notes::{self, Note};
 use crate::storage::segment::START;
 use crate::storage::{batch, inspect, record};
@@ -35,8 +36,8 @@ fn recover(disk: &SimulatedDisk) -> Recovered {
         None => 0,
     };
     for entry in entries {
-        assert_eq!(entry.previous_index(), end);
-        end = entry.id.index;
+        assert_eq!(entry.previous_index(), Index(end));
+        end = entry.id.index.0;
     }
     let (mut server, found) = Server::start(disk).unwrap();
     assert_eq!(found.member != FIRST, damage.is_some());
@@ -125,8 +126,8 @@ fn forge_log(disk: &SimulatedDisk, random: &mut Rng) {
             forge(&mut header.number);
             let ids = entries.iter_mut().map(|entry| &mut entry.id);
             for id in ids.chain([&mut header.last, &mut header.snapshot]) {
-                forge(&mut id.term);
-                forge(&mut id.index);
+                forge(&mut id.term.0);
+                forge(&mut id.index.0);
             }
             let mut bytes = Vec::new();
             note.batch = header.number;

@@ -11,6 +11,7 @@ use super::{CallTicket, Cluster};
 use crate::consensus::Raft;
 use crate::engine::{Answer, Call, CallError, Question};
 use crate::event::Event;
+use crate::id::Index;
 use crate::machine::StateMachine;
 use crate::membership::Key;
 use crate::status::Status;
@@ -58,7 +59,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Asks a server for a snapshot, if it runs and has committed an entry. Returns the index that it will reach.
-    pub(in crate::testing) fn request_snapshot(&mut self, pid: Pid) -> Option<u64> {
+    pub(in crate::testing) fn request_snapshot(&mut self, pid: Pid) -> Option<Index> {
         self.wake(pid);
         self.server(pid).process.as_mut()?.parts.engine.snapshot()
     }
@@ -127,7 +128,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Returns how many entries a server knows to be committed.
-    pub(in crate::testing) fn committed(&self, pid: Pid) -> u64 {
-        self.raft(pid).map_or(0, Raft::commit)
+    pub(in crate::testing) fn committed(&self, pid: Pid) -> Index {
+        self.raft(pid).map_or(Index::ZERO, Raft::commit)
     }
 }

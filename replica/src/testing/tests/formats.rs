@@ -14,7 +14,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer, value};
 
 use super::setting;
 use crate::entry::OpenSession;
-use crate::id::{ClusterId, MemberId, SessionId};
+use crate::id::{ClusterId, Index, MemberId, SessionId};
 use crate::membership::{Address, Key, Member, Membership, Origin, Suffrage};
 
 const PID: Pid = Pid::new(1);
@@ -66,7 +66,7 @@ fn membership() -> Membership {
         removed: [MemberId(0xa3)].into(),
         former_keys: [(PID, [Key("former".into())].into())].into(),
         revoked: [Key("revoked".into())].into(),
-        origin: Origin { index: 1, offset: 1_000 },
+        origin: Origin { index: Index(1), offset: 1_000 },
         former_urls: [(PID, "former:1".into())].into(),
         awaits_voters: false,
     }

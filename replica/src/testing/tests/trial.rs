@@ -47,6 +47,7 @@ use super::{NameSeed, run_all, setting};
 use crate::consensus::{Config, Raft};
 use crate::engine::Settings;
 use crate::event::Event;
+use crate::id::Index;
 use crate::membership::{Key, listed_voters};
 use crate::testing::cluster::Cluster;
 use crate::testing::process::Exit;
@@ -102,7 +103,7 @@ fn exercise(
     if random.u8(..4) != 0 {
         // Otherwise the faults hit the bootstrap, which needs all servers.
         site.cluster
-            .run_until(Duration::from_secs(2), |cluster| cluster.committed(Pid::new(1)) > 0);
+            .run_until(Duration::from_secs(2), |cluster| cluster.committed(Pid::new(1)) > Index(0));
     }
     for _ in 0..if seed % 100 == 99 { 600 } else { 60 } {
         operator.step(site);

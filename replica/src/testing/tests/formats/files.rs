@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::*;
 use crate::backup::{self, BackupError, Source};
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::machine::{
     Applier, Entry, NoResponse, SharedMachine, StateMachine, StoredSnapshot, encode_command,
 };
@@ -18,7 +18,7 @@ use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
 use crate::testing::Cluster;
 use crate::testing::server::file;
 
-const STATE: HardState = HardState { term: 8, vote: Some(MemberId(0xa2)) };
+const STATE: HardState = HardState { term: Term(8), vote: Some(MemberId(0xa2)) };
 const SEGMENT_BYTES: u64 = 512;
 
 /// How many of the entries the snapshot includes.
@@ -92,7 +92,11 @@ pub(super) fn entries() -> Vec<LogEntry> {
     let mut index = 0;
     let entry = |payload: Payload| {
         index += payload.width();
-        LogEntry { id: LogId { term: 7, index }, time: Timestamp(index * 1_000_000), payload }
+        LogEntry {
+            id: LogId { term: Term(7), index: Index(index) },
+            time: Timestamp(index * 1_000_000),
+            payload,
+        }
     };
     payloads.into_iter().map(entry).collect()
 }
@@ -109,8 +113,8 @@ fn write_directory() -> SimulatedDisk {
     open(&disk, MemberId(0xa3)).wal.retire().unwrap();
     let Opened { mut wal, mut upkeep, snapshots, .. } = open(&disk, MEMBER);
     let (compacted, rest) = entries.split_at(COMPACTED);
-    let replaced = LogEntry { id: LogId { term: 6, index: 1 }, ..entries[0].clone() };
-    wal.write(CLUSTER, HardState { term: 6, vote: None }, &[replaced]).unwrap();
+    let replaced = LogEntry { id: LogId { term: Term(6), index: Index(1) }, ..entries[0].clone() };
+    wal.write(CLUSTER, HardState { term: Term(6), vote: None }, &[replaced]).unwrap();
     wal.write(CLUSTER, STATE, compacted).unwrap();
     let mut applier = Applier::new(SharedMachine::new(Calls::default()).into(), SESSION, 1_000);
     applier.apply(compacted).unwrap();
@@ -167,7 +171,7 @@ fn a_large_snapshot_keeps_its_encoding() {
     use NoResponse::*;
     let outcomes = all_variants([Invalid("cause".into()), Lost, NotUpgraded(vec![PID])]);
     let Opened { snapshots, .. } = open(&SimulatedDisk::new(SEGMENT_BYTES), MEMBER);
-    let mut writer = snapshots.create(LogId { term: 1, index: 2 }).unwrap();
+    let mut writer = snapshots.create(LogId { term: Term(1), index: Index(2) }).unwrap();
     postcard::to_io(&outcomes, &mut writer).unwrap();
     io::copy(&mut io::repeat(7).take(600_000), &mut writer).unwrap();
     let id = writer.finish().unwrap();

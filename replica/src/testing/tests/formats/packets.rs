@@ -8,11 +8,11 @@ use crate::consensus::{Attempt, Body, Message, Nonce, ReadId, ReadNumber, Round,
 use crate::encoding::Slice;
 use crate::engine::packet::*;
 use crate::entry::Timestamp;
-use crate::id::{LogId, SnapshotId};
+use crate::id::{Index, LogId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::status::{Role, ServerReport};
 
-const ID: LogId = LogId { term: 7, index: 300 };
+const ID: LogId = LogId { term: Term(7), index: Index(300) };
 
 #[test]
 fn packets_keep_their_encoding() {
@@ -24,7 +24,7 @@ fn packets_keep_their_encoding() {
             to: Pid::new(2),
             to_member: Some(MemberId(0xa2)),
             clock: Timestamp(400),
-            applied: 500,
+            applied: Index(500),
             relays: vec![Pid::new(3)],
             relayed_keys: vec![Key("k".into())],
             content,
@@ -43,12 +43,12 @@ fn contents() -> Vec<Content> {
     let mut all = vec![
         Content::Retransmit(Retransmit { session: SESSION, attempt: 1, last: 2 }),
         Content::InstallSnapshot(chunk, Slice("data".into())),
-        Content::Checksums(SESSION, vec![Checksum { first: 1, last: 2, value: 3 }]),
-        Content::Deadline(Deadline { time: Timestamp(1), after: 2 }),
+        Content::Checksums(SESSION, vec![Checksum { first: Index(1), last: Index(2), value: 3 }]),
+        Content::Deadline(Deadline { time: Timestamp(1), after: Index(2) }),
         Content::SetTarget(SetTarget { replaces: 1, servers: membership().target }),
         Content::JoinRequest(join),
     ];
-    all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: 8, body })));
+    all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: Term(8), body })));
     all.extend(proposals().into_iter().map(Content::Proposal));
     for result in all_variants([ChunkResult::Received(4), ChunkResult::Done, ChunkResult::Damaged])
     {
@@ -71,21 +71,26 @@ fn bodies() -> Vec<Body> {
     let id = ReadId { nonce, number: ReadNumber(2) };
     let kinds = all_variants([VoteKind::PreVote, VoteKind::Vote, VoteKind::Transfer]);
     all_variants(kinds.into_iter().map(|kind| Body::RequestVote { kind, last: ID, nonce }).chain([
-        Body::RequestVoteResponse { kind: VoteKind::PreVote, term: 2, nonce, is_granted: true },
+        Body::RequestVoteResponse {
+            kind: VoteKind::PreVote,
+            term: Term(2),
+            nonce,
+            is_granted: true,
+        },
         Body::AppendEntries {
             attempt: Attempt(1),
             previous: ID,
             entries: files::entries(),
-            commit: 2,
+            commit: Index(2),
         },
-        Body::AppendEntriesResponse { received: 1, durable: ID },
+        Body::AppendEntriesResponse { received: Index(1), durable: ID },
         Body::AppendEntriesRejected { attempt: Attempt(1), hint: ID },
-        Body::Heartbeat { round: Round(1), matched: ID, commit: 2 },
+        Body::Heartbeat { round: Round(1), matched: ID, commit: Index(2) },
         Body::HeartbeatResponse { round: Round(1), durable: ID },
-        Body::HeartbeatRejected { missing: 1, start: ID },
+        Body::HeartbeatRejected { missing: Index(1), start: ID },
         Body::StaleTerm,
         Body::ReadIndex { id },
-        Body::ReadIndexResponse { id, index: 3 },
+        Body::ReadIndexResponse { id, index: Index(3) },
         Body::TransferLeader { to: MEMBER },
         Body::TimeoutNow,
     ]))
@@ -107,7 +112,7 @@ fn inquiries() -> impl Iterator<Item = Content> {
     let request = |goal| StatusRequest { inquiry: 1, sent: Duration::new(2, 3), goal: Some(goal) };
     let response = move |role| StatusResponse {
         request: request(Goal::Probe),
-        baseline: Some(Baseline { term: 4, index: 5, voters: [(PID, MEMBER)].into() }),
+        baseline: Some(Baseline { term: Term(4), index: Index(5), voters: [(PID, MEMBER)].into() }),
         version: 6,
         is_serving: true,
         contacts: [(PID, Duration::new(7, 8))].into(),

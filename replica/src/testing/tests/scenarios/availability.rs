@@ -1,6 +1,7 @@
 //! How long a cluster stands still when a server or a link fails.
 
 use super::*;
+use crate::id::Term;
 
 /// Returns three servers, at any point between two heartbeats.
 fn three(seed: u64) -> Scenario {
@@ -58,7 +59,7 @@ fn a_returning_server_does_not_depose_the_leader() {
         cluster.run(seconds(10));
         cluster.repair();
         cluster.assert_available(&[ONE], seconds(2), millis(100));
-        assert_eq!(cluster.term(ONE), 1);
+        assert_eq!(cluster.term(ONE), Term(1));
     });
 }
 

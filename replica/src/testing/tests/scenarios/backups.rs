@@ -21,7 +21,7 @@ fn wiped() -> (Scenario, Vec<u8>) {
 fn take_snapshot(cluster: &mut Scenario) {
     let index = cluster.server(ONE).process.as_mut().unwrap().parts.engine.snapshot().unwrap();
     cluster.run(millis(200));
-    assert_eq!(cluster.events(ONE).last(), Some(&Event::Snapshot(index)));
+    assert_eq!(cluster.events(ONE).last(), Some(&Event::Snapshot(index.0)));
 }
 
 #[track_caller]

@@ -1,6 +1,7 @@
 //! New servers bootstrap exactly one cluster, or say what they wait for.
 
 use super::*;
+use crate::id::{Index, Term};
 
 /// Server 1 fails before or after it has told the others of the new cluster.
 #[test]
@@ -66,7 +67,7 @@ fn a_delayed_write_does_not_keep_the_cluster_id_of_an_abandoned_bootstrap() {
     cluster.isolate(TWO);
     cluster.run(seconds(1));
     cluster.repair_disk(TWO);
-    cluster.until(|it| it.raft(TWO).unwrap().durable() > 0);
+    cluster.until(|it| it.raft(TWO).unwrap().durable() > Index(0));
     cluster.restart(&[TWO]);
     cluster.repair();
     cluster.write(TWO, [1]);
@@ -117,7 +118,7 @@ fn a_server_with_the_disk_of_another_cluster_waits_and_disturbs_no_member() {
     cluster.assert_status(THREE, "belongs to another cluster than that of server 1, server 2");
     cluster.write(TWO, [1]);
     cluster.assert_reads(ONE, 1..2);
-    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (1, None));
+    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (Term(1), None));
 }
 
 /// The others reach each other only through server 2.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::backup::{BackupError, Source, verify};
+use crate::id::Term;
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
@@ -197,7 +198,7 @@ fn a_server_that_lost_its_term_does_not_help_a_deposed_leader() {
     cluster.separate(&[ONE], &[THREE]);
     cluster.run(seconds(3));
     cluster.transfer_leadership(ONE, THREE);
-    cluster.until(|it| it.raft(THREE).unwrap().term() == 2);
+    cluster.until(|it| it.raft(THREE).unwrap().term() == Term(2));
     cluster.isolate(ONE);
     cluster.write(THREE, [1]);
     cluster.kill_all(&[TWO, THREE]);
@@ -257,6 +258,6 @@ fn a_running_leader_writes_its_damaged_snapshot_again() {
         cluster.start(THREE);
         cluster.assert_reads(THREE, 1..100);
         cluster.restart(&[ONE]);
-        assert_eq!((cluster.id(ONE), cluster.term(ONE)), (member, 1));
+        assert_eq!((cluster.id(ONE), cluster.term(ONE)), (member, Term(1)));
     }
 }

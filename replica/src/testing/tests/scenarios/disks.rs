@@ -1,6 +1,7 @@
 //! Disks that are full or slow, that hang or fail.
 
 use super::*;
+use crate::id::Term;
 use crate::storage::Fault;
 
 #[test]
@@ -44,7 +45,7 @@ fn a_hanging_disk_does_not_prevent_an_election() {
     cluster.repair();
     cluster.restart(&[ONE]);
     cluster.write(THREE, [2]);
-    assert!(cluster.term(ONE) < 6);
+    assert!(cluster.term(ONE) < Term(6));
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn slow_disks_on_all_servers_cause_no_election_and_prevent_none() {
             for id in 0..10 {
                 assert!(cluster.write(last, [id]) < 4 * millis(sync), "{sync} ms");
             }
-            assert_eq!(cluster.term(ONE), 1, "{sync} ms");
+            assert_eq!(cluster.term(ONE), Term(1), "{sync} ms");
             cluster.kill(ONE);
             cluster.start(last);
             assert!(cluster.write(last, [10]) < seconds(25), "{sync} ms");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::engine::Call;
-use crate::id::MemberId;
+use crate::id::{MemberId, Term};
 use crate::membership::{Servers, Suffrage};
 use crate::testing::Ticket;
 use crate::testing::process::Input;
@@ -246,7 +246,7 @@ impl Scenario {
         self.raft(server).unwrap().id()
     }
 
-    pub(super) fn term(&self, server: Pid) -> u64 {
+    pub(super) fn term(&self, server: Pid) -> Term {
         self.raft(server).unwrap().term()
     }
 

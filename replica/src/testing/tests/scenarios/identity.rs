@@ -1,6 +1,7 @@
 //! A server that may have forgotten something becomes a new member, and no other server does.
 
 use super::*;
+use crate::id::Index;
 
 #[test]
 fn a_wiped_server_rejoins_by_itself() {
@@ -111,8 +112,8 @@ fn reuse_pid(cluster: &mut Scenario, pid: Pid, at: Pid) {
     cluster.install(pid, file(all.clone()));
     cluster.start(pid);
     cluster.reconfigure(at, all);
-    cluster.until(|it| it.committed(pid) > 0);
-    assert_eq!(cluster.raft(pid).unwrap().log().membership_index(), 1);
+    cluster.until(|it| it.committed(pid) > Index(0));
+    assert_eq!(cluster.raft(pid).unwrap().log().membership_index(), Index(1));
 }
 
 #[test]
@@ -194,6 +195,6 @@ fn late_packets_and_power_cuts_do_not_make_a_follower_look_rolled_back() {
         }
         cluster.run(seconds(3));
         cluster.write(THREE, [1]);
-        assert_eq!(cluster.raft(THREE).unwrap().log().membership_index(), 1);
+        assert_eq!(cluster.raft(THREE).unwrap().log().membership_index(), Index(1));
     });
 }

@@ -1,6 +1,7 @@
 //! Large states, slow links, and more commands than a cluster can handle.
 
 use super::*;
+use crate::id::{Index, Term};
 
 /// The transfer takes longer than the time between two snapshots, and the follower is killed in its middle.
 #[test]
@@ -33,7 +34,7 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
         let sent = cluster.network.snapshot_bytes;
         assert!(sent < STATE_BYTES * 13 / 10, "{sent} bytes were sent");
         assert!(cluster.count(THREE) + 50 > cluster.count(ONE));
-        assert_eq!(cluster.term(ONE), 1);
+        assert_eq!(cluster.term(ONE), Term(1));
     }
 }
 
@@ -68,7 +69,7 @@ fn a_slow_link_carries_a_burst_once() {
             time < seconds(15) && percent < max_percent,
             "{percent} % in {time:?} from server {proposer}, window {window_bytes}"
         );
-        assert_eq!(cluster.term(ONE), 1);
+        assert_eq!(cluster.term(ONE), Term(1));
     }
 }
 
@@ -79,7 +80,7 @@ fn a_hanging_disk_does_not_fill_the_log_with_copies() {
     let mut cluster = Scenario::with(3, settings, Recorder::default);
     cluster.server(TWO).disk_delay = FOREVER;
     cluster.load(&[TWO], seconds(10));
-    assert!(cluster.committed(ONE) < cluster.count(ONE) as u64 + 20, "{cluster:#?}");
+    assert!(cluster.committed(ONE) < Index(cluster.count(ONE) as u64 + 20), "{cluster:#?}");
 }
 
 #[test]
@@ -96,7 +97,7 @@ fn a_backlog_drains_at_the_speed_of_the_links_and_without_copies() {
     [ONE, TWO].into_iter().for_each(|pid| cluster.repair_disk(pid));
     cluster.run(seconds(4));
     assert_eq!([ONE, TWO, THREE].map(|pid| cluster.count(pid)), [750; 3]);
-    assert!(cluster.committed(ONE) < 770, "{cluster:#?}");
+    assert!(cluster.committed(ONE) < Index(770), "{cluster:#?}");
 }
 
 #[test]
@@ -107,7 +108,7 @@ fn a_server_with_100_000_conflicting_entries_recovers_in_a_second() {
     cluster.isolate(ONE);
     cluster.submit_all(ONE, 100_000..200_000);
     cluster.run(seconds(3));
-    assert!(cluster.raft(ONE).unwrap().durable() > 100_000);
+    assert!(cluster.raft(ONE).unwrap().durable() > Index(100_000));
     assert_eq!(cluster.status(ONE).unwrap().pending, 100_000);
     assert_eq!(cluster.problem(ONE), Some(Problem::Unreachable(vec![TWO, THREE])));
     cluster.kill(ONE);

@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 use super::fixture::roles;
 use super::*;
+use crate::id::Index;
 
 #[test]
 fn all_servers_can_be_replaced_while_the_cluster_works() {
@@ -64,7 +65,7 @@ fn a_refused_change_has_no_effect() {
     assert_eq!(cluster.try_change(TWO, &roles(&[], &ALL)), Err(CallError::NoVoters));
     cluster.kill(THREE);
     cluster.run(seconds(5));
-    assert_eq!(cluster.raft(ONE).unwrap().log().membership_index(), 1);
+    assert_eq!(cluster.raft(ONE).unwrap().log().membership_index(), Index(1));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::consensus::{Attempt, Body, Message};
 use crate::engine::packet::{Content, Packet, PeerIdentity};
 use crate::engine::{Call, Question};
 use crate::entry::Timestamp;
-use crate::id::{ClusterId, LogId, MemberId};
+use crate::id::{ClusterId, Index, LogId, MemberId, Term};
 use crate::machine::{SpaceUse, encode_command};
 use crate::testing::process::{Input, Process, Worker};
 use crate::testing::server::EPOCH;
@@ -207,9 +207,10 @@ fn a_huge_term_does_not_stop_the_cluster() {
         let real =
             Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
         let (previous, entries) = (LogId::default(), Vec::new());
-        let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: 0 };
+        let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: Index(0) };
         let from = PeerIdentity { pid: Pid::new(99), member: MemberId(99) };
-        let forged = Packet { from, content: Content::Raft(Message { term, body }), ..real };
+        let forged =
+            Packet { from, content: Content::Raft(Message { term: Term(term), body }), ..real };
         cluster.inject(THREE, ONE, forged.encode());
         cluster.write(ONE, [1]);
         cluster.restart(&[ONE, TWO, THREE]);

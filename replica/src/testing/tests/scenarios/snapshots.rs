@@ -1,6 +1,7 @@
 //! Snapshots under bad conditions: a slow state machine, a full disk, several at once.
 
 use super::*;
+use crate::id::{Index, Term};
 
 #[test]
 fn a_snapshot_is_restored_before_the_next_one_arrives() {
@@ -109,7 +110,7 @@ fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
     cluster.isolate(THREE);
     cluster.write(ONE, 1..200);
     cluster.repair();
-    cluster.until(|it| it.committed(THREE) > 100);
+    cluster.until(|it| it.committed(THREE) > Index(100));
     cluster.write(ONE, [200]);
     cluster.run(seconds(1));
     assert_eq!((cluster.problem(THREE), cluster.log_size(THREE)), (Some(Problem::DiskStalled), 0));
@@ -128,7 +129,7 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
     cluster.assert_status(ONE, "commands fail unless they free space");
     assert_eq!(cluster.problem(ONE), None);
     // One transfer may be under way at the moment when the servers become short.
-    assert!(cluster.term(ONE) <= 2);
+    assert!(cluster.term(ONE) <= Term(2));
     assert!(cluster.running().all(|server| cluster.log_size(server) < 20_000));
 }
 

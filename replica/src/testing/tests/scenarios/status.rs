@@ -114,7 +114,10 @@ fn a_server_that_is_behind_can_stop_and_is_ready_only_after_it_has_caught_up() {
     let applied = cluster.committed(ONE);
     cluster.write(ONE, 0..7);
     assert!(cluster.ready(THREE).is_err());
-    assert_eq!(cluster.cluster_status(TWO).servers[2].lag, Some(cluster.committed(ONE) - applied));
+    assert_eq!(
+        cluster.cluster_status(TWO).servers[2].lag,
+        Some(cluster.committed(ONE).ahead_of(applied))
+    );
     assert_eq!(cluster.can_stop(THREE), Ok(()));
     cluster.server(THREE).apply_delay = millis(1);
     cluster.run(seconds(60));

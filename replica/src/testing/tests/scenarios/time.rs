@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use super::*;
+use crate::id::Term;
 use crate::testing::server::EPOCH;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
@@ -100,7 +101,8 @@ fn a_slow_cluster_changes_its_leader_and_keeps_the_next_one() {
             cluster.write(ONE, [0]);
             cluster.submit(ONE, 1);
             changes[seed as usize % 3](&mut cluster);
-            cluster.until(|it| it.rafts().any(|(_, raft)| raft.is_leader() && raft.term() > 1));
+            cluster
+                .until(|it| it.rafts().any(|(_, raft)| raft.is_leader() && raft.term() > Term(1)));
             cluster.write(TWO, [2]);
             let term = cluster.term(TWO);
             (3..6).for_each(|id| _ = cluster.write(TWO, [id]));
@@ -124,7 +126,7 @@ fn all_intervals_follow_a_large_election_timeout() {
     cluster.start(THREE);
     cluster.run(seconds(150));
     cluster.wait_for_promotion(THREE);
-    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (1, None));
+    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (Term(1), None));
     cluster.kill(ONE);
     cluster.assert_reads(THREE, 1..2);
 }

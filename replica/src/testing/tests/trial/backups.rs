@@ -4,7 +4,7 @@ use super::safety::Safety;
 use super::*;
 use crate::backup::{BackupError, BackupInfo, RestoreTime, verify};
 use crate::entry::Payload;
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::machine::codec::decode_command;
 use crate::testing::tests::journal::{Command, Record};
 
@@ -61,7 +61,7 @@ fn journal(site: &Site, backup: &[u8]) -> Option<Vec<u64>> {
     let BackupInfo { term, index, .. } = verify(backup).unwrap();
     let checks = site.checks.borrow();
     let mut appended = Vec::new();
-    for entry in checks.safety.committed_up_to(LogId { term, index })? {
+    for entry in checks.safety.committed_up_to(LogId { term: Term(term), index: Index(index) })? {
         let Payload::Command(batch) = &entry.payload else { continue };
         for command in batch.body.commands() {
             if let Command::Append(id, _) = decode_command(command).unwrap() {

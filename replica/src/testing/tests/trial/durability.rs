@@ -7,7 +7,7 @@ use crate::consensus::{Body, Message, Raft, VoteKind};
 use crate::encoding::encode;
 use crate::engine::packet::{Content, Packet};
 use crate::entry::{HardState, LogEntry};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::storage::{Recovered, SimulatedDisk, inspect};
 
 /// The synced data of each process, by pid and start number.
@@ -34,7 +34,7 @@ impl Durability {
         let server = &cluster.servers[&pid];
         let synced =
             self.0.entry((pid, server.starts)).or_insert_with(|| Synced::new(&server.disk));
-        if raft.is_leader() && raft.durable() > 0 {
+        if raft.is_leader() && raft.durable() > Index(0) {
             // A leader counts its own vote and its own entries.
             synced.check_vote(raft, HardState { term: raft.term(), vote: Some(raft.id()) });
             if let Some(entry) = raft.log().get(raft.durable()) {
@@ -49,7 +49,7 @@ impl Durability {
                 {
                     synced.check_vote(raft, HardState { term, vote: packet.to_member });
                 }
-                Body::AppendEntriesResponse { durable, .. } if durable.index > 0 => {
+                Body::AppendEntriesResponse { durable, .. } if durable.index > Index(0) => {
                     synced.check_entry(raft, term, durable);
                 }
                 // An entry of another term may not be the leader's, and commits nothing.
@@ -75,7 +75,7 @@ impl Synced {
         }
     }
 
-    fn check_entry(&mut self, raft: &Raft, term: u64, id: LogId) {
+    fn check_entry(&mut self, raft: &Raft, term: Term, id: LogId) {
         let is_known = id.term == self.entry.term && id.index <= self.entry.index;
         if is_known && self.state.term == term {
             return;

@@ -7,7 +7,7 @@ use super::*;
 use crate::consensus::{Body, Message, Raft};
 use crate::engine::packet::{Content, Eviction, Packet};
 use crate::engine::{CallError, Stop};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::{Member, Membership, Servers, listed_voters};
 use crate::testing::cluster::CallTicket;
 
@@ -45,8 +45,8 @@ impl Members {
         self.lost.contains(&member)
     }
 
-    pub(super) fn forgotten_term(&self, member: MemberId) -> u64 {
-        self.forgotten.get(&member).map_or(0, |promise| promise.term)
+    pub(super) fn forgotten_term(&self, member: MemberId) -> Term {
+        self.forgotten.get(&member).map_or(Term(0), |promise| promise.term)
     }
 
     pub(super) fn handle_loss(&mut self, pid: Pid) {
@@ -92,7 +92,8 @@ impl Members {
         let process = cluster.process(pid).unwrap();
         let (raft, stop) = (process.parts.engine.raft(), process.parts.engine.stopped());
         let promise = self.promised.entry(raft.id()).or_default();
-        *promise = raft.log().last().max(LogId { term: raft.term(), index: 0 }).max(*promise);
+        *promise =
+            raft.log().last().max(LogId { term: raft.term(), index: Index(0) }).max(*promise);
         let is_removed = |id| committed.last().is_some_and(|last| last.removed.contains(&id));
         if let Some(before) = self.current.insert(pid, raft.id()).filter(|id| *id != raft.id()) {
             let has_reason = self.is_lost(before) || is_removed(before);

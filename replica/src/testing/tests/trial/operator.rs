@@ -9,7 +9,7 @@ use super::durability::recover;
 use super::*;
 use crate::engine::packet::{Content, Eviction, Packet, PeerIdentity};
 use crate::entry::Timestamp;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
 use crate::storage::{Fault, SimulatedDisk};
 
@@ -271,7 +271,7 @@ impl Operator {
         if let Some((_, member, disk)) = self.random.choice(copies).filter(|_| site.can_lose(pid)) {
             site.roll_back(pid, *member, disk.copy());
         }
-        for (pid, raft) in site.cluster.rafts().filter(|(_, raft)| raft.durable() > 0) {
+        for (pid, raft) in site.cluster.rafts().filter(|(_, raft)| raft.durable() > Index(0)) {
             self.old_directories.push((pid, raft.id(), site.cluster.disk(pid).copy()));
         }
     }
@@ -324,7 +324,7 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             to,
             to_member,
             clock: Timestamp(0),
-            applied: 0,
+            applied: Index(0),
             relays: Vec::new(),
             relayed_keys: Vec::new(),
             content: Content::Evict(Eviction::Removed),

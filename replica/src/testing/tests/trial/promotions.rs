@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId};
 
 #[derive(Default)]
 pub(super) struct Promotions {
     /// The greatest index that any process of each member has applied.
-    applied: BTreeMap<MemberId, u64>,
+    applied: BTreeMap<MemberId, Index>,
     /// The last membership entry that was checked.
     checked: LogId,
 }
@@ -29,11 +29,11 @@ impl Promotions {
         let before = log.membership_at(change.index - 1);
         for id in log.membership().voters() {
             if before.members.contains_key(&id) && !before.is_voter(id) {
-                let applied = self.applied.get(&id).copied().unwrap_or(0);
+                let applied = self.applied.get(&id).copied().unwrap_or(Index(0));
                 // Entries that this leader has compacted or never seen do not show their term.
                 let is_recent = log.term(applied).is_none_or(|term| term == change.term);
                 assert!(
-                    applied > 0 && is_recent,
+                    applied > Index(0) && is_recent,
                     "{id} is promoted, but has applied only {applied}"
                 );
             }

@@ -22,7 +22,7 @@ use self::replication::Replication;
 use super::Journals;
 use crate::consensus::{Message, Raft, ReadNumber};
 use crate::engine::packet::{Content, Packet};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
 
 #[derive(Default)]
@@ -53,11 +53,11 @@ struct Step<'a> {
 /// The state of a process between two steps.
 #[derive(Default)]
 struct State {
-    term: u64,
+    term: Term,
     leader: Option<MemberId>,
     start: LogId,
     last: LogId,
-    commit: u64,
+    commit: Index,
     /// The last entry on the disk, unless it is compacted.
     durable: Option<LogId>,
     membership: Arc<Membership>,
@@ -87,7 +87,7 @@ impl Protocol {
 
 impl Step<'_> {
     /// Returns the term that the member led before the step.
-    fn led_term(&self) -> Option<u64> {
+    fn led_term(&self) -> Option<Term> {
         (self.before.leader == Some(self.raft.id())).then_some(self.before.term)
     }
 

@@ -1,6 +1,7 @@
 //! Upgrades and rolls back servers at any time, also too late, while clients try a new command.
 
 use super::*;
+use crate::id::Index;
 use crate::testing::process::Program;
 use crate::testing::tests::journal::{Command, Journal, Record};
 
@@ -25,7 +26,9 @@ impl Releases {
             return;
         };
         // A machine that the operator has just set up may get an outdated program.
-        if cluster.raft(pid).is_some_and(|raft| raft.durable() == 0) && self.random.u8(..4) == 0 {
+        if cluster.raft(pid).is_some_and(|raft| raft.durable() == Index(0))
+            && self.random.u8(..4) == 0
+        {
             return restart(cluster, pid, Some(Program::new(Journal::<0>::factory(&self.record))));
         }
         let is_old = cluster.server(pid).program.is_some();

@@ -7,17 +7,17 @@ use super::*;
 use crate::consensus::{Log, Raft};
 use crate::engine::Settings;
 use crate::entry::{LogEntry, Payload, Timestamp};
-use crate::id::LogId;
+use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
 
 #[derive(Default)]
 pub(super) struct Safety {
     /// The process that has led each term.
-    leaders: BTreeMap<u64, (Pid, u64)>,
+    leaders: BTreeMap<Term, (Pid, u64)>,
     /// Every entry that any log has had.
     entries: BTreeMap<LogId, Appended>,
     /// The committed entry of each index, with the term in which it was committed.
-    committed: Vec<(LogId, u64)>,
+    committed: Vec<(LogId, Term)>,
     /// The memberships that any log has had, and the committed ones by their versions.
     proposed_memberships: Vec<Arc<Membership>>,
     memberships: Vec<Arc<Membership>>,
@@ -26,7 +26,7 @@ pub(super) struct Safety {
     clock_offsets: BTreeMap<Pid, Duration>,
     quorum_offset: Duration,
     /// How many entries come from a backup. They were checked in the old cluster.
-    inherited: u64,
+    inherited: Index,
     /// How much larger than its journal a snapshot may be.
     ballast_bytes: usize,
 }
@@ -42,8 +42,8 @@ struct Appended {
 struct Checked {
     start: u64,
     last: LogId,
-    commit: u64,
-    led_term: Option<u64>,
+    commit: Index,
+    led_term: Option<Term>,
 }
 
 impl Safety {
@@ -54,13 +54,13 @@ impl Safety {
     /// Begins with a log that has just been restored.
     pub(super) fn restored(log: &Log) -> Self {
         let (inherited, quorum_offset) = (log.last().index - 1, log.last_time().since_epoch());
-        let committed = vec![Default::default(); inherited as usize];
+        let committed = vec![Default::default(); inherited.0 as usize];
         Self { committed, quorum_offset, inherited, ..Self::default() }
     }
 
     /// Returns the entries of this cluster up to an entry, if that is committed.
     pub(super) fn committed_up_to(&self, last: LogId) -> Option<impl Iterator<Item = &LogEntry>> {
-        let committed = self.committed.get(self.inherited as usize..last.index as usize)?;
+        let committed = self.committed.get(self.inherited.0 as usize..last.index.0 as usize)?;
         (committed.last()?.0 == last)
             .then(|| committed.chunk_by(PartialEq::eq).map(|ids| &self.entries[&ids[0].0].entry))
     }
@@ -80,7 +80,7 @@ impl Safety {
         let offset = self.clock_offsets.entry(pid).or_default();
         *offset = server.clock_offset.max(*offset);
         // A cluster exists once its first entry is durable. Until then, its leader is silent.
-        if raft.is_leader() && raft.durable() == 0 {
+        if raft.is_leader() && raft.durable() == Index(0) {
             return;
         }
         let led_term = raft.is_leader().then(|| raft.term());
@@ -100,7 +100,7 @@ impl Safety {
             let is_complete = earlier.is_none_or(|(id, _)| contains(log, *id));
             assert!(is_complete, "Leader Completeness: server {pid}");
         }
-        let unchanged = if contains(log, before.last) { before.last.index } else { 0 };
+        let unchanged = if contains(log, before.last) { before.last.index } else { Index(0) };
         for entry in log.entries_from(unchanged.max(log.start().index).max(self.inherited) + 1) {
             self.check_entry(entry, log, cluster.now());
         }
@@ -141,19 +141,19 @@ impl Safety {
         assert!(entry.time >= earliest, "{entry:?} is behind the leader's monotonic clock");
     }
 
-    fn check_commits(&mut self, raft: &Raft, checked: u64) {
+    fn check_commits(&mut self, raft: &Raft, checked: Index) {
         let (log, commit) = (raft.log(), id_at(raft.log(), raft.commit()));
         let later = log.entries_from(checked + 1).map(|entry| entry.id);
         let ids = [log.start()].into_iter().chain(later.take_while(|id| *id <= commit));
         for id @ LogId { index, .. } in ids.filter(|id| id.index > self.inherited) {
-            if index > self.committed.len() as u64 {
-                assert_eq!(self.entries[&id].previous.index, self.committed.len() as u64);
-                self.committed.resize(index as usize, (id, raft.term()));
+            if index > Index(self.committed.len() as u64) {
+                assert_eq!(self.entries[&id].previous.index, Index(self.committed.len() as u64));
+                self.committed.resize(index.0 as usize, (id, raft.term()));
                 if let Payload::Membership(membership) = &self.entries[&id].entry.payload {
                     self.memberships.push(Arc::clone(membership));
                 }
             }
-            assert_eq!(self.committed[index as usize - 1].0, id, "State Machine Safety");
+            assert_eq!(self.committed[index.0 as usize - 1].0, id, "State Machine Safety");
         }
     }
 
@@ -172,7 +172,7 @@ impl Safety {
     }
 }
 
-fn id_at(log: &Log, index: u64) -> LogId {
+fn id_at(log: &Log, index: Index) -> LogId {
     LogId { term: log.term(index).unwrap(), index }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{ProcessId, Step};
 use crate::consensus::{Body, Raft, VoteKind};
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::testing::tests::trial::safety::contains;
 
 /// After how many election timeouts without a quorum a leader must have stepped down.
@@ -13,16 +13,16 @@ const MAX_SILENCE: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Elections {
-    leaders: BTreeMap<u64, MemberId>,
+    leaders: BTreeMap<Term, MemberId>,
     /// The candidate that each member has voted for, by term.
-    votes: BTreeMap<(u64, MemberId), MemberId>,
-    campaigns: BTreeMap<(u64, ProcessId), Campaign>,
+    votes: BTreeMap<(Term, MemberId), MemberId>,
+    campaigns: BTreeMap<(Term, ProcessId), Campaign>,
     /// The best log with which each process has asked for a `PreVote`, by term.
-    pre_vote_logs: BTreeMap<(u64, ProcessId), LogId>,
+    pre_vote_logs: BTreeMap<(Term, ProcessId), LogId>,
     /// The members that have granted a `PreVote` to a process, by the term of the request.
-    pre_votes: BTreeSet<(u64, ProcessId, MemberId)>,
+    pre_votes: BTreeSet<(Term, ProcessId, MemberId)>,
     /// The members that were sent a `TimeoutNow`, by its term.
-    successors: BTreeSet<(u64, MemberId)>,
+    successors: BTreeSet<(Term, MemberId)>,
     /// When each process has last answered a heartbeat.
     heartbeats: BTreeMap<ProcessId, Duration>,
 }
@@ -46,7 +46,7 @@ impl Elections {
             check_contact(step);
         } else if raft.is_leader() {
             self.check_victory(step);
-        } else if raft.leader().is_some() && raft.log().last().index > 0 {
+        } else if raft.leader().is_some() && raft.log().last().index > Index(0) {
             // A member with an empty log may still follow the leader of an abandoned bootstrap.
             let leader = self.leaders.get(&raft.term()).copied();
             assert_eq!(raft.leader(), leader, "{} follows a false leader", raft.id());
@@ -92,14 +92,15 @@ impl Elections {
     }
 
     /// A member begins a term only if a quorum or the leader has agreed (Ongaro's thesis, §9.6 and §3.10).
-    fn check_campaign(&mut self, step: &Step, term: u64, kind: VoteKind, last: LogId) {
+    fn check_campaign(&mut self, step: &Step, term: Term, kind: VoteKind, last: LogId) {
         let candidate = step.raft.id();
         if kind == VoteKind::Transfer {
-            let is_asked = self.successors.contains(&(term - 1, candidate));
+            let is_asked = self.successors.contains(&(Term(term.0 - 1), candidate));
             assert!(is_asked, "no leader has asked {candidate} to begin term {term}");
         } else if step.raft.log().last() == last {
             let agrees = |voter| {
-                voter == candidate || self.pre_votes.contains(&(term - 1, step.process, voter))
+                voter == candidate
+                    || self.pre_votes.contains(&(Term(term.0 - 1), step.process, voter))
             };
             assert!(step.has_quorum(agrees), "{candidate} begins term {term} without a PreVote");
         }
@@ -121,20 +122,20 @@ impl Elections {
     }
 
     /// A member grants a `PreVote` only to a log that it would vote for.
-    fn check_pre_vote_log(&self, step: &Step, term: u64, candidate: ProcessId) {
+    fn check_pre_vote_log(&self, step: &Step, term: Term, candidate: ProcessId) {
         let Some(&best) = self.pre_vote_logs.get(&(term, candidate)) else { return };
         let last = step.raft.log().last();
         let has_changed = last != step.before.last || step.raft.term() != step.before.term;
         assert!(has_changed || last <= best, "{} grants a PreVote to an older log", step.raft.id());
     }
 
-    fn check_single_vote(&mut self, term: u64, voter: MemberId, candidate: MemberId) {
+    fn check_single_vote(&mut self, term: Term, voter: MemberId, candidate: MemberId) {
         let first = *self.votes.entry((term, voter)).or_insert(candidate);
         assert_eq!(first, candidate, "{voter} votes twice in term {term}");
     }
 
     /// A voter's log is not ahead of its candidate's (Ongaro's thesis, §3.6.1).
-    fn check_election_restriction(&mut self, step: &Step, term: u64, candidate: ProcessId) {
+    fn check_election_restriction(&mut self, step: &Step, term: Term, candidate: ProcessId) {
         // The candidate of an abandoned bootstrap has campaigned before the checks began.
         let Some(campaign) = self.campaigns.get_mut(&(term, candidate)) else { return };
         let voter = step.raft.id();
@@ -178,5 +179,5 @@ fn check_contact(step: &Step) {
 }
 
 fn is_bootstrapping(raft: &Raft) -> bool {
-    raft.is_leader() && raft.durable() == 0
+    raft.is_leader() && raft.durable() == Index(0)
 }

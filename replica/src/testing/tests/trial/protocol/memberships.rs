@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::Step;
 use crate::consensus::{Log, Raft};
 use crate::entry::Payload;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 
 #[derive(Default)]
 pub(super) struct Memberships {
     /// The committed memberships, by the indexes of their entries.
-    committed: BTreeMap<u64, Arc<Membership>>,
+    committed: BTreeMap<Index, Arc<Membership>>,
 }
 
 impl Memberships {
@@ -37,7 +37,7 @@ impl Memberships {
     /// The last membership of a log is in force, and the one that counts as committed really is.
     fn check_log(&self, raft: &Raft) {
         let log = raft.log();
-        let in_log = memberships_after(log, 0).last().map(|(_, membership)| membership);
+        let in_log = memberships_after(log, Index(0)).last().map(|(_, membership)| membership);
         if let Some(last) = in_log.or_else(|| self.committed_at(log.start().index)) {
             assert!(is_same(log.membership(), last), "{} uses a wrong membership", raft.id());
         }
@@ -51,7 +51,7 @@ impl Memberships {
         }
     }
 
-    fn committed_at(&self, index: u64) -> Option<&Arc<Membership>> {
+    fn committed_at(&self, index: Index) -> Option<&Arc<Membership>> {
         self.committed.range(..=index).next_back().map(|(_, membership)| membership)
     }
 }
@@ -62,7 +62,7 @@ fn check_change(leader: &Raft) {
     let log = leader.log();
     let term = Some(leader.term());
     let index = log.membership_index();
-    let is_bootstrap = index == 1;
+    let is_bootstrap = index == Index(1);
     if is_bootstrap || index <= leader.commit() || log.term(index) != term {
         return;
     }
@@ -74,7 +74,7 @@ fn check_change(leader: &Raft) {
 }
 
 /// Returns the memberships in the entries after an index, with their indexes.
-fn memberships_after(log: &Log, index: u64) -> impl Iterator<Item = (u64, &Arc<Membership>)> {
+fn memberships_after(log: &Log, index: Index) -> impl Iterator<Item = (Index, &Arc<Membership>)> {
     log.entries_from(index + 1).filter_map(|entry| match &entry.payload {
         Payload::Membership(membership) => Some((entry.id.index, membership)),
         _ => None,

@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use super::{ProcessId, Step};
 use crate::consensus::{Body, ConfirmedRead, ReadNumber};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId, Term};
 
 #[derive(Default)]
 pub(super) struct Reads {
     /// The reads of each process, by their numbers.
     reads: BTreeMap<(ProcessId, ReadNumber), Read>,
     /// When each member has sent its last message of a term.
-    last_messages: BTreeMap<(u64, MemberId), Duration>,
+    last_messages: BTreeMap<(Term, MemberId), Duration>,
 }
 
 struct Read {
     began_at: Duration,
     /// The greatest commit index of any member at that time.
-    committed: u64,
+    committed: Index,
     /// A leader has sent a response.
     is_answered: bool,
 }
 
 impl Reads {
     /// Checks a step. `committed` is the greatest commit index before it.
-    pub(super) fn check(&mut self, step: &Step, committed: u64) {
+    pub(super) fn check(&mut self, step: &Step, committed: Index) {
         for number in step.before.begun_read.0 + 1..=step.raft.last_read().0 {
             let read = Read { began_at: step.now, committed, is_answered: false };
             self.reads.insert((step.process, ReadNumber(number)), read);
@@ -61,6 +61,6 @@ impl Reads {
     }
 }
 
-fn check_index(read: &Read, index: u64) {
+fn check_index(read: &Read, index: Index) {
     assert!(index >= read.committed, "the read index {index} misses entry {}", read.committed);
 }

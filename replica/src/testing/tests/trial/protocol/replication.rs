@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use super::{ProcessId, Step};
 use crate::consensus::Body;
-use crate::id::{LogId, MemberId};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::testing::tests::trial::safety::contains;
 
 #[derive(Default)]
 pub(super) struct Replication {
     /// The entries that each member has reported as durable, by the term of the message.
-    acknowledged: BTreeMap<(u64, MemberId), Vec<LogId>>,
+    acknowledged: BTreeMap<(Term, MemberId), Vec<LogId>>,
     /// The last entry that each process has accepted from a leader, with the term of that leader.
-    accepted: BTreeMap<ProcessId, (u64, LogId)>,
-    committed: u64,
+    accepted: BTreeMap<ProcessId, (Term, LogId)>,
+    committed: Index,
 }
 
 impl Replication {
     /// Returns the greatest commit index that any member has had.
-    pub(super) fn committed(&self) -> u64 {
+    pub(super) fn committed(&self) -> Index {
         self.committed
     }
 
@@ -67,7 +67,8 @@ impl Replication {
         for (follower, progress) in step.raft.progress() {
             let matched = progress.matched();
             let is_proof = |id: LogId| id.index >= matched && contains(step.raft.log(), id);
-            let is_true = matched == 0 || self.acknowledgements(term, follower).any(is_proof);
+            let is_true =
+                matched == Index(0) || self.acknowledgements(term, follower).any(is_proof);
             assert!(is_true, "{follower} has not acknowledged entry {matched} in term {term}");
         }
     }
@@ -90,7 +91,7 @@ impl Replication {
     }
 
     /// Returns the entries that a member has acknowledged in a term, the latest first.
-    fn acknowledgements(&self, term: u64, member: MemberId) -> impl Iterator<Item = LogId> {
+    fn acknowledgements(&self, term: Term, member: MemberId) -> impl Iterator<Item = LogId> {
         self.acknowledged.get(&(term, member)).into_iter().flatten().rev().copied()
     }
 }
