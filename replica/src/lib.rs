@@ -395,6 +395,7 @@ mod membership;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;
 mod replica;
+mod request_id;
 mod runtime;
 mod status;
 mod storage;
@@ -409,6 +410,7 @@ pub use raft_cluster::{Config, ConfigError, KeyFileError, Pid, PublicKey, Secret
 pub use replica::{
     Builder, Pending, ProposeError, ReadError, Replica, Report, StartError, TransferError, admin,
 };
+pub use request_id::{InvalidRequestId, RequestId};
 pub use runtime::SnapshotError;
 pub use status::{
     Capability, CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan,

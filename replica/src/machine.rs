@@ -3,12 +3,16 @@
 mod applier;
 mod checksum;
 pub(crate) mod codec;
+mod digest;
+pub(crate) mod item;
 mod outcomes;
+mod requests;
 mod responses;
 mod sessions;
 mod shared;
 mod snapshot;
 
+use std::convert::Infallible;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
@@ -19,11 +23,13 @@ pub(crate) use self::applier::{Applied, Applier, Deadline, MachineError};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
+pub(crate) use self::requests::RequestLimits;
 pub(crate) use self::sessions::{Sessions, TooOld};
 pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::{CapturedSnapshot, Header, SnapshotCheck, StoredSnapshot};
 use crate::entry::OpenBatch;
+use crate::request_id::RequestId;
 
 /// The state of a service, and how commands change it.
 ///
@@ -84,7 +90,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
     ///
     /// Until all listed servers run that version, the command fails with
     /// [`NotUpgraded`](crate::ProposeError::NotUpgraded). The first command that passes raises the
-    /// [version of the cluster](Entry::version). From then on, older programs refuse to run.
+    /// [version of the cluster](Entry::version), even if its [request id](crate::Replica::propose_once) then keeps it
+    /// from being applied. From then on, older programs refuse to run.
     ///
     /// A new version must apply old commands as before, as long as `entry.version` is the old one. A server stops at a
     /// command that it cannot decode, or that has an unknown field. Serde hides such fields in types with `tag`,
@@ -253,8 +260,28 @@ impl SpaceUse {
     }
 }
 
+/// Returns a batch of one command.
 pub(crate) fn encode_command<M: StateMachine>(
     command: &M::Command,
 ) -> Result<OpenBatch, CodecError> {
     OpenBatch::new(M::required_version(command), |bytes| codec::encode_command(command, bytes))
+}
+
+/// Returns a batch of one command with a request id.
+pub(crate) fn encode_once<M: StateMachine>(
+    id: RequestId,
+    command: &M::Command,
+) -> Result<OpenBatch, CodecError> {
+    OpenBatch::new(M::required_version(command), |bytes| {
+        item::encode_once(id, bytes, |bytes| codec::encode_command(command, bytes))
+    })
+}
+
+/// Returns a batch that asks for the time of its entry.
+pub(crate) fn encode_time() -> OpenBatch {
+    let Ok(batch) = OpenBatch::new::<Infallible>(0, |bytes| {
+        item::encode_time(bytes);
+        Ok(())
+    });
+    batch
 }

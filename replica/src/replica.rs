@@ -6,14 +6,17 @@ mod error;
 mod operator;
 mod pending;
 
+use std::future::poll_fn;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 use raft_cluster::{Config, Pid};
+use serde::de::DeserializeOwned;
 
 pub use self::builder::Builder;
 pub use self::error::{ProposeError, ReadError, StartError, TransferError};
@@ -23,8 +26,13 @@ pub use self::pending::Pending;
 pub(crate) use self::pending::into_result;
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
+use crate::entry::OpenBatch;
 use crate::event::Event;
-use crate::machine::{SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command};
+use crate::id::Index;
+use crate::machine::{
+    SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command, encode_once, encode_time,
+};
+use crate::request_id::RequestId;
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 
@@ -133,6 +141,109 @@ impl<M: StateMachine> Replica<M> {
         let space_use = SpaceUse::of::<M>(&command);
         let command = encode_command::<M>(&command)
             .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
+        self.enqueue(command, space_use)
+    }
+
+    /// Proposes a command as [`propose`](Self::propose) does, but applies it at most once for its id. A client that gets
+    /// no answer repeats the command with the same id, on any server, and gets the outcome of the first attempt.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{Replica, RequestId, StateMachine};
+    /// # fn example<M>(one: &Replica<M>, two: &Replica<M>) -> Result<(), Box<dyn std::error::Error>>
+    /// # where M: StateMachine<Command = u64, Response = u64> {
+    /// let id = RequestId::new(); // the client makes it, and sends it with each attempt
+    /// let first = one.propose_once(id, 5)?;
+    /// let second = two.propose_once(id, 5)?; // adds nothing
+    /// assert_eq!(first, second);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Limits
+    ///
+    /// The cluster remembers the latest 262,144 ids, until they are an hour old. It keeps the responses to the latest of
+    /// them, up to 32 MiB in all. Both are part of each snapshot. A forgotten id is refused, however late it arrives.
+    ///
+    /// The time of an id must be about right. It may be 2 s ahead of the cluster. An id that is behind expires earlier,
+    /// and on a busy cluster at once. [`cluster_time`](Self::cluster_time) helps a client with a wrong clock.
+    ///
+    /// A cluster that [starts from a backup](crate::backup::restore) knows the ids in that backup. A
+    /// [reset](crate::backup::RestoreTime::Reset) of its time drops those that are then in the future.
+    ///
+    /// # Errors
+    ///
+    /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired) and
+    /// [`WrongClock`](ProposeError::WrongClock). The check for `Reused` compares a digest, which ignores the order within
+    /// maps, sequences and tuples.
+    ///
+    /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse` and `Reused`. For
+    /// example, a retry can get `NoSpace` although the first attempt was applied. So keep the id until you have a response.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state machine calls this.
+    pub fn propose_once(
+        &self,
+        id: RequestId,
+        command: M::Command,
+    ) -> Result<M::Response, ProposeError<M::Response>> {
+        self.submit_once(id, command)?.wait(self.timeout)
+    }
+
+    /// Proposes a command as [`propose_once`](Self::propose_once) does, without waiting for the response.
+    ///
+    /// # Errors
+    ///
+    /// As for [`submit`](Self::submit). The id takes 25 bytes of the limit for a command.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state machine calls this.
+    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
+    pub fn submit_once(
+        &self,
+        id: RequestId,
+        command: M::Command,
+    ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
+        assert_outside();
+        let space_use = SpaceUse::of::<M>(&command);
+        let command = encode_once::<M>(id, &command)
+            .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
+        self.enqueue(command, space_use)
+    }
+
+    /// Asks for the [time of the log](crate::Entry::time). A client with a wrong clock makes its request ids from that.
+    ///
+    /// This appends an entry, since the last one may be hours old. So it costs as much as a command. It also works while
+    /// the cluster is short of space, so that clients can still free some.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{Replica, RequestId, StateMachine};
+    /// # use std::time::Duration;
+    /// # fn example<M: StateMachine>(replica: &Replica<M>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let now = replica.cluster_time()?.wait(Duration::from_secs(10))?;
+    /// let id = RequestId::at(now);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// `Busy`, `Diverged` or `Stopped`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state machine calls this.
+    pub fn cluster_time(&self) -> Result<Pending<SystemTime>, ProposeError<SystemTime>> {
+        assert_outside();
+        self.enqueue(encode_time(), SpaceUse::Frees)
+    }
+
+    fn enqueue<R: DeserializeOwned>(
+        &self,
+        command: OpenBatch,
+        space_use: SpaceUse,
+    ) -> Result<Pending<R>, ProposeError<R>> {
         let size = command.content_size();
         if size > MAX_COMMAND {
             return Err(ProposeError::TooLarge { size, limit: MAX_COMMAND });
@@ -177,7 +288,7 @@ impl<M: StateMachine> Replica<M> {
     /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy has changed. It may
     /// not see each intermediate state, so look for something that stays, such as a later revision.
     ///
-    /// Two runs are at least 0.1 ms apart for each other thread that waits. So many waiters do not starve the commands.
+    /// All waiters wake together, and then pause for 0.1 ms for each other one. So many waiters do not starve the commands.
     ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
@@ -224,19 +335,53 @@ impl<M: StateMachine> Replica<M> {
         let left = || timeout.saturating_sub(begun.elapsed());
         self.catch_up(timeout)?;
         loop {
-            let seen = self.shared.changes.count();
-            if self.shared.has_stopped() {
-                return Err(ReadError::Stopped);
-            }
-            if self.shared.reads.are_refused() {
-                return Err(ReadError::Diverged);
-            }
+            let index = self.applied_index();
             if let Some(found) = self.machine.read(left(), &mut find)? {
                 return Ok(found);
             }
-            if left().is_zero() || !self.shared.changes.wait(seen, left()) {
+            if left().is_zero() {
                 return Err(ReadError::TimedOut);
             }
+            self.changed_since(index).wait(left()).map_err(ReadError::of_wait)?;
+        }
+    }
+
+    /// Waits as [`wait_for`](Self::wait_for) does, but in a task of any async runtime. It needs no thread.
+    ///
+    /// The closure runs in that task, which blocks meanwhile as in [`read_local`](Self::read_local).
+    ///
+    /// The future has no timeout of its own. If yours ends it, this server may have been cut off. Only a
+    /// [`barrier`](Self::barrier) and one more read then show that nothing has changed.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ReadError, Replica, StateMachine};
+    /// # async fn example<M: StateMachine + AsRef<[String]>>(replica: &Replica<M>) -> Result<(), ReadError> {
+    /// let first_job = replica.wait_for_async(|jobs| jobs.as_ref().first().cloned()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the server stops, or has [diverged](crate::Problem::Diverged).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the closure calls the replica.
+    pub async fn wait_for_async<R>(
+        &self,
+        mut find: impl FnMut(&M) -> Option<R>,
+    ) -> Result<R, ReadError> {
+        self.barrier().await.map_err(ReadError::of_wait)?;
+        loop {
+            let index = self.applied_index();
+            if let Some(found) = self.machine.read(Duration::MAX, &mut find)? {
+                return Ok(found);
+            }
+            let changed = self.changed_since(index);
+            // A slow closure would always find a new change, and never give its thread back.
+            yield_now().await;
+            changed.await.map_err(ReadError::of_wait)?;
         }
     }
 
@@ -256,11 +401,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
-        self.barrier().wait(timeout).map_err(|error| match error {
-            ProposeError::TimedOut(_) => ReadError::TimedOut,
-            ProposeError::Diverged => ReadError::Diverged,
-            _ => ReadError::Stopped,
-        })
+        self.barrier().wait(timeout).map_err(ReadError::of_wait)
     }
 
     /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the
@@ -276,6 +417,38 @@ impl<M: StateMachine> Replica<M> {
         self.machine
             .read(Duration::MAX, read)
             .expect("the state machine has failed; see the status")
+    }
+
+    /// Returns the last entry that this server's copy has applied, without blocking. It never goes back within a process.
+    ///
+    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy with this
+    /// index has every command that was answered before the barrier. So requests can share the result of one read.
+    ///
+    /// This is a position in the log, as in the [`status`](Self::status). It differs from
+    /// [`Entry::index`](crate::Entry::index) in a cluster that was started from a backup.
+    pub fn applied_index(&self) -> u64 {
+        self.shared.changes.applied().0
+    }
+
+    /// Waits until this server's copy has applied an entry after an [`applied_index`](Self::applied_index). The result may
+    /// also be ready without such an entry, and an entry need not change the state.
+    ///
+    /// [`wait_for`](Self::wait_for) is built from this, and the same pauses apply. Use it to share one read between many
+    /// watchers, or to choose the thread that reads. The result is an error if the server stops or has diverged.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ProposeError, Replica, StateMachine};
+    /// # async fn example<M: StateMachine + ToString>(replica: &Replica<M>) -> Result<(), ProposeError<()>> {
+    /// loop {
+    ///     let index = replica.applied_index(); // before the read, so that no change is missed
+    ///     let text = replica.read_local(|state| state.to_string());
+    ///     println!("{text}");
+    ///     replica.changed_since(index).await?;
+    /// }
+    /// # }
+    /// ```
+    pub fn changed_since(&self, index: u64) -> Pending<()> {
+        Pending::new(self.shared.changes.since(Index(index)))
     }
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
@@ -418,6 +591,20 @@ impl<M: StateMachine> Replica<M> {
         *self.threads.lock() = None;
         Report { failure: self.shared.failure().map(ToString::to_string) }
     }
+}
+
+/// Lets the other tasks of the runtime run.
+async fn yield_now() {
+    let mut has_yielded = false;
+    let poll = |cx: &mut Context<'_>| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    };
+    poll_fn(poll).await;
 }
 
 /// How a server has ended.

@@ -49,8 +49,8 @@ pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Claim;
 pub use self::snapshot_requests::SnapshotError;
 pub(crate) use self::stack::DropOnLargeStack;
-use self::workers::{LogWorker, Parts, run_upkeep};
-use crate::engine::output::{LogJob, Report};
+use self::workers::{ApplyWorker, LogWorker, Parts, run_upkeep};
+use crate::engine::output::{ApplyJob, LogJob, Report};
 use crate::storage::{Directory, Files, Upkeep};
 
 /// The pause before the log tries a delayed write again.
@@ -92,18 +92,7 @@ impl Threads {
         threads
             .spawn("upkeep", upkeep, move |upkeep, shared| keep_up(upkeep, &log_ended, shared))?;
         threads.spawn_with(stack::large(), "apply", apply_jobs.1, move |jobs, shared| {
-            while let (Ok(job), false) = (next_job(jobs), shared.has_stopped()) {
-                let (report, outcomes) = apply.run(job)?;
-                shared.report(report);
-                let now = Instant::now();
-                for since in
-                    outcomes.into_iter().filter_map(|batch| shared.commands.complete(batch, now))
-                {
-                    shared.response_times.add(now - since);
-                }
-                shared.changes.notify();
-            }
-            Ok(())
+            apply_entries(&mut *apply, jobs, shared)
         })?;
         threads.spawn_with(stack::large(), "snapshots", snapshot_jobs.1, move |jobs, shared| {
             for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
@@ -170,6 +159,37 @@ fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
     let mut select = Select::new();
     select.recv(jobs);
     select.select().recv(jobs)
+}
+
+/// Runs the state machine, and passes its results to the engine and to the callers.
+fn apply_entries(
+    apply: &mut dyn ApplyWorker,
+    jobs: &Receiver<ApplyJob>,
+    shared: &Shared,
+) -> Result<(), Failure> {
+    loop {
+        let job = match shared.changes.announce(Instant::now()) {
+            Some(end_of_pause) => jobs.recv_deadline(end_of_pause),
+            None => next_job(jobs).map_err(RecvTimeoutError::from),
+        };
+        let job = match job {
+            Ok(job) if !shared.has_stopped() => job,
+            Ok(_) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Err(RecvTimeoutError::Timeout) => continue,
+        };
+        let (report, outcomes) = apply.run(job)?;
+        // This comes first, so that no caller gets a response or ends a barrier, and then sees an earlier index.
+        if let Report::Applied(applied) = &report {
+            shared.changes.handle_applied(applied.index);
+        }
+        shared.report(report);
+        let now = Instant::now();
+        for batch in outcomes {
+            if let Some(submitted) = shared.commands.complete(batch, now) {
+                shared.response_times.add(now - submitted);
+            }
+        }
+    }
 }
 
 fn write_log<F: Files>(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus;
+use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
 
 /// Everything that a process is started with, apart from its data directory.
@@ -37,6 +38,7 @@ pub(crate) struct Settings {
     pub chunk_bytes: u64,
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
+    pub requests: RequestLimits,
     /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member has
     /// sent before it learns of a shortage: one window, or one command of the largest size.
     pub reserve_bytes_per_member: usize,
@@ -72,6 +74,7 @@ impl Default for Settings {
             trailing_bytes: 16 << 20,
             chunk_bytes: 256 << 10,
             response_bytes: 16 << 20,
+            requests: RequestLimits::default(),
             reserve_bytes_per_member: 8 << 20,
         }
     }

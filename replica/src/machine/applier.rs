@@ -5,12 +5,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use raft_cluster::Pid;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checksum::Checksums;
 use super::codec::{self, CodecError};
+use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
+use super::requests::RequestLimits;
 use super::sessions::TooOld;
 use super::shared::SharedMachine;
 use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot, catch_panic};
@@ -30,6 +34,7 @@ pub(crate) struct Applier<M> {
     own: SessionId,
     /// The limit for the kept responses of a session.
     max_response_bytes: usize,
+    request_limits: RequestLimits,
 }
 
 /// The deadline of the state machine after the entry with this index.
@@ -85,9 +90,17 @@ impl<M: StateMachine> Applier<M> {
         machine: Arc<SharedMachine<M>>,
         own: SessionId,
         max_response_bytes: usize,
+        request_limits: RequestLimits,
     ) -> Self {
-        let (header, checksums) = (Header::default(), Checksums::after(Index::ZERO));
-        Self { machine, header, checksums, deadline: None, own, max_response_bytes }
+        Self {
+            machine,
+            header: Header::default(),
+            checksums: Checksums::after(Index::ZERO),
+            deadline: None,
+            own,
+            max_response_bytes,
+            request_limits,
+        }
     }
 
     pub(crate) fn applied(&self) -> Applied {
@@ -121,6 +134,10 @@ impl<M: StateMachine> Applier<M> {
         let previous = self.header.last.index;
         assert_eq!(entry.previous_index(), previous, "a committed entry is missing");
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
+        // The time goes back only at the first entry of a cluster that was started from a backup.
+        if entry.time < self.header.time {
+            self.header.requests.reset_time(entry.time);
+        }
         let takes_effect = self.header.apply(entry);
         self.header.sessions.check_version(M::VERSION)?;
         let (Payload::Command(command), true) = (&entry.payload, takes_effect) else {
@@ -131,7 +148,7 @@ impl<M: StateMachine> Applier<M> {
         Ok((command.session == self.own).then_some(outcomes))
     }
 
-    /// Applies each command as if it were an entry of its own.
+    /// Applies each item as if it were an entry of its own.
     fn apply_batch(
         &mut self,
         machine: &mut M,
@@ -140,38 +157,59 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<Outcomes, MachineError> {
         let sessions = &self.header.sessions;
         let older = (body.version > sessions.version()).then(|| sessions.older_than(body.version));
-        let (mut outcomes, mut buffer) = (Outcomes::with_capacity(body.count()), Vec::new());
+        let older = older.as_deref();
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
-        for (number, command) in (1..).zip(body.commands()) {
+        let now = self.header.time;
+        let mut outcomes = Outcomes::with_capacity(body.count());
+        let mut buffer = Vec::new();
+        for (number, item) in (1..).zip(body.commands()) {
             let index = previous + number;
             self.handle_deadline(machine, index)?;
-            let outcome = match &older {
-                Some(pids) => Err(NoResponse::NotUpgraded(pids.clone())),
-                None => MachineError::catch("apply", index, || {
-                    self.apply_command(machine, command, index, &mut buffer)
-                })??,
+            let outcome = match Item::parse(item) {
+                Item::Command(command) => {
+                    self.apply_command(machine, command, index, older, &mut buffer)?
+                }
+                Item::Once(request, command) => {
+                    self.header.requests.forget_old(now, self.request_limits);
+                    // Such an outcome stays out of the checksum, since only some servers may still have the response.
+                    if let Some(outcome) = self.header.requests.answer(request, now) {
+                        outcomes.push(outcome, max_bytes);
+                        continue;
+                    }
+                    let outcome =
+                        self.apply_command(machine, command, index, older, &mut buffer)?;
+                    self.header.requests.record(request, outcome.as_deref(), self.request_limits);
+                    outcome
+                }
+                Item::Time => encode_response(&now.to_system_time(), &mut buffer),
             };
-            self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
             outcomes.push(outcome, max_bytes);
         }
         Ok(outcomes)
     }
 
-    /// Applies a command, and encodes its response into the buffer.
+    /// Applies a command, unless there are `older` servers that do not know it. Adds its response to the checksum.
     fn apply_command<'a>(
-        &self,
+        &mut self,
         machine: &mut M,
         command: &[u8],
         index: Index,
+        older: Option<&[Pid]>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
-        let command = codec::decode_command(command)
-            .map_err(|cause| MachineError::UnknownCommand { index, cause })?;
-        buffer.clear();
-        Ok(match codec::encode_response(&machine.apply(command, &self.entry_at(index)), buffer) {
-            Ok(()) => Ok(buffer),
-            Err(error) => Err(NoResponse::Invalid(error.to_string())),
-        })
+        let outcome = match older {
+            Some(pids) => Err(NoResponse::NotUpgraded(pids.to_vec())),
+            None => {
+                let result = MachineError::catch("apply", index, || {
+                    let command = codec::decode_command(command)?;
+                    let response = machine.apply(command, &self.entry_at(index));
+                    Ok(encode_response(&response, buffer))
+                })?;
+                result.map_err(|cause| MachineError::UnknownCommand { index, cause })?
+            }
+        };
+        self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
+        Ok(outcome)
     }
 
     /// Calls `on_deadline` if the time of the current entry has reached the deadline.
@@ -241,6 +279,18 @@ impl<M: StateMachine> Applier<M> {
     }
 }
 
+/// Replaces the content of the buffer by a response, and returns that.
+fn encode_response<'a, R: Serialize + DeserializeOwned>(
+    response: &R,
+    buffer: &'a mut Vec<u8>,
+) -> Result<&'a [u8], NoResponse> {
+    buffer.clear();
+    match codec::encode_response(response, buffer) {
+        Ok(()) => Ok(buffer),
+        Err(error) => Err(NoResponse::Invalid(error.to_string())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Read;
@@ -282,7 +332,8 @@ mod tests {
 
     #[test]
     fn a_restore_fails_although_the_application_ignores_a_read_error() {
-        let mut applier = Applier::new(Arc::new(SharedMachine::new(Careless)), OWN, 0);
+        let machine = Arc::new(SharedMachine::new(Careless));
+        let mut applier = Applier::new(machine, OWN, 0, RequestLimits::default());
         let result = applier.restore(StoredSnapshot::of(LogId::default(), BrokenFile));
         assert!(matches!(result, Err(MachineError::Restore(_))), "{result:?}");
     }

@@ -15,10 +15,16 @@ pub(crate) type Outcome<'a> = Result<&'a [u8], &'a NoResponse>;
 pub(crate) enum NoResponse {
     /// The command was applied, but its response cannot be encoded.
     Invalid(String),
-    /// A snapshot includes the command, but not its response.
+    /// The outcome was dropped to stay within a limit.
     Lost,
     /// The command was not applied, since these servers have an older version.
     NotUpgraded(Vec<Pid>),
+    /// The request id belongs to another command.
+    Reused,
+    /// The request id is at or below the floor of the table.
+    Expired,
+    /// The request id is too far ahead of its entry.
+    WrongClock,
 }
 
 /// The outcomes of the commands of a batch, in order. Missing ones count as lost.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::codec::ChangedValue;
+use super::requests::Requests;
 use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
@@ -114,12 +115,15 @@ pub(crate) struct Header {
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
     pub(super) responses: Responses,
+    /// Only the applier advances this and the responses. Tools without a state machine leave them as they are.
+    pub(super) requests: Requests,
 }
 
 impl Header {
     /// Advances to the next entry. Returns whether the entry takes effect.
     pub(crate) fn apply(&mut self, entry: &LogEntry) -> bool {
-        (self.last, self.time) = (entry.id, entry.time);
+        self.last = entry.id;
+        self.time = entry.time;
         if let Payload::Membership(membership) = &entry.payload {
             self.membership = Arc::clone(membership);
         }
@@ -151,12 +155,16 @@ impl Header {
         let max_sequence = self.last.index.0;
         self.sessions.greatest_sequence() <= max_sequence
             && self.responses.is_consistent(max_sequence)
+            && self.requests.is_consistent()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut header = Vec::new();
-        encode(self, &mut header);
-        [&(header.len() as u64).to_le_bytes(), &header[..]].concat()
+        const PREFIX: usize = size_of::<u64>();
+        let mut bytes = vec![0; PREFIX];
+        encode(self, &mut bytes);
+        let length = (bytes.len() - PREFIX) as u64;
+        bytes[..PREFIX].copy_from_slice(&length.to_le_bytes());
+        bytes
     }
 }
 

@@ -49,6 +49,9 @@ pub enum StartError {
 }
 
 /// Why there is no response to a command. `R` is the type of the response.
+///
+/// "Nothing was proposed" describes only this call. An earlier attempt with the same
+/// [request id](crate::Replica::propose_once) may have been applied, or may still be.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError<R> {
@@ -81,12 +84,31 @@ pub enum ProposeError<R> {
     InvalidCommand(String),
     /// These servers are not known to run the version that the command
     /// [requires](crate::StateMachine::required_version). The command was not applied.
+    ///
+    /// A request id keeps this outcome, so no late attempt is applied either. After the upgrade, use a new id.
     #[error("the command needs a later version of the program on {}; it was not applied", list(.0))]
     NotUpgraded(Vec<Pid>),
     /// The command was applied, but its response does not survive
     /// [encoding and decoding](crate::StateMachine#encoding).
     #[error("the command was applied, but its response does not survive encoding: {0}")]
     InvalidResponse(String),
+    /// The request id belongs to another command. This one was not applied, and never will be under this id.
+    #[error(
+        "the request id belongs to another command, so this one was not applied; use a new id for each command"
+    )]
+    Reused,
+    /// The request id is older than all that the cluster remembers. This attempt did nothing, and no later one will.
+    /// An earlier attempt may have been applied, so look at the state before you use a new id.
+    #[error(
+        "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
+    )]
+    Expired,
+    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time). This attempt did
+    /// nothing. But another one with this id may be applied once its time has come, so the outcome is unknown.
+    #[error(
+        "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
+    )]
+    WrongClock,
     /// The response has not arrived in time. The command is still under way, and is never applied twice.
     /// [`wait`](Pending::wait) again, or drop it.
     #[error(
@@ -94,9 +116,11 @@ pub enum ProposeError<R> {
     )]
     TimedOut(Pending<R>),
     /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
-    /// only 16 MiB of its responses.
+    /// only 16 MiB of its responses. Or the command has a request id, and the responses to later ids take 32 MiB.
+    ///
+    /// In the first case, the lost outcome may also have been an error such as `NotUpgraded`.
     #[error(
-        "the command was committed, but its response is gone, since this server was far behind"
+        "the command was committed, but its response is gone, since this server was far behind or the attempt was late"
     )]
     ResponseLost,
     /// The server has stopped. The command may have been applied.
@@ -143,6 +167,18 @@ impl<R> From<Refusal> for ProposeError<R> {
         match refusal {
             Refusal::NoSpace => Self::NoSpace,
             Refusal::Diverged => Self::Diverged,
+        }
+    }
+}
+
+impl ReadError {
+    /// Converts the error of a barrier, or of a wait for a change.
+    #[expect(clippy::needless_pass_by_value, reason = "`map_err` passes the error by value")]
+    pub(super) fn of_wait(error: ProposeError<()>) -> Self {
+        match error {
+            ProposeError::TimedOut(_) => Self::TimedOut,
+            ProposeError::Diverged => Self::Diverged,
+            _ => Self::Stopped,
         }
     }
 }

@@ -12,8 +12,8 @@ use super::ProposeError;
 use crate::machine::{NoResponse, Outcome, assert_outside, decode_response};
 use crate::runtime::Claim;
 
-/// The response to a [submitted](crate::Replica::submit) command, or the end of a
-/// [barrier](crate::Replica::barrier). Dropping it cancels nothing.
+/// The response to a [submitted](crate::Replica::submit) command, the end of a [barrier](crate::Replica::barrier), or
+/// the next [change](crate::Replica::changed_since). Dropping it cancels nothing.
 ///
 /// A thread calls [`wait`](Self::wait). An async task awaits it, on any runtime. The future has no timeout of its own.
 #[must_use = "the response is lost if this is dropped"]
@@ -78,5 +78,8 @@ pub(crate) fn into_result<R: DeserializeOwned>(outcome: Outcome) -> Result<R, Pr
         Err(NoResponse::Invalid(cause)) => Err(ProposeError::InvalidResponse(cause.clone())),
         Err(NoResponse::Lost) => Err(ProposeError::ResponseLost),
         Err(NoResponse::NotUpgraded(pids)) => Err(ProposeError::NotUpgraded(pids.clone())),
+        Err(NoResponse::Reused) => Err(ProposeError::Reused),
+        Err(NoResponse::Expired) => Err(ProposeError::Expired),
+        Err(NoResponse::WrongClock) => Err(ProposeError::WrongClock),
     }
 }

@@ -1,41 +1,123 @@
-//! Lets threads wait until the state machine changes.
+//! Lets threads and tasks wait until the state machine changes.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::thread;
-use std::time::Duration;
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
-/// A waiter pauses this long for each other waiter. So all together wake at most about 10,000 times per second.
-/// Waking each of them after each change would leave little CPU time for commands.
+use super::slot::{Claim, Completion, Slot};
+use crate::id::Index;
+
+/// After the waiters were woken, they get a pause of this length for each other one. So all together wake at most about
+/// 10,000 times per second. Waking each of them after each change would leave little CPU time for commands.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 
-/// Counts the changes. A waiter that is slow skips some, so it never holds up the state machine.
+/// The progress of the state machine, and the callers that wait for more.
+///
+/// The apply thread wakes all waiters together, and times the pauses between that. So a waiting task needs no timer.
+/// A waiter that is slow skips changes, and never holds up the state machine.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
-    count: Mutex<u64>,
-    changed: Condvar,
-    waiters: AtomicU32,
+pub(crate) struct Changes(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The last entry that the state machine has applied.
+    applied: Index,
+    /// The value of `applied` at the last announcement.
+    announced: Index,
+    /// The next announcement fills this slot. It has given out `claims` positions.
+    slot: Arc<Slot>,
+    claims: usize,
+    paused_until: Option<Instant>,
+    is_closed: bool,
 }
 
 impl Changes {
-    pub(crate) fn count(&self) -> u64 {
-        *self.count.lock()
+    pub(crate) fn applied(&self) -> Index {
+        self.0.lock().applied
     }
 
-    /// Blocks until the count differs from `seen`, or until the timeout. Returns whether it differs.
-    pub(crate) fn wait(&self, seen: u64, timeout: Duration) -> bool {
-        let others = self.waiters.fetch_add(1, Ordering::Relaxed);
-        let pause = (PAUSE_PER_WAITER * others).min(timeout);
-        thread::sleep(pause);
-        let mut count = self.count.lock();
-        self.changed.wait_while_for(&mut count, |count| *count == seen, timeout - pause);
-        self.waiters.fetch_sub(1, Ordering::Relaxed);
-        *count != seen
+    /// Returns a claim that is ready if a later index was announced, and otherwise at the next announcement.
+    pub(crate) fn since(&self, index: Index) -> Claim {
+        let mut state = self.0.lock();
+        if state.announced > index && !state.is_closed {
+            return Claim::completed(Completion::Readable);
+        }
+        let claim = state.slot.claim(state.claims);
+        state.claims += 1;
+        claim
     }
 
-    pub(super) fn notify(&self) {
-        *self.count.lock() += 1;
-        self.changed.notify_all();
+    pub(super) fn handle_applied(&self, index: Index) {
+        self.0.lock().applied = index;
+    }
+
+    /// Announces the last change, unless the waiters have a pause. Returns the end of such a pause.
+    pub(super) fn announce(&self, now: Instant) -> Option<Instant> {
+        let mut state = self.0.lock();
+        if state.announced == state.applied || state.is_closed {
+            return None;
+        }
+        if state.paused_until.is_some_and(|end| now < end) {
+            return state.paused_until;
+        }
+        state.announced = state.applied;
+        let waiters = Arc::strong_count(&state.slot) - 1;
+        if waiters == 0 {
+            return None;
+        }
+        let others = u32::try_from(waiters - 1).unwrap_or(u32::MAX);
+        state.paused_until = Some(now + PAUSE_PER_WAITER * others);
+        let slot = mem::take(&mut state.slot);
+        drop(state);
+        slot.fill(Completion::Readable);
+        None
+    }
+
+    /// Gives this result to all waiting and later callers.
+    pub(super) fn close(&self, result: Completion) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        let slot = Arc::clone(&state.slot);
+        drop(state);
+        slot.fill(result);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_before_the_wait_is_not_missed() {
+        let changes = Changes::default();
+        changes.handle_applied(Index(5));
+        changes.announce(Instant::now());
+        assert!(changes.since(Index(4)).is_ready());
+        assert!(!changes.since(Index(5)).is_ready());
+
+        changes.close(Completion::Stopped);
+        let claim = changes.since(Index(4));
+        assert!(claim.is_ready() && claim.outcome().is_none());
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_waiters_that_are_still_there() {
+        let changes = Changes::default();
+        let now = Instant::now();
+        let waiters = [Index::ZERO; 4].map(|index| changes.since(index));
+        drop(changes.since(Index(0)));
+        changes.handle_applied(Index(1));
+        assert_eq!(changes.announce(now), None);
+        assert!(waiters.iter().all(Claim::is_ready));
+
+        changes.handle_applied(Index(2));
+        let waiter = changes.since(Index(1));
+        let end = now + 3 * PAUSE_PER_WAITER;
+        assert_eq!(changes.announce(now), Some(end));
+        assert!(!waiter.is_ready());
+        assert_eq!(changes.announce(end), None);
+        assert!(waiter.is_ready());
     }
 }

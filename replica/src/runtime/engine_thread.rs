@@ -8,12 +8,13 @@ use raft_cluster::{Envelope, Event};
 
 use super::network::Network;
 use super::shared::{Failure, Inputs, Request, Shared, deliver};
+use super::slot::Completion;
 use super::snapshot_requests::SnapshotRequests;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
-use crate::engine::{Answer, CallError, CallId, Engine, Link, Stop, TransportFault};
+use crate::engine::{Answer, CallError, CallId, Engine, Link, Refusal, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::PeerFault;
 
@@ -149,6 +150,9 @@ impl EngineThread {
         let mut output = self.engine.poll_output();
         if let Some(change) = output.gate.take() {
             shared.reads.change_gate(&change);
+            if change.refusal == Some(Refusal::Diverged) {
+                shared.changes.close(Completion::Refused(Refusal::Diverged));
+            }
             for batch in shared.commands.change_gate(change) {
                 self.engine.propose(batch);
             }

@@ -93,10 +93,6 @@ impl Reads {
         }
     }
 
-    pub(crate) fn are_refused(&self) -> bool {
-        self.state.lock().fresh.claim(0).refusal().is_some()
-    }
-
     /// Fails all waiting and later reads, since the server has stopped.
     pub(super) fn close(&self) {
         self.fail_all(|| Completion::Stopped);

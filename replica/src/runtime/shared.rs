@@ -16,6 +16,7 @@ use super::events::Events;
 use super::histogram::Histogram;
 use super::reads::Reads;
 use super::signal::Signal;
+use super::slot::Completion;
 use super::snapshot_requests::{SnapshotError, SnapshotReply};
 use crate::backup::{BackupError, BackupInfo, Excerpt, Source};
 use crate::engine::output::{Report, SnapshotReport};
@@ -234,7 +235,7 @@ impl Shared {
         self.reads.close();
         self.commands.close();
         self.events.close();
-        self.changes.notify();
+        self.changes.close(Completion::Stopped);
     }
 
     pub(crate) fn has_stopped(&self) -> bool {

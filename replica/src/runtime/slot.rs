@@ -65,8 +65,12 @@ impl Claim {
     /// Returns the claim of a command that was refused at once.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn refused(refusal: Refusal) -> Self {
+        Self::completed(Completion::Refused(refusal))
+    }
+
+    pub(super) fn completed(result: Completion) -> Self {
         let slot = Arc::<Slot>::default();
-        slot.fill(Completion::Refused(refusal));
+        slot.fill(result);
         slot.claim(0)
     }
 
@@ -106,7 +110,10 @@ impl Claim {
     pub(crate) fn register(&self, waker: &Waker) {
         let mut wakers = self.slot.lock();
         if !self.is_ready() {
-            wakers.insert(self.position, waker.clone());
+            let replaced = wakers.insert(self.position, waker.clone());
+            // The old waker may own other claims of this slot, which take the lock when they are dropped.
+            drop(wakers);
+            drop(replaced);
         }
     }
 
@@ -116,6 +123,17 @@ impl Claim {
             let guard = self.slot.lock();
             // The result is not behind the lock, so poison does not matter.
             drop(self.slot.filled.wait_timeout_while(guard, timeout, |_| !self.is_ready()));
+        }
+    }
+}
+
+impl Drop for Claim {
+    /// Forgets the task. A slot may stay empty for long, while any number of tasks give up.
+    fn drop(&mut self) {
+        if !self.is_ready() {
+            let waker = self.slot.lock().remove(&self.position);
+            // The waker may own other claims of this slot, so the lock must be free by now.
+            drop(waker);
         }
     }
 }
@@ -147,5 +165,15 @@ mod tests {
         });
         slot.fill(Completion::Readable);
         assert_eq!(tasks.map(|task| task.0.load(Ordering::Relaxed)), [false, true, true]);
+    }
+
+    #[test]
+    fn a_slot_does_not_keep_a_task_that_has_given_up() {
+        let slot = Arc::<Slot>::default();
+        let task = Arc::<Task>::default();
+        let claim = slot.claim(0);
+        claim.register(&Arc::clone(&task).into());
+        drop(claim);
+        assert_eq!(Arc::strong_count(&task), 1);
     }
 }

@@ -45,11 +45,13 @@ impl<F: Files> Parts<F> {
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let response_bytes = setup.settings.response_bytes;
+        let request_limits = setup.settings.requests;
         let engine = Engine::new(setup, recovered, snapshot);
+        let applier = Applier::new(machine, engine.session(), response_bytes, request_limits);
         Ok(Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
-            apply: Box::new(Applier::new(machine, engine.session(), response_bytes)),
+            apply: Box::new(applier),
             snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: Index::ZERO },
             engine,
         })

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use raft_replica::{Config, Pid, Replica};
+use raft_replica::{Config, Pid, ProposeError, Replica, RequestId};
 
-use crate::harness::{Cluster, Sum};
+use crate::harness::{Cluster, Sum, TIMEOUT};
 
 #[test]
 fn concurrent_callers_on_all_servers_agree_and_the_servers_remember() {
@@ -59,4 +59,22 @@ fn wrong_use_has_clear_errors() {
     let other = Replica::start(&Config::local(3), Pid::new(2), cluster.data(1), Sum::default());
     let other = format!("{:?}", other.unwrap_err());
     assert!(other.contains("belongs to server 1, not to server 2"), "{other}");
+}
+
+#[test]
+fn a_request_id_is_applied_once_on_any_server_and_after_a_restart() {
+    let cluster = Cluster::new(2);
+    let servers = cluster.start_all();
+    let now = servers[1].cluster_time().unwrap().wait(TIMEOUT).unwrap();
+    let id = RequestId::at(now);
+    assert_eq!(servers[0].propose_once(id, vec![5]).unwrap(), 5);
+    assert_eq!(servers[1].propose_once(RequestId::new(), vec![1]).unwrap(), 6);
+    assert_eq!(servers[1].propose_once(id, vec![5]).unwrap(), 5);
+    assert!(matches!(servers[1].propose_once(id, vec![7]), Err(ProposeError::Reused)));
+
+    servers[1].snapshot().unwrap();
+    drop(servers);
+    let servers = cluster.start_all();
+    assert_eq!(servers[1].propose_once(id, vec![5]).unwrap(), 5);
+    assert_eq!(servers[1].read(|sum| sum.0), Ok(6));
 }

@@ -104,7 +104,8 @@ struct Notify(Sender<()>);
 
 impl Wake for Notify {
     fn wake(self: Arc<Self>) {
-        self.0.send(()).unwrap();
+        // A task that has ended needs no notification.
+        let _ = self.0.send(());
     }
 }
 
@@ -137,6 +138,53 @@ fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
     let result = complete(two.submit(vec![1]).unwrap(), || two.shutdown());
     assert!(matches!(result, Err(ProposeError::Stopped)));
     assert!(matches!(two.barrier().wait(TIMEOUT), Err(ProposeError::Stopped)));
+}
+
+/// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it yet.
+fn block_on<F: Future + Send>(future: F, mut idle: impl FnMut()) -> F::Output {
+    let (notify, woken) = unbounded();
+    let waker = Waker::from(Arc::new(Notify(notify)));
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return output;
+        }
+        if woken.is_empty() {
+            idle();
+        }
+        woken.recv_timeout(TIMEOUT).unwrap();
+    }
+}
+
+#[test]
+fn a_task_waits_for_a_state_until_the_server_stops() {
+    let cluster = Cluster::new(2);
+    let servers = cluster.start_all();
+    let reaches_three = servers[0].wait_for_async(|sum| (sum.0 >= 3).then_some(()));
+    let add_one = || {
+        servers[1].propose(vec![1]).unwrap();
+    };
+    assert_eq!(block_on(reaches_three, add_one), Ok(()));
+
+    let never = servers[0].wait_for_async(|_| None::<()>);
+    let stop = || {
+        servers[0].shutdown();
+    };
+    assert_eq!(block_on(never, stop), Err(ReadError::Stopped));
+}
+
+#[test]
+fn the_applied_index_covers_each_response_and_each_barrier() {
+    let cluster = Cluster::new(2);
+    let servers = cluster.start_all();
+    let before = servers[1].applied_index();
+    servers[0].propose(vec![1]).unwrap();
+    let answered = servers[0].applied_index();
+    assert!(answered > before);
+
+    servers[1].barrier().wait(TIMEOUT).unwrap();
+    assert!(servers[1].applied_index() >= answered);
+    servers[1].changed_since(before).wait(TIMEOUT).unwrap();
 }
 
 #[test]

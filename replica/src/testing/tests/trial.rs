@@ -48,6 +48,7 @@ use crate::consensus::{Config, Raft};
 use crate::engine::Settings;
 use crate::event::Event;
 use crate::id::Index;
+use crate::machine::RequestLimits;
 use crate::membership::{Key, listed_voters};
 use crate::testing::cluster::Cluster;
 use crate::testing::process::Exit;
@@ -161,6 +162,7 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journa
         trailing_bytes: random.usize(..1_000),
         chunk_bytes: random.u64(100..1_000),
         response_bytes: 1 << random.u8(6..14),
+        requests: RequestLimits::default(),
         reserve_bytes_per_member: 1 << random.u8(8..14),
     };
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);

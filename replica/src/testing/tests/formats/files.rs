@@ -12,8 +12,10 @@ use crate::backup::{self, BackupError, Source};
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
 use crate::id::{Index, LogId, Term};
 use crate::machine::{
-    Applier, Entry, NoResponse, SharedMachine, StateMachine, StoredSnapshot, encode_command,
+    Applier, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine, StoredSnapshot,
+    encode_command, encode_once, encode_time,
 };
+use crate::request_id::RequestId;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
 use crate::testing::Cluster;
 use crate::testing::server::file;
@@ -59,7 +61,7 @@ impl StateMachine for Calls {
         if matches!(request, Request::Upgrade) { 3 } else { 0 }
     }
 
-    /// Is due between the two commands of the last batch.
+    /// Is due between the commands "three" and "four".
     fn deadline(&self) -> Option<SystemTime> {
         (self.lines.len() == 3).then_some(SystemTime::UNIX_EPOCH)
     }
@@ -69,13 +71,22 @@ impl StateMachine for Calls {
     }
 }
 
+fn id(second: u64) -> RequestId {
+    RequestId::from_parts(Timestamp(second * 1_000_000), [0x1d; 10])
+}
+
 pub(super) fn entries() -> Vec<LogEntry> {
     let echo = |text: &str| Request::Echo { text: text.into() };
-    let batch = |sequence, requests: [Request; 2]| {
-        let [mut body, second] = requests.map(|it| encode_command::<Calls>(&it).unwrap());
+    // The second command of each batch has a request id.
+    let batch = |sequence: u64, [first, second]: [Request; 2]| {
+        let mut body = encode_command::<Calls>(&first).unwrap();
+        let second = encode_once::<Calls>(id(sequence), &second).unwrap();
         body.append(&second, usize::MAX).unwrap();
         Payload::command(SESSION, sequence, body.close())
     };
+    // Neither of these reaches the state machine.
+    let mut repetition = encode_once::<Calls>(id(1), &echo("two")).unwrap();
+    repetition.append(&encode_time(), usize::MAX).unwrap();
     let payloads = all_variants([
         Payload::Membership(membership().into()),
         Payload::OpenSession(open_session().into()),
@@ -85,6 +96,7 @@ pub(super) fn entries() -> Vec<LogEntry> {
         Payload::OpenSession(open_session().into()),
         batch(1, ["one", "two"].map(echo)),
         batch(3, ["three", "four"].map(echo)),
+        Payload::command(SESSION, 4, repetition.close()),
         Payload::Acknowledge { session: SESSION, sequence: 3 },
         Payload::Noop,
         Payload::MarkDiverged(SESSION),
@@ -99,6 +111,10 @@ pub(super) fn entries() -> Vec<LogEntry> {
         }
     };
     payloads.into_iter().map(entry).collect()
+}
+
+fn applier(machine: Arc<SharedMachine<Calls>>) -> Applier<Calls> {
+    Applier::new(machine, SESSION, 1_000, RequestLimits::default())
 }
 
 fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
@@ -116,7 +132,7 @@ fn write_directory() -> SimulatedDisk {
     let replaced = LogEntry { id: LogId { term: Term(6), index: Index(1) }, ..entries[0].clone() };
     wal.write(CLUSTER, HardState { term: Term(6), vote: None }, &[replaced]).unwrap();
     wal.write(CLUSTER, STATE, compacted).unwrap();
-    let mut applier = Applier::new(SharedMachine::new(Calls::default()).into(), SESSION, 1_000);
+    let mut applier = applier(SharedMachine::new(Calls::default()).into());
     applier.apply(compacted).unwrap();
     let mut writer = snapshots.create(compacted[COMPACTED - 1].id).unwrap();
     applier.capture().unwrap().write_to(&mut writer).unwrap();
@@ -140,7 +156,7 @@ fn a_directory_keeps_its_encoding_and_its_effects() {
     assert_eq!((recovered.state, &recovered.entries[..]), (STATE, &entries()[COMPACTED..]));
 
     let machine = Arc::new(SharedMachine::new(Calls::default()));
-    let mut applier = Applier::new(Arc::clone(&machine), SESSION, 1_000);
+    let mut applier = applier(Arc::clone(&machine));
     let snapshot = StoredSnapshot::open(&snapshots, recovered.snapshot.unwrap()).unwrap();
     assert_eq!(*snapshot.header.membership, membership());
     let kept = applier.restore(snapshot).unwrap();
@@ -169,7 +185,14 @@ fn a_backup_keeps_its_encoding_and_its_effects() {
 #[test]
 fn a_large_snapshot_keeps_its_encoding() {
     use NoResponse::*;
-    let outcomes = all_variants([Invalid("cause".into()), Lost, NotUpgraded(vec![PID])]);
+    let outcomes = all_variants([
+        Invalid("cause".into()),
+        Lost,
+        NotUpgraded(vec![PID]),
+        Reused,
+        Expired,
+        WrongClock,
+    ]);
     let Opened { snapshots, .. } = open(&SimulatedDisk::new(SEGMENT_BYTES), MEMBER);
     let mut writer = snapshots.create(LogId { term: Term(1), index: Index(2) }).unwrap();
     postcard::to_io(&outcomes, &mut writer).unwrap();

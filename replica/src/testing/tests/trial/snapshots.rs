@@ -142,7 +142,8 @@ fn check_restart(cluster: &Journals, pid: Pid, record: &Record) {
         opened.unwrap_or_else(|error| panic!("server {pid} would not start: {error}"));
 
     let machine = Arc::new(SharedMachine::new(Journal::<1>::factory(record)()));
-    let mut applier = Applier::new(Arc::clone(&machine), SessionId { member, nonce: 0 }, 0);
+    let session = SessionId { member, nonce: 0 };
+    let mut applier = Applier::new(Arc::clone(&machine), session, 0, cluster.settings.requests);
     if let Some(id) = recovered.snapshot {
         applier.restore(StoredSnapshot::open(&snapshots, id).unwrap()).unwrap();
     }

@@ -1,0 +1,153 @@
+//! Recognizes a command in another encoding of it.
+
+use std::fmt;
+
+use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::codec::{self, CodecError};
+
+/// A hash of a command that ignores the order within its maps and sequences.
+///
+/// A `HashMap` or a `HashSet` has another order in each attempt, and MessagePack does not tell a set from a list or a
+/// tuple. The digest only catches a client's mistakes, so it need not resist an attacker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Digest(#[serde(with = "postcard::fixint::le")] pub u64);
+
+impl Digest {
+    /// Returns the digest of an encoded command.
+    pub(super) fn of(command: &[u8]) -> Result<Self, CodecError> {
+        let Hash(hash) = codec::decode_response(command)?;
+        Ok(Self(hash))
+    }
+}
+
+/// The hash of any MessagePack value.
+struct Hash(u64);
+
+/// Seeds a hash, so that values of different kinds differ.
+#[derive(Clone, Copy)]
+enum Kind {
+    Nil = 0,
+    Boolean = 1,
+    Integer = 2,
+    Float = 3,
+    Bytes = 4,
+    Sequence = 5,
+    Map = 6,
+}
+
+impl Hash {
+    fn new(kind: Kind, bytes: &[u8]) -> Self {
+        Self(xxh3_64_with_seed(bytes, kind as u64))
+    }
+}
+
+impl<'de> Deserialize<'de> for Hash {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Hasher)
+    }
+}
+
+struct Hasher;
+
+impl<'de> Visitor<'de> for Hasher {
+    type Value = Hash;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Nil, &[]))
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Boolean, &[value.into()]))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Integer, &value.to_le_bytes()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Integer, &value.to_le_bytes()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Float, &value.to_le_bytes()))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Bytes, value.as_bytes()))
+    }
+
+    fn visit_bytes<E>(self, value: &[u8]) -> Result<Hash, E> {
+        Ok(Hash::new(Kind::Bytes, value))
+    }
+
+    /// MessagePack's extension types arrive here.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Hash, D::Error> {
+        Hash::deserialize(from)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Hash, A::Error> {
+        let mut sum: u64 = 0;
+        while let Some(Hash(element)) = elements.next_element()? {
+            sum = sum.wrapping_add(element);
+        }
+        Ok(Hash::new(Kind::Sequence, &sum.to_le_bytes()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Hash, A::Error> {
+        let mut sum: u64 = 0;
+        while let Some((Hash(key), Hash(value))) = entries.next_entry()? {
+            let entry = xxh3_64_with_seed(&value.to_le_bytes(), key);
+            sum = sum.wrapping_add(entry);
+        }
+        Ok(Hash::new(Kind::Map, &sum.to_le_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeSet, HashMap, HashSet};
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn digest(command: &impl Serialize) -> Digest {
+        Digest::of(&rmp_serde::to_vec_named(command).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_order_of_maps_and_sets_does_not_matter() {
+        let command = || -> HashMap<u128, HashSet<u8>> {
+            (0..50).map(|key| (key, (0..50).collect())).collect()
+        };
+        assert_eq!(digest(&command()), digest(&command()));
+    }
+
+    #[test]
+    fn similar_commands_differ() {
+        let commands = [
+            json!({"from": 1, "to": 2}),
+            json!({"from": 2, "to": 1}),
+            json!({"from": -1, "to": 2}),
+            json!({"from": 1.5, "to": 2}),
+            json!({"from": true, "to": 2}),
+            json!({"from": null, "to": 2}),
+            json!({"seat": "12"}),
+            json!({"seat": "21"}),
+            json!([[1, 2], [3]]),
+            json!([[1], [2, 3]]),
+            json!([1, 1]),
+            json!([]),
+            json!({}),
+        ];
+        let digests: BTreeSet<u64> = commands.iter().map(|command| digest(command).0).collect();
+        assert_eq!(digests.len(), commands.len());
+    }
+}

@@ -1,0 +1,70 @@
+//! The encoding of the items in a batch.
+//!
+//! | item | bytes |
+//! |---|---|
+//! | a command | its MessagePack |
+//! | a command with a request id | `0xc1`, the 16 bytes of the id, a little-endian `u64` digest, and the MessagePack |
+//! | a request for the time | `0xc1` |
+//!
+//! No MessagePack begins with `0xc1`. So a command without an id needs no further byte.
+
+use uuid::Uuid;
+
+use super::codec::CodecError;
+use super::digest::Digest;
+use super::requests::Request;
+use crate::request_id::RequestId;
+
+const MARK: u8 = 0xc1;
+
+/// One element of a batch. It takes one index, and has one outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Item<'a> {
+    Command(&'a [u8]),
+    /// A command that is applied only if its request is new.
+    Once(Request, &'a [u8]),
+    /// Gets the time of its entry as the response. The state machine does not see it.
+    Time,
+}
+
+impl<'a> Item<'a> {
+    /// Malformed bytes count as a command, which then cannot be decoded.
+    #[inline]
+    pub(crate) fn parse(bytes: &'a [u8]) -> Self {
+        match bytes {
+            [MARK] => Self::Time,
+            [MARK, rest @ ..] => Self::parse_once(rest).unwrap_or(Self::Command(bytes)),
+            _ => Self::Command(bytes),
+        }
+    }
+
+    fn parse_once(bytes: &'a [u8]) -> Option<Self> {
+        let (id, rest) = bytes.split_first_chunk()?;
+        let (digest, command) = rest.split_first_chunk()?;
+        let Ok(id) = RequestId::try_from(Uuid::from_bytes(*id)) else { return None };
+        let digest = Digest(u64::from_le_bytes(*digest));
+        Some(Self::Once(Request { id, digest }, command))
+    }
+}
+
+/// Appends an [`Item::Once`] with the command that `encode` appends.
+pub(super) fn encode_once(
+    id: RequestId,
+    to: &mut Vec<u8>,
+    encode: impl FnOnce(&mut Vec<u8>) -> Result<(), CodecError>,
+) -> Result<(), CodecError> {
+    to.push(MARK);
+    to.extend_from_slice(Uuid::from(id).as_bytes());
+    let digest_start = to.len();
+    let command_start = digest_start + size_of::<Digest>();
+    to.resize(command_start, 0);
+    encode(to)?;
+    let digest = Digest::of(&to[command_start..])?;
+    to[digest_start..command_start].copy_from_slice(&digest.0.to_le_bytes());
+    Ok(())
+}
+
+/// Appends an [`Item::Time`].
+pub(super) fn encode_time(to: &mut Vec<u8>) {
+    to.push(MARK);
+}
