@@ -1,0 +1,298 @@
+//! The typed client and its builder.
+
+use std::fmt;
+use std::iter::FusedIterator;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use ureq::http::{HeaderValue, Uri};
+use ureq::tls::{Certificate, RootCerts};
+
+use crate::caller::Caller;
+use crate::encoding::{decode, encode};
+use crate::error::Error;
+use crate::http::Http;
+use crate::id::RequestId;
+use crate::proposal::ProposeError;
+use crate::watcher::Watcher;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Calls a service. The four types are those of its `StateMachine` and its `Service`.
+///
+/// Any number of threads can use a client at once. Clones are cheap, and share the connections.
+/// The [crate's documentation](crate) has an example.
+pub struct Client<Command, Response, Query, Answer> {
+    caller: Arc<Caller<Http>>,
+    commands: PhantomData<fn(Command) -> Response>,
+    queries: PhantomData<fn(Query) -> Answer>,
+}
+
+/// Sets the options of a [`Client`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # type Client = raft_client::Client<u64, u64, (), u64>;
+/// let client = Client::builder(["https://one.example.com:8443", "https://two.example.com:8443"])
+///     .token(std::env::var("TOKEN")?)
+///     .root_certificate(std::fs::read("ca.pem")?)
+///     .timeout(Duration::from_secs(5))
+///     .build()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use]
+pub struct Builder<Command, Response, Query, Answer> {
+    urls: Vec<String>,
+    token: Option<String>,
+    root_certificates: Vec<Vec<u8>>,
+    timeout: Duration,
+    client: PhantomData<Client<Command, Response, Query, Answer>>,
+}
+
+/// Why there is no client.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BuildError {
+    /// The list of urls is empty.
+    #[error("the client needs the url of at least one server")]
+    NoUrls,
+    /// This url does not begin with `http://` or `https://` and a host, or it has a user, a query or a fragment.
+    #[error("the url {0:?} must have the form http://HOST:PORT or https://HOST:PORT")]
+    InvalidUrl(String),
+    /// The token is empty, or it has a character other than visible ASCII.
+    #[error("the token must consist of visible ASCII characters, without spaces or line breaks")]
+    InvalidToken,
+    /// A root certificate is not an X.509 certificate in PEM.
+    #[error("a root certificate is not an X.509 certificate in PEM")]
+    InvalidCertificate(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The timeout is zero.
+    #[error("the timeout must not be zero")]
+    ZeroTimeout,
+}
+
+/// The changing answer to a query. [`Client::watch`] describes its items.
+#[must_use = "a watch sends no request until it is asked for an item"]
+pub struct Watch<Answer> {
+    caller: Arc<Caller<Http>>,
+    watcher: Watcher,
+    answer: PhantomData<fn() -> Answer>,
+}
+
+impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer> {
+    /// Creates a client for the servers at these urls, such as `http://10.0.0.1:8080`. It does not connect yet.
+    ///
+    /// A url may end with a path, if a proxy serves the service there.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no url, or an invalid one.
+    pub fn new(urls: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, BuildError> {
+        Self::builder(urls).build()
+    }
+
+    /// Works like [`new`](Self::new), but takes a token, root certificates and a timeout.
+    pub fn builder(
+        urls: impl IntoIterator<Item: AsRef<str>>,
+    ) -> Builder<Command, Response, Query, Answer> {
+        Builder {
+            urls: urls.into_iter().map(|url| url.as_ref().to_owned()).collect(),
+            token: None,
+            root_certificates: Vec::new(),
+            timeout: DEFAULT_TIMEOUT,
+            client: PhantomData,
+        }
+    }
+
+    /// Returns a new id with the cluster's time, for [`propose_once`](Self::propose_once).
+    ///
+    /// Use it soon, since [ids expire](crate#limits).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client needs the cluster's time, and no server tells it.
+    pub fn new_id(&self) -> Result<RequestId, Error> {
+        self.caller.new_id()
+    }
+}
+
+impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer>
+where
+    Command: Serialize,
+    Response: DeserializeOwned,
+{
+    /// Has the service apply a command exactly once, and returns the response.
+    ///
+    /// The client gives the command a new id, and tries all servers until its timeout.
+    ///
+    /// # Errors
+    ///
+    /// [`NotApplied`](ProposeError::NotApplied) if each attempt is known to have had no effect. Otherwise
+    /// [`Unknown`](ProposeError::Unknown), with the id.
+    pub fn propose(&self, command: &Command) -> Result<Response, ProposeError> {
+        self.caller.propose(command)
+    }
+
+    /// Works like [`propose`](Self::propose), with an id from [`new_id`](Self::new_id) or from an error.
+    ///
+    /// If the service has already applied the command, this returns the first response. The earlier call may have
+    /// been in another process. It must have had the same command.
+    ///
+    /// # Errors
+    ///
+    /// Every error is [`Unknown`](ProposeError::Unknown), since an earlier call may have succeeded.
+    pub fn propose_once(&self, id: RequestId, command: &Command) -> Result<Response, ProposeError> {
+        self.caller.propose_once(id, command)
+    }
+}
+
+impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer>
+where
+    Query: Serialize,
+    Answer: DeserializeOwned,
+{
+    /// Returns the answer to a query. It is linearizable: it reflects all commands that were answered before the call.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no server answers in time, if the service refuses the query, or if the types differ from its own.
+    pub fn query(&self, query: &Query) -> Result<Answer, Error> {
+        let body = encode(query)?;
+        let success = self.caller.query(&body)?;
+        decode(&success.body)
+    }
+
+    /// Returns an iterator that yields the current answer, and then blocks until each different one.
+    ///
+    /// It may skip answers, but it never goes back to an earlier state, even after a failover.
+    ///
+    /// After [`Error::TimedOut`], the watch goes on. Its next answer is the current one, even if that has not changed.
+    /// After any other error, it ends.
+    ///
+    /// The watch leaves a killed server at once. It needs about 16 s to notice a frozen or cut-off one.
+    pub fn watch(&self, query: &Query) -> Watch<Answer> {
+        let caller = Arc::clone(&self.caller);
+        Watch { caller, watcher: Watcher::new(query), answer: PhantomData }
+    }
+}
+
+impl<Command, Response, Query, Answer> Builder<Command, Response, Query, Answer> {
+    /// Sends this bearer token with each request. Only `https` keeps it secret.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.token = Some(token.into());
+        self
+    }
+
+    /// Trusts the certificates in this PEM text, instead of Mozilla's root certificates. Further calls add more.
+    pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.root_certificates.push(pem.into());
+        self
+    }
+
+    /// Limits the time of a call, with all its attempts. The default is 30 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Creates the client. It does not connect yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no url, or if a url or an option is invalid.
+    pub fn build(self) -> Result<Client<Command, Response, Query, Answer>, BuildError> {
+        if self.urls.is_empty() {
+            return Err(BuildError::NoUrls);
+        }
+        if self.timeout.is_zero() {
+            return Err(BuildError::ZeroTimeout);
+        }
+        let urls = self.urls.iter().map(|url| parse_url(url)).collect::<Result<_, _>>()?;
+        let authorization = self.token.as_deref().map(authorization).transpose()?;
+        let roots = parse_roots(&self.root_certificates).map_err(BuildError::InvalidCertificate)?;
+        let caller = Caller::new(Http::new(authorization, roots), urls, self.timeout);
+        Ok(Client { caller: Arc::new(caller), commands: PhantomData, queries: PhantomData })
+    }
+}
+
+impl<Answer: DeserializeOwned> Iterator for Watch<Answer> {
+    type Item = Result<Answer, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.watcher.next(&self.caller)
+    }
+}
+
+impl<Answer: DeserializeOwned> FusedIterator for Watch<Answer> {}
+
+// A derived implementation would require the same of the four types.
+impl<Command, Response, Query, Answer> Clone for Client<Command, Response, Query, Answer> {
+    fn clone(&self) -> Self {
+        Self { caller: Arc::clone(&self.caller), commands: PhantomData, queries: PhantomData }
+    }
+}
+
+impl<Command, Response, Query, Answer> fmt::Debug for Client<Command, Response, Query, Answer> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("urls", &self.caller.urls()).finish_non_exhaustive()
+    }
+}
+
+/// Omits the token.
+impl<Command, Response, Query, Answer> fmt::Debug for Builder<Command, Response, Query, Answer> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("urls", &self.urls).finish_non_exhaustive()
+    }
+}
+
+impl<Answer> fmt::Debug for Watch<Answer> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}
+
+/// Returns the url in a form to which a path can be appended.
+fn parse_url(url: &str) -> Result<String, BuildError> {
+    let invalid = || BuildError::InvalidUrl(url.to_owned());
+    let uri: Uri = url.parse().map_err(|_| invalid())?;
+    let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
+    let has_host = uri.host().is_some_and(|host| !host.is_empty());
+    if !is_http || !has_host || url.contains(['@', '?', '#']) {
+        return Err(invalid());
+    }
+    Ok(url.trim_end_matches('/').to_owned())
+}
+
+fn authorization(token: &str) -> Result<HeaderValue, BuildError> {
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(BuildError::InvalidToken);
+    }
+    let mut header =
+        HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| BuildError::InvalidToken)?;
+    header.set_sensitive(true);
+    Ok(header)
+}
+
+fn parse_roots(pems: &[Vec<u8>]) -> Result<RootCerts, Box<dyn std::error::Error + Send + Sync>> {
+    if pems.is_empty() {
+        return Ok(RootCerts::WebPki);
+    }
+    let mut roots = Vec::new();
+    for pem in pems {
+        let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+        if certificates.is_empty() {
+            return Err("the text has no line \"-----BEGIN CERTIFICATE-----\"".into());
+        }
+        for certificate in certificates {
+            roots.push(Certificate::from_der(&certificate).to_owned());
+            // ureq would silently skip a certificate that rustls cannot parse.
+            RootCertStore::empty().add(certificate)?;
+        }
+    }
+    Ok(RootCerts::new_with_certs(&roots))
+}

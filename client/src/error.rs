@@ -1,0 +1,86 @@
+//! Why a call fails.
+
+use std::fmt;
+
+use serde::Deserialize;
+
+/// Why a call has no result.
+///
+/// For a command, this is only the cause. [`ProposeError`](crate::ProposeError) says whether it may have been applied.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No server has given a result within the [timeout](crate::Builder::timeout). A later call may succeed.
+    #[error("no server has given a result in time{}", list(.failures))]
+    TimedOut {
+        /// The last failure at each url that the client has tried.
+        failures: Vec<Failure>,
+    },
+    /// The service has responded with an error that an immediate retry does not cure.
+    #[error(transparent)]
+    Service(Problem),
+    /// The `Serialize` implementation of the command or query has failed.
+    #[error("cannot encode the request")]
+    Encode(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The result does not have the type that the client expects.
+    #[error("cannot decode the result; check that the client has the same types as the service")]
+    Decode(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// An error response of the service (RFC 9457). The README of `raft-service` lists them.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[error("{detail} (status {status}, code {code})")]
+#[non_exhaustive]
+pub struct Problem {
+    /// The HTTP status, such as 403.
+    #[serde(skip)]
+    pub status: u16,
+    /// Names the error for programs, such as `expired`.
+    pub code: String,
+    /// Explains the error to people.
+    pub detail: String,
+    // This is private, since it says nothing about earlier attempts.
+    this_attempt_applied: Option<String>,
+}
+
+/// An attempt that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The url of the server.
+    pub url: String,
+    /// Explains the failure to people.
+    pub reason: String,
+}
+
+impl Problem {
+    /// Returns whether the server promises that this attempt has no effect, now or later.
+    pub(crate) fn rules_out_effect(&self) -> bool {
+        self.this_attempt_applied.as_deref() == Some("no")
+    }
+
+    /// Returns whether the same request may soon succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        // An id that is ahead of the cluster's time becomes valid when that time has come.
+        matches!(self.status, 408 | 429 | 502..=504) || self.is_wrong_clock()
+    }
+
+    /// Returns whether the time of the id is too early or too late for the cluster.
+    pub(crate) fn rejects_time_of_id(&self) -> bool {
+        self.code == "expired" || self.is_wrong_clock()
+    }
+
+    fn is_wrong_clock(&self) -> bool {
+        self.code == "wrong_clock"
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.url, self.reason)
+    }
+}
+
+fn list(failures: &[Failure]) -> String {
+    failures.iter().map(|failure| format!("; {failure}")).collect()
+}

@@ -1,0 +1,118 @@
+//! Calls a service that is built with `raft-service`: typed, blocking, and exactly once through any failover.
+//!
+//! The client speaks HTTP or HTTPS, with MessagePack. It needs neither libzmq nor an async runtime.
+//!
+//! ```no_run
+//! use serde::{Deserialize, Serialize};
+//!
+//! // These types are those of the service. Usually, both programs import them from one crate.
+//! #[derive(Serialize, Deserialize)]
+//! enum Command {
+//!     Book { seat: u32 },
+//! }
+//! type Response = Result<(), String>;
+//!
+//! #[derive(Serialize, Deserialize)]
+//! enum Query {
+//!     FreeSeats,
+//! }
+//! type Answer = Vec<u32>;
+//!
+//! let urls = ["http://10.0.0.1:8080", "http://10.0.0.2:8080", "http://10.0.0.3:8080"];
+//! let client = raft_client::Client::<Command, Response, Query, Answer>::new(urls)?;
+//!
+//! let response = client.propose(&Command::Book { seat: 7 })?;
+//! let free_seats = client.query(&Query::FreeSeats)?;
+//! for answer in client.watch(&Query::FreeSeats) {
+//!     println!("free seats: {:?}", answer?);
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! A [`Builder`] takes a token, root certificates and a timeout.
+//!
+//! # Exactly once
+//!
+//! A lost response looks the same as a lost request. So the client gives each command a [`RequestId`], and repeats it
+//! under this id. The service applies an id at most once, and answers each repetition with the first response.
+//!
+//! | result of [`Client::propose`] | the command is applied |
+//! |---|---|
+//! | `Ok` | exactly once |
+//! | [`ProposeError::NotApplied`] | never |
+//! | [`ProposeError::Unknown`] | at most once, and perhaps only later |
+//!
+//! An attempt is *ambiguous* unless the command was never sent, or the service says that the attempt had no effect.
+//! After one ambiguous attempt, every failure is `Unknown`: the refusal of a second attempt says nothing about the first.
+//! [`Client::propose_once`] continues from there:
+//!
+//! ```no_run
+//! use raft_client::{Error, ProposeError};
+//!
+//! # let client = raft_client::Client::<u64, u64, (), u64>::new(["http://10.0.0.1:8080"])?;
+//! # let command = 1;
+//! let mut result = client.propose(&command);
+//! while let Err(ProposeError::Unknown { id, source: Error::TimedOut { .. } }) = result {
+//!     eprintln!("still waiting for the command {id}");
+//!     result = client.propose_once(id, &command);
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! To survive a crash of your own process, get an id from [`Client::new_id`]. Store it with the command, and then call
+//! `propose_once`. Call it again after the restart.
+//!
+//! # Failover
+//!
+//! Every server answers every request, but the leader saves a round trip. So a call begins at the leader, if its
+//! `public_url` is one of the client's urls. Otherwise it begins at the server that answered last.
+//!
+//! After a failure, the call goes to the next server at once. When all have failed, it pauses for at most 250 ms.
+//! The first attempt may take 1 s. After each attempt that needs over half of its time, this limit doubles, up to 16 s.
+//!
+//! The client asks a server for the cluster's time, and uses it for the ids of the next 10 s. So the local clock may
+//! be wrong. Each such question costs the cluster one log entry, so keep a client instead of making one for each command.
+//!
+//! # Limits
+//!
+//! - The service remembers the last 262,144 ids, for at most an hour. An older id gets the code `expired`. The command is
+//!   then not applied again, but its outcome stays unknown.
+//! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
+//!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.
+//! - A response may have 256 MiB.
+//! - With `https`, the local clock must be within the validity of the server's certificate. The key exchange is not
+//!   post-quantum.
+
+#![cfg_attr(not(test), warn(
+    // A library returns errors, and the terminal belongs to the application.
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::print_stderr,
+))]
+
+mod backoff;
+mod caller;
+mod client;
+mod clock;
+mod encoding;
+mod error;
+mod http;
+mod id;
+mod proposal;
+mod routing;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod watcher;
+
+pub use client::{BuildError, Builder, Client, Watch};
+pub use error::{Error, Failure, Problem};
+pub use id::{InvalidRequestId, RequestId};
+pub use proposal::ProposeError;
+
+/// Compiles the example of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,0 +1,68 @@
+//! Tracks whether a command may have been applied.
+
+use crate::error::Error;
+use crate::id::RequestId;
+use crate::transport::Reply;
+
+/// Why there is no response to a command.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// The command was not applied, and it never will be. It is safe to propose it again.
+    #[error("the command was not applied")]
+    NotApplied(#[source] Error),
+    /// The command may have been applied, or may be applied later. To propose it under a new id could apply it twice.
+    ///
+    /// Pass the id to [`propose_once`](crate::Client::propose_once) when the cause has ended. Some causes never end: an
+    /// id that has expired, or a response that the service has lost. Then only a query can show what has happened.
+    #[error("the command with the id {id} may have been applied")]
+    Unknown {
+        /// The id of the command.
+        id: RequestId,
+        /// Why the client has given up.
+        source: Error,
+    },
+}
+
+/// All attempts with one id. Once a command has an id, only this type makes its errors.
+///
+/// A refusal says nothing about an earlier attempt. So nothing clears `is_ambiguous`.
+pub(crate) struct Proposal {
+    id: RequestId,
+    is_ambiguous: bool,
+}
+
+impl Proposal {
+    /// Begins with an id that no other call knows.
+    pub(crate) fn fresh(id: RequestId) -> Self {
+        Self { id, is_ambiguous: false }
+    }
+
+    /// Begins with an id that another call or process may have sent.
+    pub(crate) fn resumed(id: RequestId) -> Self {
+        Self { id, is_ambiguous: true }
+    }
+
+    pub(crate) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    pub(crate) fn record(&mut self, reply: &Reply) {
+        let had_no_effect = match reply {
+            Reply::NotSent(_) => true,
+            Reply::Problem(problem) => problem.rules_out_effect(),
+            // The call can still fail after a success, when it decodes the response.
+            Reply::Success(_) | Reply::Lost(_) => false,
+        };
+        if !had_no_effect {
+            self.is_ambiguous = true;
+        }
+    }
+
+    pub(crate) fn fail(self, source: Error) -> ProposeError {
+        if self.is_ambiguous {
+            ProposeError::Unknown { id: self.id, source }
+        } else {
+            ProposeError::NotApplied(source)
+        }
+    }
+}
