@@ -60,8 +60,9 @@ impl Clients {
         if streams.len() >= self.limit {
             return Protocol::Resp2.encode(&Error::TooManyClients.into(), &mut stream);
         }
-        let (stream, replica, running) =
-            (Arc::new(stream), Arc::clone(&self.replica), running.clone());
+        let stream = Arc::new(stream);
+        let replica = Arc::clone(&self.replica);
+        let running = running.clone();
         streams.push(Arc::downgrade(&stream));
         thread::Builder::new().spawn(move || {
             // A broken connection concerns only its client, which notices it too.
@@ -73,10 +74,12 @@ impl Clients {
 
     /// Stops waiting for requests, and blocks until those that have arrived are answered.
     pub fn drain(&self, timeout: Duration) -> Result<(), DrainTimedOut> {
-        let streams = self.open.lock().take().map(|open| open.streams);
-        for stream in streams.iter().flatten().filter_map(Weak::upgrade) {
-            // This fails only if the connection has ended already.
-            let _ = stream.shutdown(Shutdown::Read);
+        let open = self.open.lock().take();
+        if let Some(open) = open {
+            for stream in open.streams.iter().filter_map(Weak::upgrade) {
+                // This fails only if the connection has ended already.
+                let _ = stream.shutdown(Shutdown::Read);
+            }
         }
         match self.ended.recv_timeout(timeout) {
             Err(RecvTimeoutError::Timeout) => Err(DrainTimedOut),
@@ -93,14 +96,19 @@ fn serve(stream: &TcpStream, replica: &Replica<Store>) -> io::Result<()> {
     let (queue, chunks) = bounded(MAX_CHUNKS);
     thread::scope(|scope| {
         thread::Builder::new().spawn_scoped(scope, || send(chunks, stream))?;
-        Connection::new(replica, BufWriter::with_capacity(CHUNK_BYTES, Queue(queue))).serve(stream)
+        let output = BufWriter::with_capacity(CHUNK_BYTES, Queue(queue));
+        Connection::new(replica, output).serve(stream)
     })
 }
 
 /// Sends all chunks. After an error, it ends the connection, which also wakes the thread that reads.
 fn send(chunks: Receiver<Vec<u8>>, mut stream: &TcpStream) -> io::Result<()> {
-    let sent = chunks.into_iter().try_for_each(|chunk| stream.write_all(&chunk));
-    sent.or_else(|_| stream.shutdown(Shutdown::Both))
+    for chunk in chunks {
+        if stream.write_all(&chunk).is_err() {
+            return stream.shutdown(Shutdown::Both);
+        }
+    }
+    Ok(())
 }
 
 /// Passes bytes to the sending thread. Blocks while the queue is full.

@@ -148,13 +148,14 @@ impl Expiry {
         old: Option<Timestamp>,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, Error> {
-        Ok(match self {
-            Self::Keep => old,
+        match self {
+            Self::Keep => Ok(old),
             Self::AfterMillis(millis) => {
-                Some(Timestamp(now.0.checked_add(millis).ok_or(Error::InvalidExpiry)?))
+                let time = now.0.checked_add(millis).ok_or(Error::InvalidExpiry)?;
+                Ok(Some(Timestamp(time)))
             }
-            Self::At(time) => Some(time),
-        })
+            Self::At(time) => Ok(Some(time)),
+        }
     }
 }
 
@@ -175,14 +176,5 @@ impl Unit {
             Self::Seconds => 1_000,
             Self::Millis => 1,
         }
-    }
-}
-
-/// Parses an integer as Redis does: without a plus sign or leading zeros.
-pub fn integer(text: &[u8]) -> Result<i64, Error> {
-    const MAX_LENGTH: usize = "-9223372036854775808".len();
-    match String::from_utf8_lossy(&text[..text.len().min(MAX_LENGTH)]).parse::<i64>() {
-        Ok(number) if number.to_string().as_bytes() == text => Ok(number),
-        _ => Err(Error::NotInteger),
     }
 }

@@ -30,11 +30,16 @@ pub struct Connection<'a, W> {
     output: W,
     protocol: Protocol,
     transaction: Transaction,
-    /// The submitted commands, each with its deadline.
-    in_flight: VecDeque<(Pending<Reply>, Instant)>,
+    in_flight: VecDeque<InFlight>,
     /// The result of a linearizable read. It serves all reads that had arrived before it, up to the next write.
     view: Option<Result<Store, Error>>,
     is_closing: bool,
+}
+
+/// A command that was submitted.
+struct InFlight {
+    pending: Pending<Reply>,
+    deadline: Instant,
 }
 
 impl<'a, W: Write> Connection<'a, W> {
@@ -52,7 +57,8 @@ impl<'a, W: Write> Connection<'a, W> {
 
     /// Serves the client until it leaves or violates the protocol.
     pub fn serve(mut self, mut input: impl Read) -> io::Result<()> {
-        let (mut decoder, mut buffer) = (Decoder::default(), vec![0; READ_BYTES]);
+        let mut decoder = Decoder::default();
+        let mut buffer = vec![0; READ_BYTES];
         while !self.is_closing {
             match input.read(&mut buffer)? {
                 0 => break,
@@ -136,11 +142,14 @@ impl<'a, W: Write> Connection<'a, W> {
             }
             Local::Info => Ok(info(self.replica)),
             Local::Keys(pattern) => {
-                self.read()?.map(|store| matching(store.keys().scan(0, usize::MAX).1, &pattern))
+                self.read()?.map(|store| matching(store.keys().scan(0, usize::MAX).keys, &pattern))
             }
             Local::Scan { cursor, count, pattern } => self.read()?.map(|store| {
-                let (next, keys) = store.keys().scan(cursor, count);
-                Reply::Array(vec![Reply::text(next.to_string()), matching(keys, &pattern)])
+                let page = store.keys().scan(cursor, count);
+                Reply::Array(vec![
+                    Reply::text(page.next.to_string()),
+                    matching(page.keys, &pattern),
+                ])
             }),
             Local::Digest => {
                 self.read()?.map(|store| Reply::Status(format!("{:016x}", store.keys().digest())))
@@ -161,7 +170,10 @@ impl<'a, W: Write> Connection<'a, W> {
         // Responses wait in memory, so a client may have only one large response in flight.
         let limit = if command.returns_values() { 0 } else { MAX_IN_FLIGHT - 1 };
         match self.replica.submit(command) {
-            Ok(pending) => self.in_flight.push_back((pending, Instant::now() + TIMEOUT)),
+            Ok(pending) => {
+                let deadline = Instant::now() + TIMEOUT;
+                self.in_flight.push_back(InFlight { pending, deadline });
+            }
             Err(error) => self.reply(Err(explain_command(self.replica, error)))?,
         }
         self.await_in_flight(limit)
@@ -170,7 +182,7 @@ impl<'a, W: Write> Connection<'a, W> {
     /// Sends the replies to the oldest commands, until at most `limit` are in flight.
     fn await_in_flight(&mut self, limit: usize) -> io::Result<()> {
         let excess = self.in_flight.len().saturating_sub(limit);
-        for (pending, deadline) in self.in_flight.drain(..excess) {
+        for InFlight { pending, deadline } in self.in_flight.drain(..excess) {
             let response = pending.wait(deadline.saturating_duration_since(Instant::now()));
             let reply =
                 response.unwrap_or_else(|error| explain_command(self.replica, error).into());

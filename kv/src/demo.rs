@@ -48,14 +48,16 @@ fn write_config(directory: &Path) -> Result<PathBuf> {
         json!({"mypid": pid, "url": format!("ipc://{path}.socket"), "info": info})
     });
     let file = directory.join("config.json");
-    fs::write(&file, json!({"object": {"total": 3, "Servers": servers}}).to_string())?;
+    let config = json!({"object": {"total": 3, "Servers": servers}});
+    fs::write(&file, config.to_string())?;
     Ok(file)
 }
 
 fn compare(servers: &mut [Server]) -> Result<()> {
     let mut checksums = Vec::new();
     for (pid, server) in (1..).zip(servers) {
-        let (keys, checksum) = (server.request("DBSIZE")?, server.request("DEBUG DIGEST")?);
+        let keys = server.request("DBSIZE")?;
+        let checksum = server.request("DEBUG DIGEST")?;
         println!("  server {pid} has {keys} counters with the checksum {checksum}");
         checksums.push(checksum);
     }
@@ -75,18 +77,24 @@ struct Server {
 impl Server {
     fn start(pid: usize, config: &Path) -> Result<Self> {
         let mut command = Command::new(env::current_exe()?);
-        command.args(["--pid", &pid.to_string(), "--config"]).arg(config).env_remove("RUST_LOG");
-        let mut process = Process(command.stdout(Stdio::piped()).spawn()?);
-        let mut output =
-            BufReader::new(process.0.stdout.take().context("a server has no output")?).lines();
+        command.arg("--pid").arg(pid.to_string());
+        command.arg("--config").arg(config);
+        command.env_remove("RUST_LOG");
+        command.stdout(Stdio::piped());
+        let mut process = Process(command.spawn()?);
+        let stdout = process.0.stdout.take().context("a server has no output")?;
+        let mut output = BufReader::new(stdout).lines();
         let line = output.next().context("a server has not started")??;
         let (_, address) = line.rsplit_once(' ').context("a server has not printed its address")?;
-        Ok(Self { process, output, client: BufReader::new(TcpStream::connect(address)?) })
+        let client = BufReader::new(TcpStream::connect(address)?);
+        Ok(Self { process, output, client })
     }
 
     fn await_leader(&mut self) -> Result<usize> {
         for line in &mut self.output {
-            if let [.., "server", pid, "leads"] = line?.split(' ').collect::<Vec<_>>()[..] {
+            let line = line?;
+            let words: Vec<_> = line.split(' ').collect();
+            if let [.., "server", pid, "leads"] = words[..] {
                 return Ok(pid.parse()?);
             }
         }
@@ -95,11 +103,13 @@ impl Server {
 
     /// Increments the counters in turn, and checks each reply.
     fn count(&mut self, total: &mut u64) -> Result<()> {
-        let (begun, before, mut slowest) = (Instant::now(), *total, Duration::ZERO);
+        let begun = Instant::now();
+        let before = *total;
+        let mut slowest = Duration::ZERO;
         while begun.elapsed() < PHASE {
             let sent = Instant::now();
-            let reply: u64 =
-                self.request(&format!("INCR counter-{}", *total % COUNTERS))?.parse()?;
+            let request = format!("INCR counter-{}", *total % COUNTERS);
+            let reply: u64 = self.request(&request)?.parse()?;
             ensure!(reply == *total / COUNTERS + 1, "the reply after {total} additions is {reply}");
             slowest = slowest.max(sent.elapsed());
             *total += 1;

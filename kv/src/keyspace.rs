@@ -41,6 +41,13 @@ pub enum Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
+/// A part of the keys.
+pub struct Page<'a> {
+    pub keys: Vec<&'a Bytes>,
+    /// The cursor of the next page, or 0 at the end.
+    pub next: u64,
+}
+
 impl Keyspace {
     pub fn len(&self) -> usize {
         self.values.len()
@@ -60,7 +67,8 @@ impl Keyspace {
     pub fn insert(&mut self, key: Bytes, data: Bytes, expires: Option<Timestamp>) {
         self.revision += 1;
         let value = Value { data, expires, revision: self.revision };
-        if let Some(old) = self.values.insert((hash(&key), key.clone()), value) {
+        let old = self.values.insert((hash(&key), key.clone()), value);
+        if let Some(old) = old {
             self.cancel_expiry(&key, &old);
         } else {
             self.created.insert(bucket(&key), self.revision);
@@ -86,33 +94,40 @@ impl Keyspace {
     }
 
     pub fn remove_expired(&mut self, now: Timestamp) {
-        while let Some((_, key)) = self.expiring.get_min().filter(|(time, _)| *time <= now).cloned()
-        {
+        while let Some((time, key)) = self.expiring.get_min() {
+            if *time > now {
+                break;
+            }
+            let key = key.clone();
             self.remove(&key);
         }
     }
 
-    /// Returns the next cursor, which is 0 at the end, and about `count` keys.
-    pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<&Bytes>) {
-        let (mut keys, mut previous) = (Vec::new(), cursor);
+    /// Returns about `count` keys.
+    pub fn scan(&self, cursor: u64, count: usize) -> Page<'_> {
+        let mut keys = Vec::new();
+        let mut previous = cursor;
         for ((hash, key), _) in self.values.range((cursor, Bytes::new())..) {
             // A cursor cannot point between keys with the same hash.
             if keys.len() >= count && *hash != previous {
-                return (*hash, keys);
+                return Page { keys, next: *hash };
             }
             keys.push(key);
             previous = *hash;
         }
-        (0, keys)
+        Page { keys, next: 0 }
     }
 
     /// Returns a checksum of all keys, values and expiry times.
     pub fn digest(&self) -> u64 {
-        self.values.iter().fold(0, |sum, ((_, key), value)| {
-            let expires = value.expires.map_or(0, |time| time.0).to_le_bytes();
-            let parts: [&[u8]; 3] = [key, &value.data, &expires];
-            parts.iter().fold(sum, |sum, part| xxh3_64_with_seed(part, sum))
-        })
+        let mut sum = 0;
+        for ((_, key), value) in &self.values {
+            let expires = value.expires.map_or(0, |time| time.0);
+            sum = xxh3_64_with_seed(key, sum);
+            sum = xxh3_64_with_seed(&value.data, sum);
+            sum = xxh3_64_with_seed(&expires.to_le_bytes(), sum);
+        }
+        sum
     }
 
     fn cancel_expiry(&mut self, key: &Bytes, old: &Value) {

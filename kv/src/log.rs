@@ -23,7 +23,8 @@ pub fn start() -> Result<Receiver<String>> {
         filter.parse().context("RUST_LOG is not a filter, such as raft_replica=warn")?;
     let (sender, lines) = bounded(CAPACITY);
     let format = fmt::layer().with_ansi(false).log_internal_errors(false);
-    registry().with(filter).with(format.with_writer(move || Queue(sender.clone()))).try_init()?;
+    let output = format.with_writer(move || Queue(sender.clone()));
+    registry().with(filter).with(output).try_init()?;
     Ok(lines)
 }
 
@@ -33,7 +34,8 @@ struct Queue(Sender<String>);
 impl Write for Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line).trim_end().to_owned();
-        self.0.try_send(text).map(|()| line.len()).map_err(io::Error::other)
+        self.0.try_send(text).map_err(io::Error::other)?;
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -15,6 +15,7 @@ mod resp;
 mod server;
 mod store;
 mod transaction;
+mod word;
 
 use std::process::ExitCode;
 

@@ -5,12 +5,10 @@ mod operation;
 use bytes::Bytes;
 use wildmatch::WildMatch;
 
-use crate::command::{Operation, integer};
+use crate::command::Operation;
 use crate::reply::{Error, Reply};
 use crate::resp::Protocol;
-
-/// No name of a command or an option is this long.
-const MAX_KEYWORD_BYTES: usize = 64;
+use crate::word::{integer, keyword};
 
 pub enum Request {
     Operation(Operation),
@@ -92,11 +90,6 @@ fn check_arity(name: &str, count: usize) -> Result<(), Error> {
     if is_valid { Ok(()) } else { Err(Error::Arity(name.into())) }
 }
 
-/// Returns the name of a command or an option in lower case.
-fn keyword(word: &[u8]) -> String {
-    String::from_utf8_lossy(&word[..word.len().min(MAX_KEYWORD_BYTES)]).to_ascii_lowercase()
-}
-
 fn hello(args: &[Bytes]) -> Result<Local, Error> {
     let version = match args {
         [] => return Ok(Local::Hello(None)),
@@ -121,7 +114,8 @@ fn config(names: &[Bytes]) -> Reply {
 
 fn scan(cursor: &[u8], options: &[Bytes]) -> Result<Local, Error> {
     let cursor = String::from_utf8_lossy(cursor).parse().map_err(|_| Error::InvalidCursor)?;
-    let (mut count, mut filter) = (10, WildMatch::new("*"));
+    let mut count = 10;
+    let mut filter = WildMatch::new("*");
     for option in options.chunks(2) {
         let [name, value] = option else { return Err(Error::Syntax) };
         match &*keyword(name) {

@@ -129,15 +129,21 @@ impl Protocol {
             (Reply::Null | Reply::NullArray, Self::Resp3) => output.write_all(b"_\r\n"),
             (Reply::Array(items), _) => {
                 write!(output, "*{}\r\n", items.len())?;
-                items.iter().try_for_each(|item| self.encode(item, output))
+                for item in items {
+                    self.encode(item, output)?;
+                }
+                Ok(())
             }
             (Reply::Map(pairs), _) => {
                 match self {
                     Self::Resp2 => write!(output, "*{}\r\n", 2 * pairs.len())?,
                     Self::Resp3 => write!(output, "%{}\r\n", pairs.len())?,
                 }
-                let mut items = pairs.iter().flat_map(|(key, value)| [key, value]);
-                items.try_for_each(|item| self.encode(item, output))
+                for (key, value) in pairs {
+                    self.encode(key, output)?;
+                    self.encode(value, output)?;
+                }
+                Ok(())
             }
         }
     }
@@ -154,7 +160,8 @@ mod tests {
     use super::*;
 
     fn decode_all(input: &str, chunk_bytes: usize) -> Result<Vec<Vec<Bytes>>, Error> {
-        let (mut decoder, mut requests) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut requests = Vec::new();
         for chunk in input.as_bytes().chunks(chunk_bytes) {
             decoder.extend(chunk);
             while let Some(request) = decoder.next_request()? {

@@ -69,11 +69,13 @@ pub fn run(options: &Options) -> Result<()> {
         .with_context(|| format!("cannot listen for clients at {}", info.clients))?;
     let replica = Arc::new(start_replica(options, &config, &info)?);
     let events = replica.events();
-    let metrics = info.metrics.map(|address| {
-        prometheus::serve(&address, &replica)
-            .with_context(|| format!("cannot serve metrics at {address}"))
-    });
-    let _endpoint = metrics.transpose()?;
+    let _endpoint = match &info.metrics {
+        Some(address) => {
+            let endpoint = prometheus::serve(address, &replica);
+            Some(endpoint.with_context(|| format!("cannot serve metrics at {address}"))?)
+        }
+        None => None,
+    };
 
     log(format_args!("server {pid} waits for clients at {}", listener.local_addr()?));
     let clients = Arc::new(Clients::new(Arc::clone(&replica), options.max_clients));
@@ -93,7 +95,9 @@ pub fn run(options: &Options) -> Result<()> {
         log(error);
     }
     let report = replica.shutdown();
-    lines.try_iter().for_each(log);
+    for line in lines.try_iter() {
+        log(line);
+    }
     if let Some(failure) = report.failure {
         bail!("server {pid} has stopped: {failure}");
     }
@@ -125,7 +129,8 @@ fn stop_signal() -> io::Result<Receiver<()>> {
 
 fn accept(listener: &TcpListener, clients: &Clients) {
     for stream in listener.incoming() {
-        if let Err(error) = stream.and_then(|stream| clients.admit(stream)) {
+        let admitted = stream.and_then(|stream| clients.admit(stream));
+        if let Err(error) = admitted {
             log(format_args!("cannot accept a client: {error}"));
             thread::sleep(ACCEPT_BACKOFF);
         }

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use raft_replica::{Entry, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, ExpireIf, Expiry, Operation, Query, Set, Unit, integer};
+use crate::command::{Command, ExpireIf, Expiry, Operation, Query, Set, Unit};
 use crate::keyspace::{Keyspace, Timestamp};
 use crate::reply::{Error, MAX_REPLY_BYTES, Reply};
+use crate::word::integer;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Store {
@@ -70,12 +71,14 @@ impl Store {
     fn execute_all(&mut self, operations: Vec<Operation>, now: Timestamp) -> Reply {
         // Every server encodes the response. Without a limit, one command could exhaust the memory of all.
         let mut room = MAX_REPLY_BYTES;
-        let replies = operations.into_iter().map(|operation| {
-            let reply = self.execute(operation, now).unwrap_or_else(Reply::Error).limit(room);
+        let mut replies = Vec::new();
+        for operation in operations {
+            let reply = self.execute(operation, now).unwrap_or_else(Reply::Error);
+            let reply = reply.limit(room);
             room -= reply.size();
-            reply
-        });
-        Reply::Array(replies.collect())
+            replies.push(reply);
+        }
+        Reply::Array(replies)
     }
 
     fn execute(&mut self, operation: Operation, now: Timestamp) -> Result<Reply, Error> {
@@ -94,11 +97,13 @@ impl Store {
                 self.expire(key, expiry, &conditions, now)?.into()
             }
             Operation::Persist(key) => self.persist(key).into(),
-            Operation::Delete(keys) => {
-                Reply::count(keys.iter().filter_map(|key| self.keys.remove(key)).count())
-            }
+            Operation::Delete(keys) => Reply::count(self.delete(&keys)),
             Operation::DeleteIf(key, condition) => {
-                (condition.holds(self.data(&key)) && self.keys.remove(&key).is_some()).into()
+                if condition.holds(self.data(&key)) {
+                    Reply::count(self.delete(&[key]))
+                } else {
+                    Reply::count(0)
+                }
             }
             Operation::GetDelete(key) => {
                 self.keys.remove(&key).map_or(Reply::Null, |old| Reply::String(old.data))
@@ -141,6 +146,15 @@ impl Store {
         Ok(requested.unwrap_or(Reply::Ok))
     }
 
+    /// Returns how many of the keys existed.
+    fn delete(&mut self, keys: &[Bytes]) -> usize {
+        let before = self.keys.len();
+        for key in keys {
+            self.keys.remove(key);
+        }
+        before - self.keys.len()
+    }
+
     fn set_all(&mut self, pairs: Vec<(Bytes, Bytes)>) {
         for (key, data) in pairs {
             self.keys.insert(key, data, None);
@@ -156,9 +170,11 @@ impl Store {
     }
 
     fn increment(&mut self, key: Bytes, amount: i64) -> Result<i64, Error> {
-        let (number, expires) = match self.keys.get(&key) {
-            Some(old) => (integer(&old.data)?, old.expires),
-            None => (0, None),
+        let old = self.keys.get(&key);
+        let expires = old.and_then(|old| old.expires);
+        let number = match old {
+            Some(old) => integer(&old.data)?,
+            None => 0,
         };
         let sum = number.checked_add(amount).ok_or(Error::Overflow)?;
         self.keys.insert(key, sum.to_string().into(), expires);

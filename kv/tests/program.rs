@@ -22,20 +22,31 @@ struct Server {
     address: String,
 }
 
+/// How a server has ended.
+struct Exit {
+    code: Option<i32>,
+    errors: String,
+}
+
 impl Server {
     fn start(directory: &Path, options: &[&str]) -> Self {
         let info = json!({"clients": "127.0.0.1:0", "folder": directory.join("data")});
         let url = format!("ipc://{}/socket", directory.display());
         let servers = [json!({"mypid": 1, "url": url, "info": info})];
-        let config = directory.join("config.json");
-        fs::write(&config, json!({"object": {"total": 1, "Servers": servers}}).to_string())
-            .unwrap();
+        let config = json!({"object": {"total": 1, "Servers": servers}});
+        let file = directory.join("config.json");
+        fs::write(&file, config.to_string()).unwrap();
+
         let mut command = Command::new(PROGRAM);
-        command.args(["--pid", "1", "--config"]).arg(config).args(options);
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        command.args(["--pid", "1", "--config"]).arg(file).args(options);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+
+        let mut output = BufReader::new(process.stdout.take().unwrap());
         let mut line = String::new();
-        BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        Self { process, address: line.split_whitespace().last().unwrap_or_default().to_owned() }
+        output.read_line(&mut line).unwrap();
+        let address = line.split_whitespace().last().unwrap_or_default().to_owned();
+        Self { process, address }
     }
 
     fn connect(&self) -> Client {
@@ -44,10 +55,10 @@ impl Server {
         Client(BufReader::new(stream))
     }
 
-    /// Returns the exit status and the error output.
-    fn wait(mut self) -> (Option<i32>, String) {
+    fn wait(mut self) -> Exit {
         let errors = io::read_to_string(self.process.stderr.take().unwrap()).unwrap();
-        (self.process.wait().unwrap().code(), errors)
+        let code = self.process.wait().unwrap().code();
+        Exit { code, errors }
     }
 }
 
@@ -117,7 +128,8 @@ fn replies_and_clients_are_limited() {
 fn a_key_expires_without_further_writes() {
     let directory = tempdir().unwrap();
     let server = Server::start(directory.path(), &[]);
-    let (mut client, begun) = (server.connect(), Instant::now());
+    let mut client = server.connect();
+    let begun = Instant::now();
     assert_eq!(client.send("SET a 1 PX 50"), "+OK");
     while client.send("EXISTS a") != ":0" {
         assert!(begun.elapsed() < BOUND, "the key never expires");
@@ -133,7 +145,9 @@ fn sigterm_stops_the_server_and_keeps_its_data() {
         assert_eq!(client.send("INCR a"), expected);
         kill_process(Pid::from_child(&server.process), Signal::TERM).unwrap();
         assert_eq!(client.receive(), "");
-        assert_eq!(server.wait(), (Some(0), String::new()));
+        let exit = server.wait();
+        assert_eq!(exit.code, Some(0));
+        assert_eq!(exit.errors, "");
     }
 }
 
@@ -141,16 +155,20 @@ fn sigterm_stops_the_server_and_keeps_its_data() {
 fn the_program_fails_with_the_reason_when_the_replica_stops() {
     let directory = tempdir().unwrap();
     let server = Server::start(directory.path(), &[]);
-    let (mut client, begun) = (server.connect(), Instant::now());
+    let mut client = server.connect();
+    let begun = Instant::now();
     assert_eq!(client.send("INCR a"), ":1");
     fs::rename(directory.path().join("data"), directory.path().join("moved")).unwrap();
     let Client(mut stream) = client;
-    while stream.get_mut().write_all(b"INCR a\n").and_then(|()| stream.skip_until(b'\n')).is_ok() {
+    while stream.get_mut().write_all(b"INCR a\n").is_ok() {
+        if stream.skip_until(b'\n').is_err() {
+            break;
+        }
         assert!(begun.elapsed() < BOUND, "the server never stops");
     }
-    let (status, errors) = server.wait();
-    assert_eq!(status, Some(1));
-    assert!(errors.contains("deleted or replaced"), "{errors}");
+    let exit = server.wait();
+    assert_eq!(exit.code, Some(1));
+    assert!(exit.errors.contains("deleted or replaced"), "{}", exit.errors);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::keyword;
-use crate::command::{Condition, ExpireIf, Expiry, Operation, Query, Set, Unit, integer};
+use crate::command::{Condition, ExpireIf, Expiry, Operation, Query, Set, Unit};
 use crate::keyspace::Timestamp;
 use crate::reply::Error;
+use crate::word::{integer, keyword};
 
 pub fn parse(name: &str, args: &[Bytes]) -> Result<Operation, Error> {
     Ok(match (name, args) {
@@ -49,7 +49,9 @@ pub fn parse(name: &str, args: &[Bytes]) -> Result<Operation, Error> {
 }
 
 fn set(key: &Bytes, data: &Bytes, options: &[Bytes]) -> Result<Operation, Error> {
-    let (mut condition, mut lifetime, mut get) = (None, None, false);
+    let mut condition = None;
+    let mut lifetime = None;
+    let mut get = false;
     let mut words = options.iter();
     while let Some(option) = words.next().map(|word| keyword(word)) {
         let mut argument = || words.next().cloned().ok_or(Error::Syntax);

@@ -124,13 +124,17 @@ fn a_scan_finds_each_key_once_while_others_are_added() {
     for key in &keys {
         apply(&mut store, &format!("SET {key} 1"));
     }
-    let (mut found, mut cursor) = (Vec::new(), Some(0));
-    while let Some(start) = cursor {
-        apply(&mut store, &format!("SET other:{start} 1"));
-        let (next, page) = store.keys.scan(start, 7);
-        assert!(page.len() <= 7);
-        found.extend(page.into_iter().filter(|key| key.starts_with(b"key:")).cloned());
-        cursor = (next != 0).then_some(next);
+    let mut found = Vec::new();
+    let mut cursor = 0;
+    loop {
+        apply(&mut store, &format!("SET other:{cursor} 1"));
+        let page = store.keys.scan(cursor, 7);
+        assert!(page.keys.len() <= 7);
+        found.extend(page.keys.into_iter().filter(|key| key.starts_with(b"key:")).cloned());
+        cursor = page.next;
+        if cursor == 0 {
+            break;
+        }
     }
     found.sort();
     assert_eq!(found, keys);
@@ -147,14 +151,16 @@ fn all_copies_stay_equal() -> Result<(), Failure> {
         Command::Transaction { watched, operations }
     })
     .invariant("the deadline is the first expiry", |Store { keys }| {
-        let (_, all) = keys.scan(0, usize::MAX);
+        let all = keys.scan(0, usize::MAX).keys;
         all.iter().filter_map(|key| keys.get(key)?.expires).min() == keys.next_expiry()
     })
     .run()
 }
 
 fn random_operation(random: &mut Rng) -> Operation {
-    let (key, other, number) = (random.u8(..5), random.u8(..5), random.u32(..3_000));
+    let key = random.u8(..5);
+    let other = random.u8(..5);
+    let number = random.u32(..3_000);
     operation(&match random.u8(..10) {
         0 => format!("MSET {key} {number} {other} text"),
         1 => format!("SET {key} {other} EX {number}"),
