@@ -166,8 +166,14 @@ pub fn restore_with(
     };
     let backup = Reader::new(from)?;
     let created: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();
-    cluster.restore(backup, Directory::open(directory)?).inspect_err(|_| {
-        // An empty directory that stays does no harm, and the first error says more.
-        let _ = created.iter().try_for_each(fs::remove_dir);
-    })
+    let result = cluster.restore(backup, Directory::open(directory)?);
+    if result.is_err() {
+        for path in created {
+            // An empty directory that stays does no harm, and the first error says more.
+            if fs::remove_dir(path).is_err() {
+                break;
+            }
+        }
+    }
+    result
 }

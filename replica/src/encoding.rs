@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn shared_bytes_are_a_slice_of_the_buffer() {
-        let (value, mut buffer) = (Value(7, "text".into()), Vec::new());
+        let value = Value(7, "text".into());
+        let mut buffer = Vec::new();
         encode(&value, &mut buffer);
         let buffer = Bytes::from(buffer);
         let decoded: Value = decode(&buffer).unwrap();

@@ -90,7 +90,8 @@ impl fmt::Display for Event {
             }
             Self::SafetyViolation(what) => write!(f, "Raft's safety is violated: {what}"),
             Self::Divergence { server, entries } => {
-                let (first, last) = (entries.start(), entries.end());
+                let first = entries.start();
+                let last = entries.end();
                 write!(
                     f,
                     "server {server} has responded differently than this server to at least one of the \

@@ -136,7 +136,8 @@ const ROLES: [Role; 6] =
 /// Returns how many bytes the log and the snapshots take.
 fn disk_usage(directory: &Path) -> Samples {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    let (mut log, mut snapshots) = (0, 0);
+    let mut log = 0;
+    let mut snapshots = 0;
     for file in files {
         // A file may have been deleted meanwhile.
         let size = file.metadata().map_or(0, |metadata| metadata.len());

@@ -256,7 +256,10 @@ impl fmt::Display for Status {
                 "; `apply` is not deterministic: the majority has responded differently than {servers}"
             )?;
         }
-        self.faults.iter().try_for_each(|fault| write!(f, "; {fault}"))
+        for fault in &self.faults {
+            write!(f, "; {fault}")?;
+        }
+        Ok(())
     }
 }
 

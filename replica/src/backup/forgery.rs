@@ -60,16 +60,32 @@ impl Forgery {
         match random.u8(..12) {
             0 => later[0].id.index = Index(number),
             1 => later[0].id.term = Term(number),
-            2 => later.iter_mut().for_each(|entry| entry.id.term = Term(number)),
-            3 => later.iter_mut().for_each(|entry| entry.time = Timestamp(number)),
+            2 => {
+                for entry in later {
+                    entry.id.term = Term(number);
+                }
+            }
+            3 => {
+                for entry in later {
+                    entry.time = Timestamp(number);
+                }
+            }
             4 => later[0].payload = Payload::Membership(membership),
             5 => remove_commands(&mut later[0]),
             6 => drop(self.entries.remove(position)),
             7 => self.entries.truncate(position),
             8 => self.shift_indexes(number),
             9 => self.manifest.membership = membership,
-            10 => self.header.iter_mut().for_each(|header| header.membership = membership.clone()),
-            _ => self.header.iter_mut().for_each(|header| header.last.term = Term(number)),
+            10 => {
+                if let Some(header) = &mut self.header {
+                    header.membership = membership;
+                }
+            }
+            _ => {
+                if let Some(header) = &mut self.header {
+                    header.last.term = Term(number);
+                }
+            }
         }
     }
 

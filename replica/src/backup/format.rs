@@ -20,7 +20,7 @@ use crate::entry::{LogEntry, Timestamp};
 use crate::id::{LogId, MemberId};
 use crate::machine::Header;
 use crate::membership::Membership;
-use crate::storage::record;
+use crate::storage::record::{self, Record};
 
 const MAGIC: &[u8] = b"RAFTBACK";
 const VERSION: u32 = 1;
@@ -59,7 +59,9 @@ pub(super) fn write(
     if let Some(content) = snapshot {
         records.write_blocks(content)?;
     }
-    entries.into_iter().try_for_each(|entry| records.write(&entry))?;
+    for entry in entries {
+        records.write(&entry)?;
+    }
     records.stream.flush().map_err(BackupError::Write)?;
     Ok(BackupInfo::new(manifest, records.offset))
 }
@@ -78,7 +80,8 @@ pub(crate) struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     pub(crate) fn new(from: R) -> Result<Self, BackupError> {
-        let (mut stream, mut magic) = (BufReader::with_capacity(BLOCK_BYTES, from), Vec::new());
+        let mut stream = BufReader::with_capacity(BLOCK_BYTES, from);
+        let mut magic = Vec::new();
         let mut start = stream.by_ref().take(MAGIC.len() as u64);
         start.read_to_end(&mut magic).map_err(BackupError::Read)?;
         match &magic[..] {
@@ -182,7 +185,7 @@ impl<R: Read> Records<R> {
         self.buffer.clear();
         record::fetch(&mut self.stream, MAX_RECORD_BYTES, &mut self.buffer)
             .map_err(BackupError::Read)?;
-        let (value, checksum) = record::take(&mut &self.buffer[..], self.checksum)
+        let Record { value, checksum } = record::take(&mut &self.buffer[..], self.checksum)
             .ok_or(BackupError::Damaged(self.offset))?;
         self.checksum = checksum;
         self.offset += self.buffer.len() as u64;

@@ -82,13 +82,15 @@ impl NewCluster {
             }
             Ok(()) => Ok(()),
         };
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(entry) = backup.next_entry()? {
             bytes += entry.size();
             batch.push(entry);
             if bytes >= BATCH_BYTES {
                 write(&batch)?;
-                (batch, bytes) = (Vec::new(), 0);
+                batch = Vec::new();
+                bytes = 0;
             }
         }
         batch.push(first);

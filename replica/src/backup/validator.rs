@@ -52,8 +52,11 @@ impl Validator {
         require(entry.id.index == index, "its entries are not consecutive")?;
         require(entry.id.term >= previous.term, "the terms of its entries go back")?;
         let takes_effect = self.state.apply(entry);
-        if let (Payload::Command(command), true) = (&entry.payload, takes_effect) {
-            require(command.body.is_complete(), "an entry lacks some of its commands")?;
+        if let Payload::Command(command) = &entry.payload {
+            require(
+                !takes_effect || command.body.is_complete(),
+                "an entry lacks some of its commands",
+            )?;
         }
         self.check_state()
     }

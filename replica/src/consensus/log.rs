@@ -214,14 +214,17 @@ mod tests {
     fn a_compacted_log_still_knows_the_id_before_its_first_entry() {
         let mut log = log(&[1, 1, 2, 2]);
         log.compact(Index(3), 0);
-        assert_eq!((log.start(), log.last(), log.last_time()), (id(2, 3), id(2, 4), Timestamp(4)));
+        assert_eq!(log.start(), id(2, 3));
+        assert_eq!(log.last(), id(2, 4));
+        assert_eq!(log.last_time(), Timestamp(4));
         assert_eq!(
             [2, 3, 4, 5].map(|index| log.term(Index(index))),
             [None, Some(Term(2)), Some(Term(2)), None]
         );
         assert_eq!(log.find_conflict(id(1, 9)), None, "before the first entry in memory");
         log.compact(Index(4), 0);
-        assert_eq!((log.last(), log.last_time()), (id(2, 4), Timestamp(4)));
+        assert_eq!(log.last(), id(2, 4));
+        assert_eq!(log.last_time(), Timestamp(4));
     }
 
     #[test]
@@ -230,22 +233,25 @@ mod tests {
         let entry = log.get(Index(1)).unwrap().size();
         log.truncate(Index(6));
         log.compact(Index(4), 3 * entry);
-        assert_eq!((log.start().index, log.size()), (Index(2), 3 * entry));
+        assert_eq!(log.start().index, Index(2));
+        assert_eq!(log.size(), 3 * entry);
         assert_eq!([1, 3, 9].map(|index| log.size_after(Index(index))), [4 * entry, 2 * entry, 0]);
     }
 
     #[test]
-    fn truncation_restores_the_membership_before() {
+    fn truncation_brings_back_the_membership_before() {
         let mut log = log(&[1, 1]);
         let members = |cluster| Arc::new(Membership { cluster, ..Membership::default() });
         for (index, cluster) in [(3, 30), (4, 40)] {
             let payload = Payload::Membership(members(crate::id::ClusterId(cluster)));
             log.push(LogEntry { id: id(1, index), time: Timestamp(0), payload });
         }
-        assert_eq!((log.membership().cluster.0, log.membership_index()), (40, Index(4)));
+        assert_eq!(log.membership().cluster.0, 40);
+        assert_eq!(log.membership_index(), Index(4));
         assert_eq!(log.membership_at(Index(3)).cluster.0, 30);
         log.truncate(Index(4));
-        assert_eq!((log.membership().cluster.0, log.membership_index()), (30, Index(3)));
+        assert_eq!(log.membership().cluster.0, 30);
+        assert_eq!(log.membership_index(), Index(3));
         log.compact(Index(3), 0);
         assert_eq!(log.membership().cluster.0, 30);
         assert_eq!(log.last(), id(1, 3));

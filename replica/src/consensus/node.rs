@@ -143,7 +143,7 @@ impl Node {
         let last = log.start();
         if !self.log.matches(last) {
             assert!(last.index > self.commit, "a snapshot must not replace committed entries");
-            self.writes.restore(last.index);
+            self.writes.install_snapshot(last.index);
             self.log = log;
         }
         self.commit_to(last.index);

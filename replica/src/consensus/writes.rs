@@ -161,7 +161,7 @@ impl Writes {
     }
 
     /// Notes that a durable snapshot up to an index has replaced the log.
-    pub(super) fn restore(&mut self, index: Index) {
+    pub(super) fn install_snapshot(&mut self, index: Index) {
         self.durable = index;
         for write in &mut self.in_flight {
             write.last = index;

@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn a_batch_takes_commands_of_one_version_up_to_its_size() {
-        let (mut batch, max_size) = (OpenBatch::from("one"), 2 * INDEX_OVERHEAD + 6);
+        let mut batch = OpenBatch::from("one");
+        let max_size = 2 * INDEX_OVERHEAD + 6;
         assert_eq!(batch.append(&OpenBatch { version: 1, .."new".into() }, max_size), None);
         assert_eq!(batch.append(&"three".into(), max_size), None);
         assert_eq!(batch.append(&"two".into(), max_size), Some(1));

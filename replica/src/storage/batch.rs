@@ -103,12 +103,14 @@ pub(super) fn decode(
     let frame = Frame::decode(bytes, member)?;
     let size = usize::try_from(frame.size).ok()?;
     let mut rest = bytes.get(FRAME..size)?;
-    let (header, seed) = record::take(&mut rest, member.0)?;
-    let (entries, checksum) = record::take(&mut rest, seed)?;
+    let header = record::take(&mut rest, member.0)?;
+    let entries = record::take(&mut rest, header.checksum)?;
     if size % FRAME != 0 || rest.iter().any(|byte| *byte != FILLER) {
         return None;
     }
-    Some((Batch { header, checksum, range: start..start + size }, entries))
+    let batch =
+        Batch { header: header.value, checksum: entries.checksum, range: start..start + size };
+    Some((batch, entries.value))
 }
 
 /// Returns whether a power cut explains the bytes after the last intact batch, which begin at `offset`.

@@ -114,7 +114,9 @@ pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Remembers an error, so that a caller who ignores it cannot continue.
 #[derive(Debug, Default)]
-pub(super) struct StickyError(Option<(ErrorKind, String)>);
+pub(super) struct StickyError {
+    error: Option<(ErrorKind, String)>,
+}
 
 impl StickyError {
     pub(super) fn set(&mut self, error: &io::Error) {
@@ -123,11 +125,11 @@ impl StickyError {
             ErrorKind::Interrupted => ErrorKind::Other,
             kind => kind,
         };
-        self.0 = Some((kind, error.to_string()));
+        self.error = Some((kind, error.to_string()));
     }
 
     pub(super) fn check(&self) -> io::Result<()> {
-        match &self.0 {
+        match &self.error {
             Some((kind, text)) => Err(io::Error::new(*kind, text.as_str())),
             None => Ok(()),
         }

@@ -60,10 +60,10 @@ impl Identity {
             return Err(unknown(0));
         }
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
-        match record::take(&mut rest, 0) {
-            None => Ok(None),
-            Some((VERSION, _)) => Ok(record::read(rest, 0)),
-            Some((version, _)) => Err(unknown(version)),
+        let Some(version) = record::take(&mut rest, 0) else { return Ok(None) };
+        match version.value {
+            VERSION => Ok(record::read(rest, 0)),
+            other => Err(unknown(other)),
         }
     }
 

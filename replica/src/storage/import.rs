@@ -27,40 +27,44 @@ const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) struct Import<F: Files> {
     pub wal: Wal<F>,
     pub snapshots: Snapshots<F>,
-    files: Unfinished<F>,
+    unfinished: Unfinished<F>,
 }
 
 /// Removes the files of a member when it is dropped, unless the member has got the directory.
 #[derive(Debug)]
-struct Unfinished<F: Files>(MemberFiles<F>);
+struct Unfinished<F: Files> {
+    files: MemberFiles<F>,
+}
 
 impl<F: Files> Import<F> {
     pub(crate) fn begin(directory: F, owner: &Owner) -> Result<Self, OpenError> {
-        let unfinished = unfinished_members(&directory)?;
+        let abandoned = unfinished_members(&directory)?;
         let is_ignored = |name: &str| {
             name == LOST_AND_FOUND
-                || Name::parse(name).is_some_and(|(id, _)| unfinished.contains(&id))
+                || Name::parse(name).is_some_and(|(id, _)| abandoned.contains(&id))
         };
         if let Some(name) = directory.list()?.iter().find(|name| !is_ignored(name)) {
             return Err(OpenError::NotEmpty(directory.path(name)));
         }
-        for member in unfinished {
+        for member in abandoned {
             remove_unfinished(&MemberFiles::new(&directory, member))?;
         }
         let member = owner.new_member;
         let identity =
             Identity { pid: owner.pid, member, is_join_only: true, former: BTreeSet::new() };
-        let files = Unfinished(MemberFiles { directory, member });
-        create_member(&files.0, &identity)?;
-        write_cluster_name(&files.0, owner)?;
-        let found = Found::read_all(&files.0)?;
-        let wal = Wal::open(files.0.clone(), &found)?;
-        Ok(Self { wal, snapshots: Snapshots::new(files.0.clone()), files })
+        let unfinished = Unfinished { files: MemberFiles { directory, member } };
+        let files = &unfinished.files;
+        create_member(files, &identity)?;
+        write_cluster_name(files, owner)?;
+        let found = Found::read_all(files)?;
+        let wal = Wal::open(files.clone(), &found)?;
+        let snapshots = Snapshots::new(files.clone());
+        Ok(Self { wal, snapshots, unfinished })
     }
 
     /// Gives the directory to the member.
     pub(crate) fn commit(self) -> io::Result<()> {
-        let files = &self.files.0;
+        let files = &self.unfinished.files;
         // Without the note, a last batch that turns into zeros would look like a torn write.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
@@ -77,8 +81,8 @@ impl<F: Files> Import<F> {
 impl<F: Files> Drop for Unfinished<F> {
     fn drop(&mut self) {
         // If this fails, the next start or import removes the files.
-        if self.0.open(Name::NewIdentity).is_ok() {
-            let _ = remove_unfinished(&self.0);
+        if self.files.open(Name::NewIdentity).is_ok() {
+            let _ = remove_unfinished(&self.files);
         }
     }
 }

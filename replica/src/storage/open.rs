@@ -89,8 +89,10 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
             return Ok(resume(files, &identity, owner, found)?);
         }
     }
-    if let (Some(damage), 1) = (&damage, owner.listed_servers) {
-        return Err(OpenError::OnlyCopy(damage.clone()));
+    if let Some(damage) = &damage {
+        if owner.listed_servers == 1 {
+            return Err(OpenError::OnlyCopy(damage.clone()));
+        }
     }
     for member in unfinished {
         remove_unfinished(&MemberFiles::new(&directory, member))?;

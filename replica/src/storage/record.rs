@@ -21,6 +21,13 @@ use crate::encoding;
 
 const PREFIX: usize = 16;
 
+/// An intact record.
+#[derive(Debug)]
+pub(crate) struct Record<T> {
+    pub value: T,
+    pub checksum: u64,
+}
+
 /// Appends a record to a buffer. Returns its checksum.
 pub(crate) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) -> u64 {
     let start = buffer.len();
@@ -40,9 +47,9 @@ pub(super) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
     buffer
 }
 
-/// Returns the value and the checksum of the record at the front, and advances past it.
+/// Returns the record at the front, and advances past it.
 /// Returns `None` if the record is not intact.
-pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<(T, u64)> {
+pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<Record<T>> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (size, rest) = rest.split_first_chunk()?;
     let size = usize::try_from(u64::from_le_bytes(*size)).ok()?;
@@ -55,13 +62,13 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
     // The copy prevents entries from keeping the memory of a whole segment.
     let copy = Bytes::copy_from_slice(value);
     let value = encoding::decode(&copy).ok()?;
-    Some((value, checksum))
+    Some(Record { value, checksum })
 }
 
 /// Returns the value of the record at the front, if the record is intact.
 pub(super) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
-    let (value, _) = take(&mut bytes, seed)?;
-    Some(value)
+    let record = take(&mut bytes, seed)?;
+    Some(record.value)
 }
 
 /// Appends the next record of a stream to a buffer, unverified. Cuts its value off after `max_bytes`.

@@ -167,7 +167,7 @@ impl SimulatedDisk {
         self.state.lock().lacks_descriptors = true;
     }
 
-    pub(crate) fn restore_descriptors(&self) {
+    pub(crate) fn free_descriptors(&self) {
         self.state.lock().lacks_descriptors = false;
     }
 

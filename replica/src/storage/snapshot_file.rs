@@ -37,8 +37,9 @@ impl Checksums {
     }
 
     pub(super) fn add(&mut self, block: &[u8]) -> [u8; CHECKSUM] {
-        self.0 = xxh3_64_with_seed(block, self.0);
-        self.0.to_le_bytes()
+        let Self(checksum) = self;
+        *checksum = xxh3_64_with_seed(block, *checksum);
+        checksum.to_le_bytes()
     }
 }
 

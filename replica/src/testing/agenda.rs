@@ -27,8 +27,13 @@ impl<T> Agenda<T> {
 
     /// Lets time pass until the next item, and returns it. Stops at `end` if that comes first.
     pub(super) fn next_until(&mut self, end: Duration) -> Option<T> {
-        let due = self.planned.front().map(|(at, _)| *at).filter(|at| *at <= end);
-        self.now = due.unwrap_or(end);
-        due.and_then(|_| self.planned.pop_front()).map(|(_, item)| item)
+        let is_due = self.planned.front().is_some_and(|(at, _)| *at <= end);
+        if !is_due {
+            self.now = end;
+            return None;
+        }
+        let (at, item) = self.planned.pop_front()?;
+        self.now = at;
+        Some(item)
     }
 }

@@ -187,9 +187,11 @@ impl<M: StateMachine> Cluster<M> {
             settings: self.settings.clone(),
             seed: self.random.u64(..),
         };
-        server.process = Some((program.start)(setup, server.disk.start_process(), now)?.into());
+        let process = (program.start)(setup, server.disk.start_process(), now)?;
+        server.process = Some(Box::new(process));
         server.starts += 1;
-        (server.suspended_until, server.planned_turn) = (Duration::ZERO, Duration::MAX);
+        server.suspended_until = Duration::ZERO;
+        server.planned_turn = Duration::MAX;
         self.wake(pid);
         Ok(())
     }
@@ -231,7 +233,9 @@ impl<M: StateMachine> Cluster<M> {
             let mut workers = [Worker::Log, Worker::Snapshots, Worker::Upkeep];
             random.shuffle(&mut workers);
             // The process does not live to see the results.
-            workers.into_iter().for_each(|worker| drop(process.end_work(worker)));
+            for worker in workers {
+                drop(process.end_work(worker));
+            }
         }
         server.disk.cancel_faults();
         self.kill(pid);
@@ -263,7 +267,7 @@ impl<M: StateMachine> Cluster<M> {
     pub(super) fn repair_disk(&mut self, pid: Pid) {
         let disk = &self.server(pid).disk;
         disk.limit_space(None);
-        disk.restore_descriptors();
+        disk.free_descriptors();
         disk.cancel_faults();
     }
 

@@ -64,11 +64,13 @@ impl Network {
     pub(super) fn transmit(
         &mut self,
         link: (Pid, Pid),
-        (packet, size): (&Packet, usize),
+        packet: &Packet,
+        size: usize,
         now: Duration,
         random: &mut Rng,
     ) -> Option<Duration> {
-        let (lanes, mut departure) = (self.lanes.entry(link).or_default(), now);
+        let lanes = self.lanes.entry(link).or_default();
+        let mut departure = now;
         if let Some(rate) = self.rate.filter(|_| packet.is_bulk()) {
             let time = |bytes: usize| Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate);
             if lanes.idle_at >= now + time(self.window_bytes) {

@@ -126,7 +126,8 @@ impl Process {
         machine: impl StateMachine,
         now: Duration,
     ) -> Result<Self, OpenError> {
-        let (pid, listed_servers) = (setup.pid, setup.listed.len());
+        let pid = setup.pid;
+        let listed_servers = setup.listed.len();
         let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
         let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
         let machine = Arc::new(SharedMachine::new(machine));
@@ -171,9 +172,13 @@ impl Process {
     pub(super) fn turn(&mut self, now: Duration, wall_clock: Timestamp) -> Output {
         let engine = &mut self.parts.engine;
         engine.tick(now - self.last_turn, wall_clock);
-        self.commands.poll(self.epoch + now).into_iter().for_each(|batch| engine.propose(batch));
+        for batch in self.commands.poll(self.epoch + now) {
+            engine.propose(batch);
+        }
         self.reads.poll(now - self.last_turn, || engine.read());
-        self.reports.drain(..).for_each(|report| engine.handle_report(report));
+        for report in self.reports.drain(..) {
+            engine.handle_report(report);
+        }
         for input in self.inputs.drain(..) {
             match input {
                 Input::Packet(from, bytes) => engine.handle_packet(from, &bytes),
@@ -194,8 +199,10 @@ impl Process {
         }
         self.last_turn = now;
         self.reads.complete(output.ready_reads);
-        let batches = [self.commands.poll_timeout(self.epoch + now), self.reads.poll_timeout()];
-        let timeout = batches.into_iter().flatten().fold(engine.poll_timeout(), Duration::min);
+        let commands_timeout =
+            self.commands.poll_timeout(self.epoch + now).unwrap_or(Duration::MAX);
+        let reads_timeout = self.reads.poll_timeout().unwrap_or(Duration::MAX);
+        let timeout = engine.poll_timeout().min(commands_timeout).min(reads_timeout);
         self.next_turn = now + timeout.max(Duration::from_micros(1));
         self.answers.extend(output.answers.drain(..));
         self.log_jobs.append(&mut output.log);
@@ -211,7 +218,9 @@ impl Process {
         }
         self.is_busy[worker as usize] = match worker {
             Worker::Log => {
-                self.log_jobs.drain(..).for_each(|job| self.parts.log.push(job));
+                for job in self.log_jobs.drain(..) {
+                    self.parts.log.push(job);
+                }
                 !self.parts.log.is_idle()
             }
             Worker::Apply => !self.apply_jobs.is_empty(),
@@ -288,7 +297,14 @@ impl Process {
 
     /// Completes the writes after the engine has stopped.
     pub(super) fn finish(&mut self) -> Result<(), Exit> {
-        while self.end_work(Worker::Log)?.pause.is_zero() && self.begin_work(Worker::Log) {}
-        self.end_work(Worker::Upkeep).map(drop)
+        loop {
+            let work = self.end_work(Worker::Log)?;
+            let must_retry = !work.pause.is_zero();
+            if must_retry || !self.begin_work(Worker::Log) {
+                break;
+            }
+        }
+        self.end_work(Worker::Upkeep)?;
+        Ok(())
     }
 }

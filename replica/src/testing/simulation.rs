@@ -68,6 +68,18 @@ pub struct Simulation<M: StateMachine> {
 
 type NewCommand<M, C> = dyn Fn(&M, &mut Rng) -> C;
 
+/// A generated log. It ends early if a check fails.
+struct Exploration {
+    log: Vec<Step>,
+    finding: Option<Finding>,
+}
+
+/// A log whose last entry fails a check.
+struct FailedLog {
+    log: Vec<Step>,
+    finding: Finding,
+}
+
 impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simulation<M> {
     /// Returns a simulation. `machine` returns the first state. `command` returns a random command for a state.
     ///
@@ -133,16 +145,18 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         let mut samples = Vec::new();
         let mut unrepeatable = None;
         for seed in self.seeds.clone() {
-            let (log, finding) = self.explore(seed)?;
+            let Exploration { log, finding } = self.explore(seed)?;
             if let Some(finding) = finding {
                 if self.reproduce(&log, finding.check).is_some() {
-                    return Err(self.shrink(seed, log, finding));
+                    return Err(self.shrink(seed, FailedLog { log, finding }));
                 }
                 // Perhaps a second has just ended. The check of the clock can shrink that.
                 unrepeatable.get_or_insert(Failure::new(seed, &log, finding));
             }
             if samples.len() < clock::MAX_SAMPLES {
-                samples.extend(clock::Sample::new(seed, log));
+                if let Some(sample) = clock::Sample::new(seed, log) {
+                    samples.push(sample);
+                }
             }
         }
         clock::check(&self.subject.machine, samples)?;
@@ -150,7 +164,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
     }
 
     /// Generates a log, up to the first failed check. Fails if a generated command is invalid.
-    fn explore(&self, seed: u64) -> Result<(Vec<Step>, Option<Finding>), Failure> {
+    fn explore(&self, seed: u64) -> Result<Exploration, Failure> {
         let mut copies = Copies::new(&self.subject);
         let mut generator = Generator::new(seed, copies.version(), self.entries);
         let mut log = Vec::new();
@@ -160,33 +174,37 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
             let result = copies.apply(&step);
             log.push(step);
             if let Err(finding) = result {
-                return Ok((log, Some(finding)));
+                return Ok(Exploration { log, finding: Some(finding) });
             }
         }
-        Ok((log, None))
+        Ok(Exploration { log, finding: None })
     }
 
     /// Removes entries as long as the same check fails.
-    fn shrink(&self, seed: u64, mut log: Vec<Step>, mut finding: Finding) -> Failure {
+    fn shrink(&self, seed: u64, mut failed: FailedLog) -> Failure {
+        let check = failed.finding.check;
         loop {
-            let shorter = log::reductions(&log).find_map(|log| self.reproduce(&log, finding.check));
+            let shorter = log::reductions(&failed.log).find_map(|log| self.reproduce(&log, check));
             match shorter {
-                Some(shorter) => (log, finding) = shorter,
-                None => return Failure::new(seed, &log, finding),
+                Some(shorter) => failed = shorter,
+                None => return Failure::new(seed, &failed.log, failed.finding),
             }
         }
     }
 
-    fn reproduce(&self, log: &[Step], check: Check) -> Option<(Vec<Step>, Finding)> {
-        (0..ATTEMPTS).filter_map(|_| self.replay(log)).find(|(_, finding)| finding.check == check)
+    fn reproduce(&self, log: &[Step], check: Check) -> Option<FailedLog> {
+        (0..ATTEMPTS).filter_map(|_| self.replay(log)).find(|failed| failed.finding.check == check)
     }
 
     /// Returns the log up to the first failed check.
-    fn replay(&self, log: &[Step]) -> Option<(Vec<Step>, Finding)> {
+    fn replay(&self, log: &[Step]) -> Option<FailedLog> {
         let mut copies = Copies::new(&self.subject);
-        log.iter().enumerate().find_map(|(last, step)| {
-            copies.apply(step).err().map(|finding| (log[..=last].to_vec(), finding))
-        })
+        for (position, step) in log.iter().enumerate() {
+            if let Err(finding) = copies.apply(step) {
+                return Some(FailedLog { log: log[..=position].to_vec(), finding });
+            }
+        }
+        None
     }
 }
 

@@ -50,7 +50,8 @@ struct NameSeed(u64);
 impl Drop for NameSeed {
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("This happened with seed {}.", self.0);
+            let Self(seed) = self;
+            eprintln!("This happened with seed {seed}.");
         }
     }
 }

@@ -77,7 +77,9 @@ fn stuck_and_hostile_clients_disturb_neither_probes_nor_commands_nor_the_shutdow
 
 #[test]
 fn the_status_tells_a_cloned_server_from_a_stopped_one() {
-    let (cluster, elsewhere, [one, two]) = (Cluster::new(2), Cluster::new(2), [1, 2].map(Pid::new));
+    let cluster = Cluster::new(2);
+    let elsewhere = Cluster::new(2);
+    let [one, two] = [1, 2].map(Pid::new);
     let mut servers = cluster.start_all();
     servers[0].propose(vec![1]).unwrap();
     let config = Config::builder().server(one, cluster.config.url(one).unwrap());

@@ -16,10 +16,12 @@ use crate::harness::{Cluster, wait_for_status};
 fn a_cluster_continues_from_its_last_directory() {
     let cluster = Cluster::new(3);
     assert_eq!(cluster.start_all()[2].propose(vec![7]).unwrap(), 7);
-    let (before, mut file) = (contents(cluster.data(3)), Vec::new());
+    let before = contents(cluster.data(3));
+    let mut file = Vec::new();
     let info = backup::from_directory(&cluster.data(3), &mut file).unwrap();
     assert_eq!(backup::inspect_directory(&cluster.data(3)).unwrap(), info);
-    assert_eq!((info.pid, info.members.len()), (Some(Pid::new(3)), 3));
+    assert_eq!(info.pid, Some(Pid::new(3)));
+    assert_eq!(info.members.len(), 3);
     assert_eq!(info.size, file.len() as u64);
     assert!(contents(cluster.data(3)) == before);
 
@@ -47,7 +49,8 @@ fn the_status_names_a_survivor_whose_pid_has_moved() {
     let mut file = Vec::new();
     backup::from_directory(&old.data(1), &mut file).unwrap();
 
-    let (stays, moves) = (Pid::new(1), Pid::new(2));
+    let stays = Pid::new(1);
+    let moves = Pid::new(2);
     let mut new = Cluster::new(2);
     new.config = Config::builder()
         .server(stays, old.config.url(stays).unwrap())
@@ -68,13 +71,15 @@ fn the_status_names_a_survivor_whose_pid_has_moved() {
 
 #[test]
 fn a_blocked_backup_delays_neither_commands_nor_snapshots_nor_a_restart() {
-    let (old, new) = (Cluster::new(1), Cluster::new(1));
+    let old = Cluster::new(1);
+    let new = Cluster::new(1);
     let server = old.start(1).unwrap();
     server.propose(vec![1]).unwrap();
     let snapshot = server.snapshot().unwrap();
     server.propose(vec![2; 2 << 20]).unwrap();
     thread::scope(|scope| {
-        let ((writer, mut reader), mut first) = (UnixStream::pair().unwrap(), [0]);
+        let (writer, mut reader) = UnixStream::pair().unwrap();
+        let mut first = [0];
         scope.spawn(|| server.backup(writer).unwrap());
         reader.read_exact(&mut first).unwrap();
         server.propose(vec![4]).unwrap();
@@ -91,11 +96,13 @@ fn a_blocked_backup_delays_neither_commands_nor_snapshots_nor_a_restart() {
 
 #[test]
 fn a_failed_backup_or_restore_says_why_and_changes_nothing() {
-    let (cluster, mut file) = (Cluster::new(1), Vec::new());
+    let cluster = Cluster::new(1);
+    let mut file = Vec::new();
     let server = cluster.start(1).unwrap();
     assert!(matches!(server.backup(&mut [0; 50][..]), Err(BackupError::Write(_))));
     server.backup(&mut file).unwrap();
-    let (used, missing) = (cluster.data(1), cluster.data(2).join("nested"));
+    let used = cluster.data(1);
+    let missing = cluster.data(2).join("nested");
     let error = |file: &[u8], path, pid| {
         backup::restore(file, path, &cluster.config, Pid::new(pid)).unwrap_err()
     };

@@ -59,11 +59,12 @@ impl Cluster {
 }
 
 pub(crate) fn config(directory: &Path, pids: impl IntoIterator<Item = u32>) -> Config {
-    let add = |builder: raft_cluster::ConfigBuilder, pid: u32| {
+    let mut builder = Config::builder();
+    for pid in pids {
         let url = format!("ipc://{}", directory.join(format!("{pid}.socket")).display());
-        builder.server(Pid::new(pid), url)
-    };
-    pids.into_iter().fold(Config::builder(), add).build().unwrap()
+        builder = builder.server(Pid::new(pid), url);
+    }
+    builder.build().unwrap()
 }
 
 /// Blocks until such an event arrives.

@@ -9,11 +9,15 @@ const THREE: Pid = Pid::new(3);
 
 /// Returns the configuration with these keys for the servers from 1 on.
 fn with_keys(cluster: &Cluster, keys: [&[&SecretKey]; 3]) -> Config {
-    let entries = cluster.config.pids().iter().zip(keys).map(|(&pid, keys)| {
-        let entry = ServerEntry::new(pid, cluster.config.url(pid).unwrap());
-        keys.iter().map(|key| key.public_key()).fold(entry, ServerEntry::public_key)
-    });
-    entries.fold(Config::builder(), raft_cluster::ConfigBuilder::entry).build().unwrap()
+    let mut builder = Config::builder();
+    for (&pid, keys) in cluster.config.pids().iter().zip(keys) {
+        let mut entry = ServerEntry::new(pid, cluster.config.url(pid).unwrap());
+        for key in keys {
+            entry = entry.public_key(key.public_key());
+        }
+        builder = builder.entry(entry);
+    }
+    builder.build().unwrap()
 }
 
 fn start(cluster: &Cluster, config: &Config, pid: u32, key: &SecretKey) -> Replica<Sum> {

@@ -25,7 +25,8 @@ fn a_server_listens_at_the_address_of_the_builder() {
     let mut cluster = Cluster::new(1);
     let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, address) = (occupied.local_addr().unwrap().to_string(), free_address().to_string());
+    let url = occupied.local_addr().unwrap().to_string();
+    let address = free_address().to_string();
     cluster.config = Config::builder().server(Pid::new(1), url).build().unwrap();
     let server = cluster.builder(1).listen(&address).start(Sum::default()).unwrap();
     assert_eq!(server.propose(vec![1]).unwrap(), 1);

@@ -27,10 +27,11 @@ impl<const VERSION: u32> StateMachine for Alarm<VERSION> {
     const VERSION: u32 = VERSION;
 
     fn apply(&mut self, command: Command, entry: &Entry) -> Option<()> {
-        match command {
-            Command::Set(delay) => self.0.replace(entry.time + delay??).map(drop),
-            Command::Cancel => self.0.take().map(drop),
-        }
+        let replaced = match command {
+            Command::Set(delay) => self.0.replace(entry.time + delay??),
+            Command::Cancel => self.0.take(),
+        };
+        replaced.map(|_| ())
     }
 
     fn required_version(command: &Command) -> u32 {
@@ -70,7 +71,8 @@ fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
     let cluster = Cluster::new(2);
     let start_old = || cluster.builder(2).start(Alarm::<0>(None));
     let start_new = |pid| cluster.builder(pid).start(Alarm::<1>(None)).unwrap();
-    let (one, two) = (start_new(1), start_old().unwrap());
+    let one = start_new(1);
+    let two = start_old().unwrap();
     let refused = one.propose(Command::Cancel);
     assert!(matches!(refused, Err(ProposeError::NotUpgraded(pids)) if pids == [Pid::new(2)]));
     drop(two);

@@ -47,7 +47,8 @@ impl StateMachine for Paused {
 
 impl State for Paused {
     fn snapshot(&self) -> Snapshot {
-        let (sum, pauses) = (self.sum.0, self.pauses.clone());
+        let sum = self.sum.0;
+        let pauses = self.pauses.clone();
         Snapshot::new(move |file| {
             // The buffer writes when it is dropped, and ignores an error then.
             let mut buffer = BufWriter::new(file);

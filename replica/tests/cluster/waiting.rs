@@ -16,10 +16,14 @@ use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_sta
 
 /// Lets a thread wait for a sum, without a timeout. Returns once it has looked in vain.
 fn wait_for_sum(server: &Arc<Replica<Sum>>, least: u64) -> Receiver<Result<u64, ReadError>> {
-    let (server, (looked, looks), (done, result)) = (Arc::clone(server), unbounded(), unbounded());
+    let server = Arc::clone(server);
+    let (looked, looks) = unbounded();
+    let (done, result) = unbounded();
     let mut looked = Some(looked);
     let find = move |sum: &Sum| {
-        looked.take().inspect(|looked| looked.send(sum.0).unwrap());
+        if let Some(looked) = looked.take() {
+            looked.send(sum.0).unwrap();
+        }
         (sum.0 >= least).then_some(sum.0)
     };
     thread::spawn(move || done.send(server.wait_for(Duration::MAX, find)));
@@ -76,13 +80,14 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
     let cluster = Cluster::new(3);
     let start = |pid| cluster.builder(pid).snapshot_after(1_000).start(Sum::default()).unwrap();
     let [one, two, three] = [1, 2, 3].map(start).map(Arc::new);
-    let (waiter, events) = (wait_for_sum(&three, 200), three.events());
+    let waiter = wait_for_sum(&three, 200);
+    let events = three.events();
     two.read(|_| ()).unwrap();
     drop((one, two));
     // Two servers continue at sockets that the third one does not know, and cannot reach it either.
     let elsewhere = tempfile::tempdir().unwrap();
-    let (socket, hidden) =
-        (cluster.directory.path().join("3.socket"), elsewhere.path().join("hidden"));
+    let socket = cluster.directory.path().join("3.socket");
+    let hidden = elsewhere.path().join("hidden");
     fs::rename(&socket, &hidden).unwrap();
     let moved = config(elsewhere.path(), 1..=3);
     let majority = [1, 2].map(|pid| {
@@ -111,7 +116,8 @@ impl Wake for Notify {
 
 /// Polls a future before `unblock`, and once more after its waker was called.
 fn complete<F: Future, G>(future: F, unblock: impl FnOnce() -> G) -> F::Output {
-    let ((notify, woken), mut future) = (unbounded(), pin!(future));
+    let (notify, woken) = unbounded();
+    let mut future = pin!(future);
     let waker = Waker::from(Arc::new(Notify(notify)));
     // A task can move to another waker.
     for waker in [Waker::noop(), &waker] {
@@ -200,7 +206,7 @@ fn each_subscriber_gets_all_events_until_the_server_stops() {
     }
     server.shutdown();
     for events in subscribers.into_iter().chain([server.events()]) {
-        events.try_iter().for_each(drop);
+        while events.try_recv().is_ok() {}
         assert_eq!(events.recv_timeout(TIMEOUT), Err(RecvTimeoutError::Disconnected));
     }
 }

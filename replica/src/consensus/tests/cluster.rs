@@ -115,12 +115,6 @@ impl Cluster {
         Self { servers: [(id, server)].into(), audit, batch: 2, ..Self::without_members(0, 0) }
     }
 
-    /// Returns the audit, the only server, and the messages that it has sent.
-    pub(super) fn into_parts(self) -> (Audit, Server, Vec<Envelope>) {
-        let server = self.servers.into_values().next().expect("there is a server");
-        (self.audit, server, self.network)
-    }
-
     pub(super) fn server(&mut self, number: u64) -> &mut Server {
         self.servers.get_mut(&id(number)).expect("no such server")
     }
@@ -268,7 +262,8 @@ impl Cluster {
         let seed = self.number;
         let server = self.server(number);
         server.disk.starts += 1;
-        let (state, log) = server.disk.load();
+        let state = server.disk.state;
+        let log = server.disk.log();
         let seen = log.start().index;
         let seed = seed + (server.disk.starts << 20);
         let raft = Raft::new(id(number), config, state, log, seed);

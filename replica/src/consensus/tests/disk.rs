@@ -36,8 +36,9 @@ impl Disk {
                 if let Some(first) = write.entries.first() {
                     self.entries.split_off(&(first.previous_index() + 1));
                 }
-                self.entries
-                    .extend(write.entries.iter().map(|entry| (entry.id.index, entry.clone())));
+                for entry in &write.entries {
+                    self.entries.insert(entry.id.index, entry.clone());
+                }
             }
             Job::Install(log) => {
                 self.entries.clear();
@@ -72,8 +73,8 @@ impl Disk {
         self.entries.pop_last();
     }
 
-    /// Returns what the next process finds.
-    pub(super) fn load(&self) -> (HardState, Log) {
+    /// Returns the log that the next process finds.
+    pub(super) fn log(&self) -> Log {
         let mut log = self.snapshot.clone();
         let after = self.entries.range(log.start().index + 1..);
         for (_, entry) in after {
@@ -83,6 +84,6 @@ impl Disk {
             }
             log.push(entry.clone());
         }
-        (self.state, log)
+        log
     }
 }

@@ -72,7 +72,8 @@ fn a_server_that_misses_the_leader_does_not_unseat_it() {
     let mut cluster = Cluster::new(3);
     cluster.cut.insert((id(1), id(3)));
     cluster.pass(5 * SECOND);
-    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(1), Term(1)));
+    assert_eq!(cluster.leader(), Some(1));
+    assert_eq!(cluster.at(2).term(), Term(1));
 }
 
 #[test]

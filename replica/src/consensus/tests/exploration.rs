@@ -268,5 +268,7 @@ impl Exploration {
 #[test]
 fn random_schedules_keep_all_promises() {
     let count = std::env::var("CONSENSUS_SEEDS").map_or(1_000, |count| count.parse().unwrap());
-    (0..count).for_each(explore);
+    for seed in 0..count {
+        explore(seed);
+    }
 }

@@ -19,10 +19,9 @@ fn a_bootstrap_is_silent_until_it_is_durable() {
     assert_eq!(cluster.network, []);
     assert_eq!(cluster.at(1).poll_timeout(), SECOND / 10);
     cluster.settle();
-    assert_eq!(
-        (cluster.leader(), cluster.at(3).term(), cluster.at(3).commit()),
-        (Some(1), Term(1), Index(1))
-    );
+    assert_eq!(cluster.leader(), Some(1));
+    assert_eq!(cluster.at(3).term(), Term(1));
+    assert_eq!(cluster.at(3).commit(), Index(1));
 }
 
 /// Ongaro found this error in the first description of these changes.
@@ -143,7 +142,8 @@ fn a_transfer_that_fails_changes_nothing() {
     cluster.settle();
     assert_eq!(cluster.propose(1), None, "the successor needs the whole log");
     cluster.pass(SECOND);
-    assert_eq!((cluster.leader(), cluster.at(1).term()), (Some(1), Term(1)));
+    assert_eq!(cluster.leader(), Some(1));
+    assert_eq!(cluster.at(1).term(), Term(1));
     assert!(cluster.propose(1).is_some());
 }
 

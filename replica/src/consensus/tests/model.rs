@@ -93,8 +93,8 @@ impl Link {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
     servers: Vec<u32>,
-    /// The messages with their links, in the order of the links.
-    network: Vec<(Link, u32)>,
+    /// The messages, in the order of their links.
+    network: Vec<InFlight>,
     /// `None` if there was an error.
     audit: Option<u32>,
     budget: Budget,
@@ -115,29 +115,56 @@ enum Action {
     Crash,
 }
 
-/// The result of a step: the audit, the server, and the messages that it sends.
-type Step = Option<(u32, u32, Vec<(Link, u32)>)>;
+/// A message on its way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct InFlight {
+    link: Link,
+    message: u32,
+}
+
+/// An action of one server.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Step {
+    audit: u32,
+    server: u32,
+    action: Action,
+}
+
+/// The parts that a step has changed, and the messages that it has sent.
+#[derive(Clone)]
+struct Outcome {
+    audit: u32,
+    server: u32,
+    sent: Vec<InFlight>,
+}
 
 struct Search {
     scope: Scope,
     servers: Pool<Server>,
     messages: Pool<Envelope>,
     audits: Pool<Audit>,
-    steps: Mutex<HashMap<(u32, u32, Action), Step>>,
+    /// The outcome of a step is `None` if there was an error.
+    outcomes: Mutex<HashMap<Step, Option<Outcome>>>,
 }
 
 /// Gives equal values the same number.
-struct Pool<T>(Mutex<Numbered<T>>);
-
-/// The numbers of the values, and the values in the order of their numbers.
-type Numbered<T> = (HashMap<Arc<T>, u32>, Vec<Arc<T>>);
+struct Pool<T> {
+    numbers: Mutex<HashMap<Arc<T>, u32>>,
+    /// The values in the order of their numbers.
+    values: Mutex<Vec<Arc<T>>>,
+}
 
 impl<T: Eq + Hash> Pool<T> {
+    fn new() -> Self {
+        Self { numbers: Mutex::default(), values: Mutex::default() }
+    }
+
     fn number(&self, value: T) -> u32 {
-        let (numbers, values) = &mut *self.0.lock().unwrap();
+        let mut numbers = self.numbers.lock().unwrap();
         if let Some(number) = numbers.get(&value) {
             return *number;
         }
+        let mut values = self.values.lock().unwrap();
         let value = Arc::new(value);
         let number = u32::try_from(values.len()).unwrap();
         values.push(Arc::clone(&value));
@@ -146,38 +173,47 @@ impl<T: Eq + Hash> Pool<T> {
     }
 
     fn get(&self, number: u32) -> Arc<T> {
-        Arc::clone(&self.0.lock().unwrap().1[number as usize])
-    }
-}
-
-impl<T> Default for Pool<T> {
-    fn default() -> Self {
-        Self(Mutex::default())
+        Arc::clone(&self.values.lock().unwrap()[number as usize])
     }
 }
 
 impl Search {
     fn new(scope: Scope) -> Self {
-        let servers = Pool::default();
-        let messages = Pool::default();
-        Self { scope, servers, messages, audits: Pool::default(), steps: Mutex::default() }
+        Self {
+            scope,
+            servers: Pool::new(),
+            messages: Pool::new(),
+            audits: Pool::new(),
+            outcomes: Mutex::default(),
+        }
     }
 
-    fn step(&self, audit: u32, server: u32, action: Action) -> Step {
-        if let Some(step) = self.steps.lock().unwrap().get(&(audit, server, action)) {
-            return step.clone();
+    fn outcome(&self, step: Step) -> Option<Outcome> {
+        if let Some(known) = self.outcomes.lock().unwrap().get(&step) {
+            return known.clone();
         }
-        let server_before = Server::clone(&self.servers.get(server));
-        let mut cluster = Cluster::of(server_before, Audit::clone(&self.audits.get(audit)));
-        let result = catch_unwind(AssertUnwindSafe(|| self.act(&mut cluster, action)));
-        let step = result.is_ok().then(|| {
-            let (audit, server, network) = cluster.into_parts();
-            let number = |envelope| (Link::of(&envelope), self.messages.number(envelope));
-            let network = network.into_iter().map(number).collect();
-            (self.audits.number(audit), self.servers.number(server), network)
-        });
-        self.steps.lock().unwrap().insert((audit, server, action), step.clone());
-        step
+        let outcome = self.compute(step);
+        self.outcomes.lock().unwrap().insert(step, outcome.clone());
+        outcome
+    }
+
+    /// Returns `None` if a check fails.
+    fn compute(&self, step: Step) -> Option<Outcome> {
+        let server = Server::clone(&self.servers.get(step.server));
+        let audit = Audit::clone(&self.audits.get(step.audit));
+        let mut cluster = Cluster::of(server, audit);
+        catch_unwind(AssertUnwindSafe(|| self.act(&mut cluster, step.action))).ok()?;
+        let mut sent = Vec::new();
+        for envelope in cluster.network {
+            let link = Link::of(&envelope);
+            sent.push(InFlight { link, message: self.messages.number(envelope) });
+        }
+        let server = cluster.servers.into_values().next().unwrap();
+        Some(Outcome {
+            audit: self.audits.number(cluster.audit),
+            server: self.servers.number(server),
+            sent,
+        })
     }
 
     fn act(&self, cluster: &mut Cluster, action: Action) {
@@ -220,13 +256,14 @@ impl Search {
     }
 
     /// Adds messages to a network, which keeps the last one of each lane.
-    fn send(&self, network: &mut Vec<(Link, u32)>, sent: Vec<(Link, u32)>) {
-        for (link, message) in sent {
+    fn send(&self, network: &mut Vec<InFlight>, sent: Vec<InFlight>) {
+        for new in sent {
+            let link = new.link;
             let is_cut = self.scope.cut.contains(&(link.from.min(link.to), link.from.max(link.to)));
-            match network.binary_search_by_key(&link, |(link, _)| *link) {
+            match network.binary_search_by_key(&link, |old| old.link) {
                 _ if is_cut || link.lane == Lane::Heartbeats && !self.scope.has_heartbeats => {}
-                Ok(position) => network[position].1 = message,
-                Err(position) => network.insert(position, (link, message)),
+                Ok(position) => network[position] = new,
+                Err(position) => network.insert(position, new),
             }
         }
     }
@@ -276,12 +313,14 @@ impl Model for Search {
             if raft.is_leader() {
                 add(Action::Propose);
                 add(Action::Tick);
-                (1..=self.scope.servers).map(Action::Toggle).for_each(add);
+                for voter in 1..=self.scope.servers {
+                    add(Action::Toggle(voter));
+                }
             } else if raft.term() < Term(self.scope.terms) {
                 add(Action::Campaign);
             }
         }
-        for &(link, message) in &state.network {
+        for &InFlight { link, message } in &state.network {
             let position = usize::from(link.to) - 1;
             if self.has_room(state.servers[position]) {
                 actions.push((position, Action::Receive(message)));
@@ -292,12 +331,14 @@ impl Model for Search {
     fn next_state(&self, state: &State, (position, action): (usize, Action)) -> Option<State> {
         let budget = state.budget.spend(action)?;
         let mut next = state.clone();
-        next.network.retain(|&(link, message)| {
+        next.network.retain(|&InFlight { link, message }| {
             link.lane != Lane::ReadRequests || action != Action::Receive(message)
         });
-        match self.step(state.audit?, state.servers[position], action) {
-            Some((audit, server, sent)) => {
-                (next.audit, next.servers[position]) = (Some(audit), server);
+        let step = Step { audit: state.audit?, server: state.servers[position], action };
+        match self.outcome(step) {
+            Some(Outcome { audit, server, sent }) => {
+                next.audit = Some(audit);
+                next.servers[position] = server;
                 self.send(&mut next.network, sent);
             }
             None => next.audit = None,

@@ -67,7 +67,8 @@ fn a_follower_with_many_other_entries_is_found_in_a_few_messages() {
         cluster.settle();
         cluster.elect(number + 1);
     };
-    (1..=2).for_each(&mut propose_many);
+    propose_many(1);
+    propose_many(2);
     // Server 3 leads. It asks server 1 twice where the logs agree, and then sends entries.
     cluster.heal();
     cluster.act(3, |server| server.tick(Config::default().heartbeat_interval()));
@@ -88,7 +89,8 @@ fn lost_messages_are_repeated() {
         cluster.heal();
         cluster.pass(SECOND);
         let commits = [1, 2, 3].map(|number| Some(cluster.at(number).commit()));
-        assert_eq!((commits, cluster.at(1).term()), ([index; 3], Term(1)));
+        assert_eq!(commits, [index; 3]);
+        assert_eq!(cluster.at(1).term(), Term(1));
     }
 }
 
@@ -172,7 +174,8 @@ fn a_snapshot_replaces_the_log_while_it_is_written() {
     cluster.pass(SECOND);
     let one = cluster.at(1);
     let two = cluster.at(2);
-    assert_eq!((one.commit(), one.log().last()), (two.commit(), two.log().last()));
+    assert_eq!(one.commit(), two.commit());
+    assert_eq!(one.log().last(), two.log().last());
 }
 
 #[test]
@@ -202,7 +205,8 @@ fn entries_may_arrive_after_their_commit() {
     cluster.settle();
     cluster.loses = |body| matches!(body, Body::AppendEntries { .. });
     cluster.pass(SECOND / 5);
-    assert_eq!((Some(cluster.at(1).commit()), cluster.at(3).commit()), (index, Index(1)));
+    assert_eq!(Some(cluster.at(1).commit()), index);
+    assert_eq!(cluster.at(3).commit(), Index(1));
     assert!(!cluster.at(3).is_caught_up());
     cluster.network = late;
     cluster.settle();
@@ -232,10 +236,9 @@ fn a_write_from_before_a_snapshot_does_not_count_after_it() {
     let write = server.poll_output().write.unwrap();
     server.install_snapshot(cluster.server(2).disk.snapshot.clone());
     server.handle_written(write.number);
-    assert_eq!(
-        (server.durable(), server.commit(), server.is_leader()),
-        (Index(3), Index(3), false)
-    );
+    assert_eq!(server.durable(), Index(3));
+    assert_eq!(server.commit(), Index(3));
+    assert!(!server.is_leader());
 }
 
 #[test]
@@ -248,7 +251,8 @@ fn a_late_snapshot_removes_no_entries() {
     cluster.settle();
     let snapshot = cluster.server(1).disk.snapshot.clone();
     cluster.act(2, |server| server.install_snapshot(snapshot));
-    assert_eq!((cluster.at(2).durable(), cluster.at(2).leader()), (Index(3), Some(id(1))));
+    assert_eq!(cluster.at(2).durable(), Index(3));
+    assert_eq!(cluster.at(2).leader(), Some(id(1)));
 }
 
 #[test]

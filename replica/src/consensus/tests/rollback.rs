@@ -42,10 +42,8 @@ fn a_rolled_back_follower_counts_for_nothing() {
     assert_eq!(leader.commit(), Index(2));
     assert_eq!(leader.confirmed_read().number, ReadNumber(0));
     assert_eq!(leader.successor(), None);
-    assert_eq!(
-        (cluster.progress(1, 3).matched(), cluster.at(3).log().last().index),
-        (Index(0), Index(1))
-    );
+    assert_eq!(cluster.progress(1, 3).matched(), Index(0));
+    assert_eq!(cluster.at(3).log().last().index, Index(1));
     cluster.pass(SECOND / 4);
     assert!(!cluster.at(1).is_leader());
 }

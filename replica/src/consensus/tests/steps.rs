@@ -33,7 +33,9 @@ impl Cluster {
 
     /// Returns what a leader knows of a follower.
     pub(super) fn progress(&self, leader: u64, follower: u64) -> &Progress {
-        self.at(leader).progress().find(|(id, _)| id.0 == follower).expect("no such follower").1
+        let found = self.at(leader).progress().find(|(member, _)| *member == id(follower));
+        let (_, progress) = found.expect("no such follower");
+        progress
     }
 
     /// Lets a server campaign, as if the leader had asked for it.
@@ -87,8 +89,10 @@ impl Cluster {
     pub(super) fn propose(&mut self, number: u64) -> Option<Index> {
         let command = self.command(number);
         self.act(number, |server| {
-            let accepts = server.accepts_proposals();
-            accepts.then(|| server.propose(command, Timestamp::default()))
+            if !server.accepts_proposals() {
+                return None;
+            }
+            Some(server.propose(command, Timestamp::default()))
         })?
     }
 

@@ -16,7 +16,8 @@ fn a_fast_candidate_wins_with_a_slow_voter() {
     cluster.pass(9 * SECOND);
     cluster.server(3).hangs = false;
     cluster.settle();
-    assert_eq!((cluster.leader(), cluster.at(2).term()), (Some(2), Term(2)));
+    assert_eq!(cluster.leader(), Some(2));
+    assert_eq!(cluster.at(2).term(), Term(2));
 }
 
 #[test]
@@ -54,7 +55,8 @@ fn simultaneous_campaigns_do_not_split_the_vote() {
     let mut cluster = Cluster::new(3);
     cluster.crash(1);
     cluster.tick(SECOND);
-    assert_eq!((cluster.leader(), cluster.at(3).term()), (Some(3), Term(2)));
+    assert_eq!(cluster.leader(), Some(3));
+    assert_eq!(cluster.at(3).term(), Term(2));
 }
 
 #[test]
@@ -167,7 +169,8 @@ fn an_unreachable_follower_gets_one_probe_per_heartbeat_interval() {
         cluster.network.clear();
         cluster.act(1, |server| server.handle_loss(id(2)));
         cluster.propose(1);
-        assert_eq!((cluster.network.len(), cluster.at(1).poll_timeout()), (0, SECOND / 10));
+        assert_eq!(cluster.network.len(), 0);
+        assert_eq!(cluster.at(1).poll_timeout(), SECOND / 10);
         cluster.act(1, |server| server.tick(SECOND / 10));
         let sent: Vec<_> = cluster.network.iter().filter_map(Envelope::body).collect();
         assert!(matches!(sent[..], [Body::AppendEntries { entries, .. }, _] if entries.is_empty()));

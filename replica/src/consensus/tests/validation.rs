@@ -58,7 +58,8 @@ fn invalid_messages_change_nothing() {
         let before = cluster.at(to);
         let mut after = cluster.at(to).clone();
         after.handle_message(id(from), Message { term: Term(term), body: body.clone() });
-        assert_eq!((&after.node, &after.role), (&before.node, &before.role), "{body:?}");
+        assert_eq!(after.node, before.node, "{body:?}");
+        assert_eq!(after.role, before.role, "{body:?}");
     }
 }
 

@@ -149,7 +149,7 @@ fn missing_descriptors_delay_the_log() {
     let named = crate::storage::error::with_path::<()>("file".as_ref(), Err(error)).unwrap_err();
     assert!(matches!(named.into(), WriteError::Retry(_)));
     assert!(matches!(server.upkeep.run(), Err(WriteError::Retry(_))));
-    disk.restore_descriptors();
+    disk.free_descriptors();
     server.write(&entries(1, 1..20)).unwrap();
     assert_eq!(restart(&disk).entries, entries(1, 1..20));
 }

@@ -10,7 +10,10 @@ use crate::storage::segment::START;
 use crate::storage::{batch, inspect, record};
 
 /// The data of a server at one time, and its files.
-type Version = (Expected, Vec<(String, Vec<u8>)>);
+struct Version {
+    expected: Expected,
+    files: Vec<(String, Vec<u8>)>,
+}
 
 fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
     let (disk, mut server) = Server::new(1 << random.u64(9..13));
@@ -22,7 +25,7 @@ fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
         server.do_action(&action).unwrap();
         server.run_upkeep().unwrap();
         expected = expected.after(&action);
-        history.push((expected.clone(), contents(&disk, "")));
+        history.push(Version { expected: expected.clone(), files: contents(&disk, "") });
     }
     (disk, history)
 }
@@ -55,10 +58,10 @@ fn changed_files_lose_nothing_or_make_a_new_member() {
         println!("seed {seed}");
         let random = &mut Rng::with_seed(seed);
         let (disk, history) = random_history(random);
-        let latest = &history.last().unwrap().0;
+        let latest = &history.last().unwrap().expected;
         let mut noted = latest;
         for _ in 0..random.usize(..3) {
-            let (then, files) = random.choice(&history).unwrap();
+            let Version { expected: then, files } = random.choice(&history).unwrap();
             let (name, content) = random.choice(files).unwrap();
             disk.put(name, content);
             if *name == Name::Notes.of(FIRST) {

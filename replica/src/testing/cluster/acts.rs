@@ -89,15 +89,18 @@ impl<M: StateMachine> Cluster<M> {
         let stop = process.parts.engine.stopped();
         server.events.extend(output.events);
         for (id, result) in output.replies {
-            self.results.insert(process.calls.remove(&id).expect("a call has one result"), result);
+            let ticket = process.calls.remove(&id).expect("a call has one result");
+            self.results.insert(ticket, result);
         }
         if let Some(peers) = output.peers {
             self.set_peers(pid, peers);
         }
         self.send(pid, output.packets);
-        if let (Some(stop), Some(process)) = (stop, &mut self.server(pid).process) {
-            // As in the runtime, only the first cause is reported.
-            drop(process.finish());
+        if let Some(stop) = stop {
+            if let Some(process) = &mut self.server(pid).process {
+                // As in the runtime, only the first cause is reported.
+                drop(process.finish());
+            }
             return self.end_process(pid, Exit::Stopped(stop));
         }
         self.plan_work(pid, &Worker::ALL, Duration::ZERO);
@@ -126,7 +129,8 @@ impl<M: StateMachine> Cluster<M> {
     fn plan_work(&mut self, pid: Pid, workers: &[Worker], pause: Duration) {
         let Some(server) = self.servers.get_mut(&pid) else { return };
         for &worker in workers {
-            if server.process.as_mut().is_some_and(|process| process.begin_work(worker)) {
+            let Some(process) = &mut server.process else { return };
+            if process.begin_work(worker) {
                 let delay = pause + vary(server.delay(worker), &mut self.random);
                 self.agenda.plan(delay, (pid, Act::Work(server.starts, worker)));
             }

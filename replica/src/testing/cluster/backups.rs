@@ -22,10 +22,10 @@ impl<M: StateMachine> Cluster<M> {
         };
         let mut backup = Vec::new();
         let result = source.and_then(|source| source.write(&mut backup));
-        if let (Err(BackupError::Directory(_)), Some(process)) =
-            (&result, &mut self.server(pid).process)
-        {
-            process.parts.engine.handle_report(Report::Snapshot(SnapshotReport::Unreadable));
+        if let Err(BackupError::Directory(_)) = &result {
+            if let Some(process) = &mut self.server(pid).process {
+                process.parts.engine.handle_report(Report::Snapshot(SnapshotReport::Unreadable));
+            }
         }
         result.map(|_| backup)
     }
@@ -60,18 +60,22 @@ impl<M: StateMachine> Cluster<M> {
         backup: &[u8],
         time: RestoreTime,
     ) -> Result<BackupInfo, BackupError> {
-        let (id, new_member) = (ClusterId(self.random.u64(..)), MemberId(self.random.u64(..)));
+        let id = ClusterId(self.random.u64(..));
+        let new_member = MemberId(self.random.u64(..));
         let server = &self.servers[&pid];
         let first =
             Owner { pid, cluster_name: None, new_member, listed_servers: server.file.len() };
-        let (target, wall_clock) = (server.file.clone(), server.wall_clock(self.now()));
+        let target = server.file.clone();
+        let wall_clock = server.wall_clock(self.now());
         NewCluster { id, first, target, wall_clock, time }
             .restore(Reader::new(backup)?, server.disk.start_process())
     }
 
     /// Replaces all machines by those of a file, and restores a backup on one. Starts none of them.
     pub(in crate::testing) fn rebuild(&mut self, file: &Servers, first: Pid, backup: &[u8]) {
-        self.pids().into_iter().for_each(|pid| self.kill(pid));
+        for pid in self.pids() {
+            self.kill(pid);
+        }
         for &pid in file.keys() {
             self.install(pid, file.clone());
         }

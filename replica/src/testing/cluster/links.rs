@@ -49,9 +49,8 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Returns whether packets get from one server to another. That takes the right url, and the keys of both.
     pub(in crate::testing) fn reaches(&self, from: Pid, to: Pid) -> bool {
-        let (Some(sender), Some(receiver)) = (self.process(from), self.process(to)) else {
-            return false;
-        };
+        let Some(sender) = self.process(from) else { return false };
+        let Some(receiver) = self.process(to) else { return false };
         sender.peers.get(&to).is_some_and(|address| address.url == receiver.url)
             && sender.connecting_until.get(&to).is_none_or(|until| *until <= self.now())
             && sender.accepts(to, receiver.key.as_ref())
@@ -98,13 +97,14 @@ impl<M: StateMachine> Cluster<M> {
         if !self.reaches(from, to) || self.servers[&to].starts != start {
             return Some(());
         }
-        let (key, bytes, now) = (sender.key.clone(), packet.encode(), self.now());
+        let key = sender.key.clone();
+        let bytes = packet.encode();
+        let now = self.now();
         let delay =
-            self.network.transmit((from, to), (packet, bytes.len()), now, &mut self.random)?;
-        for (key, bytes) in std::iter::repeat_n((key, bytes), self.network.copies(&mut self.random))
-        {
+            self.network.transmit((from, to), packet, bytes.len(), now, &mut self.random)?;
+        for _ in 0..self.network.copies(&mut self.random) {
             let delay = delay + self.network.lateness(&mut self.random);
-            self.agenda.plan(delay, (to, Act::Receive(from, key, bytes)));
+            self.agenda.plan(delay, (to, Act::Receive(from, key.clone(), bytes.clone())));
         }
         Some(())
     }
@@ -137,7 +137,9 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Lets both ends notice the state of each link of a server.
     pub(super) fn notice_links(&mut self, pid: Pid, delay: Duration) {
-        self.pids().into_iter().for_each(|peer| self.notice_link(pid, peer, delay));
+        for peer in self.pids() {
+            self.notice_link(pid, peer, delay);
+        }
     }
 
     fn notice_link(&mut self, one: Pid, other: Pid, delay: Duration) {

@@ -30,7 +30,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     pub(in crate::testing) fn result(&self, call: CallTicket) -> Option<Result<(), CallError>> {
-        self.results.get(&call.0.number).copied()
+        self.results.get(&call.ticket.number).copied()
     }
 
     /// Lets time pass until a call has its result. Returns `None` if its process ends before.
@@ -39,7 +39,7 @@ impl<M: StateMachine> Cluster<M> {
         call: CallTicket,
     ) -> Option<Result<(), CallError>> {
         self.run_until(2 * TIMEOUT, |cluster| {
-            cluster.result(call).is_some() || !cluster.can_answer(call.0)
+            cluster.result(call).is_some() || !cluster.can_answer(call.ticket)
         });
         self.result(call)
     }

@@ -24,11 +24,15 @@ pub struct Ticket {
 
 /// Identifies a linearizable read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::testing) struct ReadTicket(pub Ticket);
+pub(in crate::testing) struct ReadTicket {
+    pub ticket: Ticket,
+}
 
 /// Identifies a call of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::testing) struct CallTicket(pub Ticket);
+pub(in crate::testing) struct CallTicket {
+    pub ticket: Ticket,
+}
 
 impl<M: StateMachine> Cluster<M> {
     /// Proposes a command at a server, without waiting.
@@ -89,11 +93,11 @@ impl<M: StateMachine> Cluster<M> {
     ///
     /// Panics if the server runs [another version](Self::deploy).
     pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
-        let ticket = self.begin_read(server)?;
+        let begun = self.begin_read(server)?;
         self.run_until(TIMEOUT, |cluster| {
-            cluster.is_read_ready(ticket) || cluster.refusal(ticket.0).is_some()
+            cluster.is_read_ready(begun) || cluster.refusal(begun.ticket).is_some()
         });
-        if self.is_read_ready(ticket) { self.read_local(server, read) } else { None }
+        if self.is_read_ready(begun) { self.read_local(server, read) } else { None }
     }
 
     /// Reads the copy of a server, if it runs.
@@ -124,11 +128,12 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Begins a linearizable read, if the server runs.
     pub(in crate::testing) fn begin_read(&mut self, server: Pid) -> Option<ReadTicket> {
-        self.submit_with(server, |process| process.reads.submit()).map(ReadTicket)
+        let ticket = self.submit_with(server, |process| process.reads.submit())?;
+        Some(ReadTicket { ticket })
     }
 
-    pub(in crate::testing) fn is_read_ready(&self, ReadTicket(ticket): ReadTicket) -> bool {
-        self.can_answer(ticket) && self.outcome(ticket).is_some()
+    pub(in crate::testing) fn is_read_ready(&self, read: ReadTicket) -> bool {
+        self.can_answer(read.ticket) && self.outcome(read.ticket).is_some()
     }
 
     /// Begins a call. It never gets a result if the server does not run.
@@ -140,7 +145,7 @@ impl<M: StateMachine> Cluster<M> {
     ) -> CallTicket {
         let ticket = self.next_ticket(server);
         self.push(server, Input::Call(ticket.number, call, timeout));
-        CallTicket(ticket)
+        CallTicket { ticket }
     }
 
     pub(in crate::testing) fn transfer_leadership(&mut self, server: Pid, to: Pid) -> CallTicket {

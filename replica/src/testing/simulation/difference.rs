@@ -8,7 +8,8 @@ const MAX_LINES: usize = 20;
 /// Returns the parts that only one of the values has, so the order of a `HashMap` adds no noise. If they differ only
 /// in their order, returns both values.
 pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
-    let (mut only_left, mut only_right) = (leaves(left), leaves(right));
+    let mut only_left = leaves(left);
+    let mut only_right = leaves(right);
     only_left.retain(|leaf| {
         let position = only_right.iter().position(|other| other == leaf);
         position.map(|position| only_right.remove(position)).is_none()
@@ -24,7 +25,8 @@ pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
 /// Returns the innermost lines of `{:#?}`, each with the path that leads to it.
 fn leaves(value: &dyn Debug) -> Vec<String> {
     let text = format!("{value:#?}");
-    let (mut path, mut leaves) = (Vec::new(), Vec::new());
+    let mut path = Vec::new();
+    let mut leaves = Vec::new();
     for line in text.lines() {
         let content = line.trim_start();
         path.truncate((line.len() - content.len()) / 4);

@@ -145,7 +145,8 @@ fn request<M: StateMachine<Command: Debug>>(
     command: &M::Command,
     may_repeat: fn(&M::Command) -> bool,
 ) -> Result<Rc<Request>, Finding> {
-    let (text, may_repeat) = (format!("{command:?}"), may_repeat(command));
+    let text = format!("{command:?}");
+    let may_repeat = may_repeat(command);
     let command = encode_command::<M>(command)
         .map_err(|error| Check::Encoding.failed(format!("{text}: {error}")))?
         .close();

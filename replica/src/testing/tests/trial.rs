@@ -168,15 +168,18 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journa
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));
     if random.bool() {
-        file.iter_mut()
-            .for_each(|(pid, address)| address.keys = [Key(format!("{key_prefix}{pid}"))].into());
+        for (pid, address) in &mut file {
+            address.keys = [Key(format!("{key_prefix}{pid}"))].into();
+        }
     }
     let machine = Journal::factory(record);
     let mut cluster = Cluster::with_file(&file, random.u64(..), settings, machine);
-    // A read error lets `restore` fail.
+    // A read error lets the state machine fail to restore a snapshot.
     cluster.expects_machine_failures = true;
     cluster.network.delay = Duration::from_micros(100 << random.u8(..9));
-    cluster.network.rate = (random.u8(..4) == 0).then(|| 10_000 << random.u8(..6));
+    if random.u8(..4) == 0 {
+        cluster.network.rate = Some(10_000 << random.u8(..6));
+    }
     cluster.network.window_bytes = 1 << random.u8(10..=20);
     for server in cluster.servers.values_mut() {
         server.turn_delay = Duration::from_micros(10 << random.u8(..10));
@@ -200,7 +203,8 @@ fn abandon_a_bootstrap(cluster: &mut Journals, random: &mut Rng) {
 
 /// Begins some commands and reads at a random server.
 fn begin_operations(site: &mut Site, max_padding: usize, random: &mut Rng) {
-    let (cluster, history) = (&mut site.cluster, &mut site.checks.borrow_mut().history);
+    let cluster = &mut site.cluster;
+    let history = &mut site.checks.borrow_mut().history;
     let Some(server) = random.choice(cluster.running().collect::<Vec<_>>()) else { return };
     let most = if random.u8(..32) == 0 { 30 } else { 3 };
     for _ in 0..random.u8(..=most) {
@@ -214,7 +218,8 @@ fn begin_operations(site: &mut Site, max_padding: usize, random: &mut Rng) {
 
 /// Lets leaders without a quorum append batches, so that later entries and snapshots end within these.
 fn propose_at_isolated_leaders(site: &mut Site, random: &mut Rng) {
-    let (cluster, history) = (&mut site.cluster, &mut site.checks.borrow_mut().history);
+    let cluster = &mut site.cluster;
+    let history = &mut site.checks.borrow_mut().history;
     let is_isolated = |pid: Pid, raft: &Raft| {
         let membership = raft.log().membership();
         !membership
@@ -223,16 +228,24 @@ fn propose_at_isolated_leaders(site: &mut Site, random: &mut Rng) {
     let isolated =
         cluster.rafts().filter(|(pid, raft)| raft.is_leader() && is_isolated(*pid, raft));
     for pid in isolated.map(|(pid, _)| pid).collect::<Vec<_>>() {
-        (0..random.u8(2..16)).for_each(|_| _ = history.propose(cluster, pid, 0));
+        for _ in 0..random.u8(2..16) {
+            history.propose(cluster, pid, 0);
+        }
     }
 }
 
 /// Kills a server for good, or lets its disk or its state machine hang for good.
 fn disable_a_server(site: &mut Site, random: &mut Rng) -> Option<Pid> {
-    site.membership()
-        .filter(|membership| membership.voters().count() >= 3 && membership.has_reached_target())?;
-    let (cluster, forever) = (&mut site.cluster, Duration::from_secs(100_000));
-    let pid = cluster.leader().filter(|_| random.bool()).or(random.choice(cluster.pids()))?;
+    let membership = site.membership()?;
+    if membership.voters().count() < 3 || !membership.has_reached_target() {
+        return None;
+    }
+    let cluster = &mut site.cluster;
+    let forever = Duration::from_secs(100_000);
+    let leader = cluster.leader();
+    let hits_leader = leader.is_some() && random.bool();
+    let any_server = random.choice(cluster.pids());
+    let pid = if hits_leader { leader? } else { any_server? };
     match random.u8(..3) {
         0 => cluster.kill(pid),
         1 => cluster.server(pid).disk_delay = forever,
@@ -261,8 +274,10 @@ fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     }
     let Site { cluster, checks, .. } = site;
     let running: Vec<Pid> = cluster.running().collect();
-    let propose = |pid| checks.borrow_mut().history.propose(cluster, pid, 0);
-    let tickets: Vec<_> = running.into_iter().map(propose).collect();
+    let mut tickets = Vec::new();
+    for pid in running {
+        tickets.push(checks.borrow_mut().history.propose(cluster, pid, 0));
+    }
     cluster.run(cluster.settings.election_timeouts(8));
     let is_answered = tickets.iter().any(|ticket| cluster.outcome(*ticket).is_some());
     // A late change may have removed the victims just in time.

@@ -125,7 +125,8 @@ fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
 
 /// Returns a directory with a retired member and its successor.
 fn write_directory() -> SimulatedDisk {
-    let (disk, entries) = (SimulatedDisk::new(SEGMENT_BYTES), entries());
+    let disk = SimulatedDisk::new(SEGMENT_BYTES);
+    let entries = entries();
     open(&disk, MemberId(0xa3)).wal.retire().unwrap();
     let Opened { mut wal, mut upkeep, snapshots, .. } = open(&disk, MEMBER);
     let (compacted, rest) = entries.split_at(COMPACTED);
@@ -137,14 +138,17 @@ fn write_directory() -> SimulatedDisk {
     let mut writer = snapshots.create(compacted[COMPACTED - 1].id).unwrap();
     applier.capture().unwrap().write_to(&mut writer).unwrap();
     wal.compact(writer.finish().unwrap().last);
-    rest.chunks(3).for_each(|batch| wal.write(CLUSTER, STATE, batch).unwrap());
+    for batch in rest.chunks(3) {
+        wal.write(CLUSTER, STATE, batch).unwrap();
+    }
     upkeep.run().unwrap();
     disk
 }
 
 #[test]
 fn a_directory_keeps_its_encoding_and_its_effects() {
-    let (written, disk) = (write_directory(), SimulatedDisk::new(SEGMENT_BYTES));
+    let written = write_directory();
+    let disk = SimulatedDisk::new(SEGMENT_BYTES);
     for name in written.names() {
         assert_frozen(&format!("directory/{name}"), written.content(&name).unwrap());
     }
@@ -153,7 +157,8 @@ fn a_directory_keeps_its_encoding_and_its_effects() {
     }
     let Opened { recovered, snapshots, .. } = open(&disk, MemberId(0));
     assert_eq!(recovered.member, MEMBER);
-    assert_eq!((recovered.state, &recovered.entries[..]), (STATE, &entries()[COMPACTED..]));
+    assert_eq!(recovered.state, STATE);
+    assert_eq!(&recovered.entries[..], &entries()[COMPACTED..]);
 
     let machine = Arc::new(SharedMachine::new(Calls::default()));
     let mut applier = applier(Arc::clone(&machine));

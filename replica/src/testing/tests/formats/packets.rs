@@ -97,7 +97,8 @@ fn bodies() -> Vec<Body> {
 }
 
 fn proposals() -> Vec<Proposal> {
-    let (session, commands) = (SESSION, vec!["command".into()]);
+    let session = SESSION;
+    let commands = vec!["command".into()];
     let commands = Commands { session, attempt: 1, previous: 2, acknowledged: 3, commands };
     let replaces = Some(SessionId { nonce: 1, ..session });
     all_variants([

@@ -68,7 +68,8 @@ fn a_working_link_stays_until_the_server_moves_to_its_url_in_the_log() {
 
 #[test]
 fn a_new_pid_takes_over_the_url_of_a_dead_server() {
-    let (mut cluster, mut next) = (Scenario::new(3), at("12-3"));
+    let mut cluster = Scenario::new(3);
+    let mut next = at("12-3");
     next.remove(&THREE);
     cluster.kill(THREE);
     cluster.install(FOUR, next.clone());
@@ -82,7 +83,8 @@ fn a_new_pid_takes_over_the_url_of_a_dead_server() {
 /// The transport rejects servers that it does not list, and no former member is left to forward.
 #[test]
 fn a_server_that_knows_only_dead_members_needs_the_new_file() {
-    let (mut cluster, all) = (Scenario::new(3), [ONE, TWO, THREE, FOUR, FIVE]);
+    let mut cluster = Scenario::new(3);
+    let all = [ONE, TWO, THREE, FOUR, FIVE];
     cluster.kill(THREE);
     cluster.add(&[FOUR, FIVE], &all);
     cluster.change(ONE, &all);

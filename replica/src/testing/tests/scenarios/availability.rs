@@ -78,7 +78,8 @@ fn a_link_that_first_returns_in_one_direction_causes_no_pause() {
 #[test]
 fn a_leader_that_removes_itself_under_load_is_replaced_quickly() {
     for_seeds(20, |seed| {
-        let (mut cluster, others) = (Scenario::with_seed(5, seed), [TWO, THREE, FOUR, FIVE]);
+        let mut cluster = Scenario::with_seed(5, seed);
+        let others = [TWO, THREE, FOUR, FIVE];
         cluster.network.delay = millis(5);
         cluster.load(&others, millis(50));
         cluster.reconfigure(TWO, others);

@@ -38,7 +38,9 @@ fn a_follower_backs_up_every_answered_command_although_its_state_machine_hangs()
     cluster.server(THREE).apply_delay = FOREVER;
     cluster.isolate(THREE);
     // The engine copies so many entries in several turns.
-    (0..20_000).for_each(|id| _ = cluster.write(ONE, [id]));
+    for id in 0..20_000 {
+        cluster.write(ONE, [id]);
+    }
     assert!(matches!(cluster.backup(THREE), Err(BackupError::TimedOut)));
     cluster.repair();
     assert_restores(&cluster.backup(THREE).unwrap(), 20_000);

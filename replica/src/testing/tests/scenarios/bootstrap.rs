@@ -99,7 +99,8 @@ fn a_bootstrap_waits_until_all_listed_servers_run_with_the_same_list() {
 
 #[test]
 fn a_wiped_member_does_not_bootstrap_a_cluster_with_join_only_servers() {
-    let (mut cluster, listed) = (Scenario::new(3), [THREE, FOUR, FIVE]);
+    let mut cluster = Scenario::new(3);
+    let listed = [THREE, FOUR, FIVE];
     cluster.add(&[FOUR, FIVE], &listed);
     cluster.wipe(THREE);
     cluster.restart_with(&[THREE], &file(listed));
@@ -118,7 +119,8 @@ fn a_server_with_the_disk_of_another_cluster_waits_and_disturbs_no_member() {
     cluster.assert_status(THREE, "belongs to another cluster than that of server 1, server 2");
     cluster.write(TWO, [1]);
     cluster.assert_reads(ONE, 1..2);
-    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (Term(1), None));
+    assert_eq!(cluster.term(ONE), Term(1));
+    assert_eq!(cluster.problem(ONE), None);
 }
 
 /// The others reach each other only through server 2.

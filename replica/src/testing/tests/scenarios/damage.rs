@@ -27,7 +27,9 @@ fn damage(cluster: &Scenario, server: Pid, text: &str, damage: Damage) {
 
 /// Returns servers with the commands `1..100`, in a snapshot and a log.
 fn filled(mut cluster: Scenario) -> Scenario {
-    (1..100).for_each(|id| _ = cluster.write(ONE, [id]));
+    for id in 1..100 {
+        cluster.write(ONE, [id]);
+    }
     cluster.run(seconds(2));
     cluster
 }
@@ -203,7 +205,9 @@ fn a_server_that_lost_its_term_does_not_help_a_deposed_leader() {
     cluster.write(THREE, [1]);
     cluster.kill_all(&[TWO, THREE]);
     cluster.disk(TWO).put(&notes, &old_notes);
-    cluster.files(TWO, ".log").iter().for_each(|name| cluster.disk(TWO).remove(name));
+    for name in &cluster.files(TWO, ".log") {
+        cluster.disk(TWO).remove(name);
+    }
     cluster.repair();
     cluster.start(TWO);
     assert_eq!(cluster.leader(), Some(ONE));
@@ -231,7 +235,8 @@ fn damaged_servers_never_bootstrap_an_empty_cluster() {
 fn a_failed_restore_and_read_errors_are_no_damage() {
     let faulty = Recorder { fails_to_restore: true, ..Recorder::default() };
     let mut cluster = filled(Scenario::with(2, small_log(), faulty.for_process(3)));
-    let (member, before) = (cluster.id(TWO), cluster.disk(TWO).reads());
+    let member = cluster.id(TWO);
+    let before = cluster.disk(TWO).reads();
     cluster.expects_machine_failures = true;
     cluster.restart(&[TWO]);
     cluster.until(|it| matches!(it.exit(TWO), Some(Exit::MachineFailed(_))));
@@ -258,6 +263,7 @@ fn a_running_leader_writes_its_damaged_snapshot_again() {
         cluster.start(THREE);
         cluster.assert_reads(THREE, 1..100);
         cluster.restart(&[ONE]);
-        assert_eq!((cluster.id(ONE), cluster.term(ONE)), (member, Term(1)));
+        assert_eq!(cluster.id(ONE), member);
+        assert_eq!(cluster.term(ONE), Term(1));
     }
 }

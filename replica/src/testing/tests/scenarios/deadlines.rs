@@ -58,7 +58,9 @@ fn set(cluster: &mut Cluster<Alarms>, server: Pid, delays: impl IntoIterator<Ite
 fn calls(cluster: &Cluster<Alarms>, servers: &[Pid], max_delay: Duration) -> usize {
     let of = |pid| cluster.read_local(pid, |alarms| alarms.calls.clone()).unwrap();
     let calls = of(servers[0]);
-    servers.iter().for_each(|pid| assert_eq!(of(*pid), calls));
+    for &pid in servers {
+        assert_eq!(of(pid), calls);
+    }
     assert!(calls.iter().all(|(_, delay)| *delay <= max_delay), "{calls:?}");
     calls.len()
 }
@@ -89,11 +91,14 @@ fn a_cluster_writes_one_entry_for_a_deadline_and_nothing_else() {
     set(&mut cluster, ONE, [60_000]);
     cluster.run(seconds(5));
     let changes = |it: &Cluster<Alarms>| [ONE, TWO, THREE].map(|pid| it.disk(pid).changes());
-    let (before, committed) = (changes(&cluster), cluster.committed(ONE));
+    let before = changes(&cluster);
+    let committed = cluster.committed(ONE);
     cluster.run(seconds(54));
     assert_eq!(changes(&cluster), before);
     // The entry is under way for several pauses and reminders.
-    cluster.pids().into_iter().for_each(|pid| cluster.server(pid).apply_delay = millis(400));
+    for pid in cluster.pids() {
+        cluster.server(pid).apply_delay = millis(400);
+    }
     cluster.run(seconds(60));
     assert_eq!(cluster.committed(ONE), committed + 1);
 }
@@ -121,22 +126,29 @@ fn a_deadline_survives_in_a_snapshot() {
     let mut cluster = cluster(3);
     cluster.kill(THREE);
     set(&mut cluster, ONE, [20_000]);
-    (0..200).for_each(|_| set(&mut cluster, ONE, []));
+    for _ in 0..200 {
+        set(&mut cluster, ONE, []);
+    }
     cluster.start(THREE);
     cluster.run(seconds(5));
     assert!(cluster.events(THREE).iter().any(|event| matches!(event, Event::SnapshotReceived(_))));
     cluster.transfer_leadership(THREE, THREE);
     cluster.run(seconds(20));
-    assert_eq!((cluster.leader(), calls(&cluster, &cluster.pids(), millis(1))), (Some(THREE), 1));
+    assert_eq!(cluster.leader(), Some(THREE));
+    assert_eq!(calls(&cluster, &cluster.pids(), millis(1)), 1);
 }
 
 #[test]
 fn the_deadlines_of_an_outage_are_handled_in_one_call() {
     let mut cluster = cluster(3);
     set(&mut cluster, ONE, [10_000, 20_000]);
-    cluster.pids().into_iter().for_each(|pid| cluster.cut_power(pid));
+    for pid in cluster.pids() {
+        cluster.cut_power(pid);
+    }
     cluster.run(seconds(60));
-    cluster.pids().into_iter().for_each(|pid| cluster.start(pid));
+    for pid in cluster.pids() {
+        cluster.start(pid);
+    }
     cluster.run(seconds(3));
     assert_eq!(calls(&cluster, &cluster.pids(), seconds(53)), 1);
 }
@@ -147,7 +159,8 @@ fn followers_remind_a_leader_whose_state_machine_hangs() {
     cluster.server(ONE).apply_delay = FOREVER;
     set(&mut cluster, TWO, [100, 5_000]);
     cluster.run(seconds(6));
-    assert_eq!((cluster.leader(), calls(&cluster, &[TWO, THREE], millis(250))), (Some(ONE), 2));
+    assert_eq!(cluster.leader(), Some(ONE));
+    assert_eq!(calls(&cluster, &[TWO, THREE], millis(250)), 2);
 }
 
 #[test]
@@ -169,7 +182,8 @@ fn deadlines_of_a_restored_cluster_wait_for_a_majority_of_the_listed_voters() {
     cluster.run(seconds(2));
     let committed = cluster.committed(ONE);
     cluster.run(seconds(2));
-    assert_eq!((calls(&cluster, &[ONE], FOREVER), cluster.committed(ONE)), (0, committed));
+    assert_eq!(calls(&cluster, &[ONE], FOREVER), 0);
+    assert_eq!(cluster.committed(ONE), committed);
     cluster.start(TWO);
     cluster.run(seconds(4));
     assert_eq!(calls(&cluster, &[ONE, TWO], FOREVER), 1);

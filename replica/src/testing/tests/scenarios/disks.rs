@@ -79,7 +79,8 @@ fn slow_disks_on_all_servers_cause_no_election_and_prevent_none() {
         [(3, 50), (3, 400), (3, 700), (3, 900), (3, 1_100), (3, 2_000), (1, 1_100)]
     {
         for_seeds(3, |seed| {
-            let (mut cluster, last) = (Scenario::with_seed(servers, seed), Pid::new(servers));
+            let mut cluster = Scenario::with_seed(servers, seed);
+            let last = Pid::new(servers);
             for server in cluster.pids() {
                 cluster.server(server).disk_delay = millis(sync);
             }

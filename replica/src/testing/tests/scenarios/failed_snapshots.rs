@@ -284,13 +284,12 @@ fn a_panic_while_the_state_is_captured_is_a_failed_snapshot() {
     cluster.write(ONE, [0]);
 }
 
-/// Returns a cluster whose snapshots have several parts, and the name of the one of server 2.
-fn with_large_snapshots() -> (Scenario, String) {
+/// Returns a cluster whose snapshots have several parts.
+fn with_large_snapshots() -> Scenario {
     let large = || Recorder { ids: vec![7; 300_000], ..Recorder::default() };
     let mut cluster = Scenario::with(3, Settings::default(), large);
     take_snapshots(&mut cluster);
-    let name = cluster.files(TWO, ".snapshot").remove(0);
-    (cluster, name)
+    cluster
 }
 
 fn has_found_damage(cluster: &Cluster<Recorder>) -> bool {
@@ -305,7 +304,8 @@ fn an_idle_follower_finds_its_damaged_snapshot_and_is_not_ready_until_it_has_a_n
         |cluster, name| cluster.disk(TWO).remove(name),
     ];
     for damage in damages {
-        let (mut cluster, name) = with_large_snapshots();
+        let mut cluster = with_large_snapshots();
+        let name = cluster.files(TWO, ".snapshot").remove(0);
         let member = cluster.id(TWO);
         cluster.run(seconds(20));
         assert!(!has_found_damage(&cluster));
@@ -329,7 +329,8 @@ fn an_idle_follower_finds_its_damaged_snapshot_and_is_not_ready_until_it_has_a_n
 
 #[test]
 fn a_failed_backup_lets_the_server_replace_its_snapshot_at_once() {
-    let (mut cluster, name) = with_large_snapshots();
+    let mut cluster = with_large_snapshots();
+    let name = cluster.files(TWO, ".snapshot").remove(0);
     cluster.disk(TWO).damage(&name, |file| file[2_300_000] ^= 1);
     cluster.backup(TWO).unwrap_err();
     cluster.run(millis(500));
@@ -338,7 +339,7 @@ fn a_failed_backup_lets_the_server_replace_its_snapshot_at_once() {
 
 #[test]
 fn a_lack_of_file_descriptors_is_no_damage() {
-    let (mut cluster, _) = with_large_snapshots();
+    let mut cluster = with_large_snapshots();
     cluster.disk(TWO).exhaust_descriptors();
     cluster.backup(TWO).unwrap_err();
     cluster.run(seconds(20));

@@ -16,7 +16,9 @@ use crate::testing::process::Input;
 /// Returns a configuration file with permanent learners.
 pub(super) fn roles(voters: &[Pid], learners: &[Pid]) -> Servers {
     let mut servers = file(learners.iter().copied());
-    servers.values_mut().for_each(|address| address.suffrage = Suffrage::Learner);
+    for address in servers.values_mut() {
+        address.suffrage = Suffrage::Learner;
+    }
     servers.extend(file(voters.iter().copied()));
     servers
 }
@@ -57,7 +59,8 @@ impl Scenario {
     }
 
     fn bootstrapped(mut self) -> Self {
-        self.0.run(self.0.settings.election_timeouts(1));
+        let time = self.settings.election_timeouts(1);
+        self.run(time);
         assert_eq!(self.leader(), Some(ONE), "{self:#?}");
         self
     }
@@ -66,7 +69,7 @@ impl Scenario {
 /// Commands and reads.
 impl Scenario {
     pub(super) fn submit(&mut self, server: Pid, command: impl Into<Command>) -> Ticket {
-        self.0.propose(server, command.into().encode())
+        self.propose(server, command.into().encode())
     }
 
     pub(super) fn submit_all(
@@ -91,16 +94,23 @@ impl Scenario {
         commands: impl IntoIterator<Item: Into<Command>> + Clone,
     ) -> Duration {
         let start = self.now();
-        for (ticket, command) in self.submit_all(server, commands.clone()).into_iter().zip(commands)
-        {
+        let tickets = self.submit_all(server, commands.clone());
+        for (ticket, command) in tickets.into_iter().zip(commands) {
             self.expect_response(ticket, command);
         }
         self.now() - start
     }
 
+    /// Writes the commands 0 to 9, and returns a backup.
+    pub(super) fn write_and_back_up(&mut self) -> Vec<u8> {
+        self.write(ONE, 0..10);
+        self.backup(ONE).unwrap()
+    }
+
     /// Proposes a command every 5 ms at each of these servers. Returns the longest time without a response.
     pub(super) fn load(&mut self, servers: &[Pid], time: Duration) -> Duration {
-        let (end, mut longest) = (self.now() + time, Duration::ZERO);
+        let end = self.now() + time;
+        let mut longest = Duration::ZERO;
         let mut clients = vec![(VecDeque::new(), self.now()); servers.len()];
         while self.now() < end {
             for (&server, (tickets, answered_at)) in servers.iter().zip(&mut clients) {
@@ -126,7 +136,8 @@ impl Scenario {
     /// Checks that a server answers neither a command nor a read for a while.
     #[track_caller]
     pub(super) fn assert_unavailable(&mut self, server: Pid, id: u64) {
-        let (ticket, read) = (self.submit(server, id), self.begin_read(server).unwrap());
+        let ticket = self.submit(server, id);
+        let read = self.begin_read(server).unwrap();
         let is_answered = self
             .run_until(seconds(10), |it| it.outcome(ticket).is_some() || it.is_read_ready(read));
         assert!(!is_answered, "{self:#?}");
@@ -190,20 +201,25 @@ impl Scenario {
     }
 
     pub(super) fn kill_all(&mut self, servers: &[Pid]) {
-        servers.iter().for_each(|&pid| self.kill(pid));
+        for &pid in servers {
+            self.kill(pid);
+        }
     }
 
     /// Starts new processes. Kills the old ones, if they run.
     pub(super) fn restart(&mut self, servers: &[Pid]) {
         self.kill_all(servers);
-        servers.iter().for_each(|&pid| self.start(pid));
+        for &pid in servers {
+            self.start(pid);
+        }
     }
 
     /// Restarts servers with another file. Each one uses its last key.
     pub(super) fn restart_with(&mut self, servers: &[Pid], file: &Servers) {
         for pid in servers {
             let server = self.server(*pid);
-            (server.file, server.key) = (file.clone(), file[pid].keys.last().cloned());
+            server.file = file.clone();
+            server.key = file[pid].keys.last().cloned();
         }
         self.restart(servers);
     }
@@ -226,11 +242,12 @@ impl Scenario {
     pub(super) fn capture(&mut self, from: Pid, to: Pid, time: Duration) -> BTreeSet<Bytes> {
         let packets = RefCell::new(BTreeSet::new());
         self.run_until(time, |it| {
-            let inputs = it.process(to).unwrap().inputs.iter();
-            packets.borrow_mut().extend(inputs.filter_map(|input| match input {
-                Input::Packet(sender, bytes) if *sender == from => Some(bytes.clone()),
-                _ => None,
-            }));
+            for input in &it.process(to).unwrap().inputs {
+                let Input::Packet(sender, bytes) = input else { continue };
+                if *sender == from {
+                    packets.borrow_mut().insert(bytes.clone());
+                }
+            }
             false
         });
         assert!(!packets.borrow().is_empty());

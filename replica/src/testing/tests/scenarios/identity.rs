@@ -98,7 +98,8 @@ fn a_server_that_is_behind_evicts_no_member_that_it_does_not_know() {
 /// Returns a cluster whose log takes many messages.
 fn with_long_log(servers: u32, absent: &[Pid]) -> Scenario {
     let mut settings = Settings::default();
-    (settings.raft.max_append_bytes, settings.raft.max_inflight_bytes) = (500, 1_000);
+    settings.raft.max_append_bytes = 500;
+    settings.raft.max_inflight_bytes = 1_000;
     let mut cluster = Scenario::with(servers, settings, Recorder::default);
     cluster.kill_all(absent);
     cluster.write(ONE, 1..100);
@@ -146,7 +147,8 @@ fn a_reused_pid_does_not_vote_for_its_former_member() {
 #[test]
 fn late_join_requests_do_not_evict_a_member() {
     let mut cluster = Scenario::new(3);
-    let (member, disk) = (cluster.id(THREE), cluster.disk(THREE).copy());
+    let member = cluster.id(THREE);
+    let disk = cluster.disk(THREE).copy();
     cluster.wipe(THREE);
     cluster.start(THREE);
     let requests = cluster.capture(THREE, ONE, millis(400));
@@ -168,7 +170,9 @@ fn a_follower_on_an_old_disk_answers_nothing_and_rejoins() {
     for restarts in 0..3 {
         let mut cluster = Scenario::new(3);
         let old = cluster.disk(THREE).copy();
-        (0..restarts).for_each(|_| cluster.restart(&[THREE]));
+        for _ in 0..restarts {
+            cluster.restart(&[THREE]);
+        }
         cluster.write(THREE, 1..21);
         cluster.run(millis(10));
         cluster.replace_disk(THREE, old);

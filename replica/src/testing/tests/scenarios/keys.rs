@@ -31,7 +31,8 @@ fn a_revoked_key_stays_rejected_without_a_leader_and_after_restarts_with_old_fil
 
 #[test]
 fn the_key_of_a_removed_server_is_rejected_after_restarts_with_any_file() {
-    let (old, mut next) = (keyed(&["a", "b", "c"]), keyed(&["a", "b", "", "d"]));
+    let old = keyed(&["a", "b", "c"]);
+    let mut next = keyed(&["a", "b", "", "d"]);
     next.remove(&THREE);
     let mut cluster = Scenario::with_file(&old);
     cluster.kill(THREE);
@@ -68,8 +69,8 @@ fn a_revoked_key_is_rejected_through_a_server_that_still_accepts_it() {
 
 #[test]
 fn a_key_that_only_the_files_have_causes_a_warning_and_is_not_accepted() {
-    let (mut cluster, next) =
-        (Scenario::with_file(&keyed(&["a", "b", "c"])), keyed(&["a", "b", "x"]));
+    let mut cluster = Scenario::with_file(&keyed(&["a", "b", "c"]));
+    let next = keyed(&["a", "b", "x"]);
     cluster.restart_with(&[ONE, TWO], &next);
     cluster.write(THREE, [1]);
     cluster.assert_status(ONE, "differs from the cluster's for server 3");
@@ -89,7 +90,8 @@ fn a_server_that_has_missed_a_rotation_finds_the_others_by_its_file() {
 
 #[test]
 fn a_cluster_takes_its_first_keys_from_the_files_and_then_requires_them() {
-    let (mut cluster, next) = (Scenario::new(3), keyed(&["a", "b", "c"]));
+    let mut cluster = Scenario::new(3);
+    let next = keyed(&["a", "b", "c"]);
     cluster.restart_with(&[ONE, TWO, THREE], &next);
     cluster.write(THREE, [1]);
     cluster.run(millis(10));

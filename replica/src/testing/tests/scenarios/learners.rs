@@ -24,13 +24,15 @@ fn learners_serve_clients_and_neither_make_nor_break_a_majority() {
 
 #[test]
 fn the_first_voter_bootstraps_once_the_files_agree_on_it() {
-    let (mut cluster, file) = (Scenario::starting(3, 1), roles(&[TWO, THREE], &[ONE]));
+    let mut cluster = Scenario::starting(3, 1);
+    let file = roles(&[TWO, THREE], &[ONE]);
     cluster.restart_with(&[TWO, THREE], &file);
     cluster.assert_unavailable(ONE, 99);
     assert_eq!(cluster.problem(TWO), Some(Problem::OtherConfiguration(vec![ONE])));
     cluster.restart_with(&[ONE], &file);
     cluster.write(ONE, [0]);
-    assert_eq!((cluster.leader(), role(&cluster, ONE)), (Some(TWO), Role::Learner));
+    assert_eq!(cluster.leader(), Some(TWO));
+    assert_eq!(role(&cluster, ONE), Role::Learner);
 }
 
 #[test]
@@ -38,7 +40,8 @@ fn the_only_voter_and_a_learner_swap_their_roles() {
     let mut cluster = Scenario::with_file(&roles(&[ONE], &[TWO]));
     cluster.try_change(ONE, &roles(&[TWO], &[ONE])).unwrap();
     cluster.write(ONE, [0]);
-    assert_eq!((cluster.leader(), role(&cluster, ONE)), (Some(TWO), Role::Learner));
+    assert_eq!(cluster.leader(), Some(TWO));
+    assert_eq!(role(&cluster, ONE), Role::Learner);
     cluster.kill(ONE);
     cluster.write(TWO, [1]);
 }
@@ -52,5 +55,6 @@ fn a_damaged_learner_rejoins_as_a_learner_and_deletes_its_old_files() {
     cluster.start(TWO);
     cluster.write(TWO, [0]);
     cluster.run(seconds(10));
-    assert_eq!((role(&cluster, TWO), cluster.files(TWO, &former)), (Role::Learner, vec![]));
+    assert_eq!(role(&cluster, TWO), Role::Learner);
+    assert!(cluster.files(TWO, &former).is_empty());
 }

@@ -62,7 +62,8 @@ fn a_slow_link_carries_a_burst_once() {
     ] {
         let mut cluster = Scenario::new(3);
         let network = &mut cluster.network;
-        (network.rate, network.window_bytes) = (Some(BYTES as u64 / 10), window_bytes);
+        network.rate = Some(BYTES as u64 / 10);
+        network.window_bytes = window_bytes;
         let time = cluster.write(proposer, (0..3_000).map(|id| Command::sized(id, 1_000)));
         let percent = 100 * cluster.network.bytes / (links * BYTES);
         assert!(
@@ -87,14 +88,18 @@ fn a_hanging_disk_does_not_fill_the_log_with_copies() {
 fn a_backlog_drains_at_the_speed_of_the_links_and_without_copies() {
     let mut cluster = Scenario::new(3);
     cluster.network.rate = Some(5 << 20);
-    [ONE, TWO].into_iter().for_each(|pid| cluster.disk(pid).exhaust_descriptors());
+    for pid in [ONE, TWO] {
+        cluster.disk(pid).exhaust_descriptors();
+    }
     for id in 0..250 {
         for server in cluster.pids() {
             cluster.submit(server, Command::sized(id, 8 << 10));
         }
         cluster.run(millis(40));
     }
-    [ONE, TWO].into_iter().for_each(|pid| cluster.repair_disk(pid));
+    for pid in [ONE, TWO] {
+        cluster.repair_disk(pid);
+    }
     cluster.run(seconds(4));
     assert_eq!([ONE, TWO, THREE].map(|pid| cluster.count(pid)), [750; 3]);
     assert!(cluster.committed(ONE) < Index(770), "{cluster:#?}");

@@ -8,7 +8,9 @@ use crate::id::Index;
 
 #[test]
 fn all_servers_can_be_replaced_while_the_cluster_works() {
-    let (mut cluster, six, mut id) = (Scenario::new(3), Pid::new(6), 0);
+    let mut cluster = Scenario::new(3);
+    let six = Pid::new(6);
+    let mut id = 0;
     // The files of the new servers do not list all members.
     for (members, stay) in [([THREE, FOUR, FIVE], 1), ([FOUR, FIVE, six], 2)] {
         cluster.add(&members[stay..], &members);
@@ -35,7 +37,8 @@ fn a_leader_gets_the_result_of_its_own_removal() {
 #[test]
 fn a_change_ends_although_leaders_fail() {
     for_seeds(100, |seed| {
-        let (mut cluster, mut random) = (Scenario::with_seed(3, seed), Rng::with_seed(seed));
+        let mut cluster = Scenario::with_seed(3, seed);
+        let mut random = Rng::with_seed(seed);
         cluster.add(&[FOUR], &[ONE, TWO, FOUR]);
         cluster.reconfigure(ONE, [ONE, TWO, FOUR]);
         cluster.until(|it| it.raft(ONE).unwrap().progress().count() == 3);
@@ -146,7 +149,8 @@ fn a_removed_server_stops_although_it_does_not_know_the_leader() {
 /// Server 1 rejects the other voter. It needs the vote of server 4 itself, and that learner has the newest log.
 #[test]
 fn a_replaced_promotion_does_not_prevent_an_election() {
-    let (mut cluster, all) = (Scenario::new(3), [ONE, TWO, THREE, FOUR]);
+    let mut cluster = Scenario::new(3);
+    let all = [ONE, TWO, THREE, FOUR];
     cluster.add(&[FOUR], &all);
     cluster.server(FOUR).disk_delay = millis(100);
     cluster.reconfigure(ONE, all);
@@ -175,7 +179,9 @@ fn a_late_request_does_not_undo_a_later_change() {
     assert_eq!(cluster.result(call), Some(Ok(())));
     cluster.start(THREE);
     cluster.change(ONE, &[ONE, TWO, THREE]);
-    packets.into_iter().for_each(|packet| cluster.inject(TWO, ONE, packet));
+    for packet in packets {
+        cluster.inject(TWO, ONE, packet);
+    }
     cluster.run(seconds(3));
     assert_eq!(cluster.members(), [ONE, TWO, THREE]);
 }

@@ -36,7 +36,10 @@ fn mutate(packet: &Packet, random: &mut Rng) -> Packet {
             match random.u8(..8) {
                 0 => bytes[at] = random.u8(..),
                 1 => bytes[at] = bytes[at].wrapping_add_signed(random.i8(-2..=2)),
-                2 => bytes[at..].iter_mut().take(8).for_each(|byte| *byte = u8::MAX),
+                2 => {
+                    let end = bytes.len().min(at + 8);
+                    bytes[at..end].fill(u8::MAX);
+                }
                 _ => {
                     let Some(last) = bytes[at..].iter().position(|byte| *byte < 0x80) else {
                         continue;
@@ -60,8 +63,11 @@ fn request(process: &mut Process, step: u64, random: &mut Rng) {
         80 => process.inputs.push(call(Call::Reconfigure(file([TWO, THREE, FOUR])))),
         _ if step % 50 == 20 => _ = process.parts.engine.inquire(Question::CanStop, FOREVER),
         _ if random.bool() => _ = process.reads.submit(),
-        _ => (0..=step % 3)
-            .for_each(|_| _ = process.commands.submit(command(), SpaceUse::MayGrow).unwrap()),
+        _ => {
+            for _ in 0..=step % 3 {
+                process.commands.submit(command(), SpaceUse::MayGrow).unwrap();
+            }
+        }
     }
 }
 
@@ -70,27 +76,37 @@ fn request(process: &mut Process, step: u64, random: &mut Rng) {
 ///
 /// The processes run outside the simulation, since its safety checks do not hold if members lie.
 fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
-    let (mut cluster, mut random) = (Scenario::with_small_log(3), Rng::with_seed(seed));
+    let mut cluster = Scenario::with_small_log(3);
+    let mut random = Rng::with_seed(seed);
     cluster.network.cut(ONE, THREE);
     cluster.write(ONE, 0..150);
     cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
     cluster.add(&[FOUR], &[ONE, TWO, THREE, FOUR]);
     cluster.run(millis(90));
-    let servers = cluster.servers.iter_mut();
-    let mut processes: BTreeMap<Pid, Box<Process>> =
-        servers.map(|(pid, server)| (*pid, server.process.take().unwrap())).collect();
+    let mut processes = BTreeMap::new();
+    for (&pid, server) in &mut cluster.servers {
+        processes.insert(pid, server.process.take().unwrap());
+    }
     for step in 0..250 {
-        processes.entry(TWO).and_modify(|process| request(process, step, &mut random));
+        if let Some(process) = processes.get_mut(&TWO) {
+            request(process, step, &mut random);
+        }
         for from in cluster.pids() {
             let Some(mut process) = processes.remove(&from) else { continue };
             let Some(packets) = turn(&mut process, cluster.now() + millis(20 * step)) else {
                 continue;
             };
             processes.insert(from, process);
-            for (to, packet) in packets.into_iter().filter(|_| random.u8(..50) > 0) {
+            for (to, packet) in packets {
+                let is_lost = random.u8(..50) == 0;
+                if is_lost {
+                    continue;
+                }
                 let inputs =
                     tamper(packet).into_iter().map(|packet| Input::Packet(from, packet.encode()));
-                processes.entry(to).and_modify(|process| process.inputs.extend(inputs));
+                if let Some(process) = processes.get_mut(&to) {
+                    process.inputs.extend(inputs);
+                }
             }
         }
     }
@@ -114,7 +130,8 @@ fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
 #[test]
 fn forged_packets_of_members_cause_no_panic() {
     run_all(0..setting("SIMULATION_FORGERIES").unwrap_or(100), |seed| {
-        let (mut random, mut seen) = (Rng::with_seed(seed), HashMap::new());
+        let mut random = Rng::with_seed(seed);
+        let mut seen = HashMap::new();
         let rarity = 1 << random.u8(..6);
         run_tampered(seed, |packet| {
             // Rare kinds of packets get their share of the mutations.
@@ -142,10 +159,12 @@ fn samples() -> Vec<Vec<Packet>> {
 
 #[test]
 fn noise_and_packets_from_outside_the_cluster_change_nothing() {
-    let (samples, mut random) = (samples(), Rng::with_seed(0));
+    let samples = samples();
+    let mut random = Rng::with_seed(0);
     // The ids in the samples are those of this cluster, since the seed is the same.
     let mut cluster = Scenario::with_small_log(3);
-    let (own, removed) = (cluster.raft(ONE).unwrap().log().membership().cluster, cluster.id(THREE));
+    let own = cluster.raft(ONE).unwrap().log().membership().cluster;
+    let removed = cluster.id(THREE);
     assert!(samples.iter().flatten().any(|packet| packet.cluster == Some(own)));
     cluster.change(ONE, &[ONE, TWO]);
     let state = |it: &Scenario, pid| {
@@ -157,8 +176,10 @@ fn noise_and_packets_from_outside_the_cluster_change_nothing() {
         for _ in 0..2_000 {
             let group = random.choice(&samples).unwrap();
             let mut packet = mutate(random.choice(group).unwrap(), &mut random);
-            let [via, to] = [(); 2].map(|()| Pid::new(random.u32(1..=2)));
-            (packet.to, packet.to_member) = (to, Some(cluster.id(to)));
+            let via = Pid::new(random.u32(1..=2));
+            let to = Pid::new(random.u32(1..=2));
+            packet.to = to;
+            packet.to_member = Some(cluster.id(to));
             match random.u8(..3) {
                 0 => packet.cluster = None,
                 1 => packet.cluster = Some(ClusterId(!own.0)),
@@ -206,7 +227,8 @@ fn a_huge_term_does_not_stop_the_cluster() {
         let mut cluster = Scenario::new(3);
         let real =
             Packet::decode(cluster.capture(THREE, ONE, seconds(1)).first().unwrap()).unwrap();
-        let (previous, entries) = (LogId::default(), Vec::new());
+        let previous = LogId::default();
+        let entries = Vec::new();
         let body = Body::AppendEntries { attempt: Attempt(0), previous, entries, commit: Index(0) };
         let from = PeerIdentity { pid: Pid::new(99), member: MemberId(99) };
         let forged =

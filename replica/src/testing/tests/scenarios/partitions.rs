@@ -12,7 +12,11 @@ fn connected_with(first: Pid, servers: u32, broken: &BTreeSet<(Pid, Pid)>) -> BT
     let mut new = vec![first];
     while let Some(server) = new.pop() {
         let others = (1..=servers).map(Pid::new).filter(|&other| hear(server, other));
-        new.extend(others.filter(|&other| found.insert(other)));
+        for other in others {
+            if found.insert(other) {
+                new.push(other);
+            }
+        }
     }
     found
 }
@@ -43,7 +47,9 @@ fn combination(servers: u32, bits: u64) -> BTreeSet<(Pid, Pid)> {
 
 #[test]
 fn three_servers_survive_each_combination_of_broken_links() {
-    (0..1 << 6).for_each(|bits| check(bits, 3, &combination(3, bits)));
+    for bits in 0..1 << 6 {
+        check(bits, 3, &combination(3, bits));
+    }
 }
 
 /// `SIMULATION_EVERY=1` checks all combinations, apart from the numbering of the followers. The default is

@@ -14,7 +14,9 @@ const HOUR: Duration = Duration::from_secs(3_600);
 fn after_wrong_clocks(servers: u32, ahead: Duration) -> Scenario {
     let mut cluster = Scenario::new(servers);
     for offset in [EPOCH + ahead, EPOCH] {
-        cluster.servers.values_mut().for_each(|server| server.clock_offset = offset);
+        for server in cluster.servers.values_mut() {
+            server.clock_offset = offset;
+        }
         cluster.run(seconds(1));
         cluster.write(ONE, [0]);
     }
@@ -23,7 +25,9 @@ fn after_wrong_clocks(servers: u32, ahead: Duration) -> Scenario {
 
 /// Restores a backup, and proposes some commands. Returns the entry of the last one.
 fn restore(cluster: &mut Scenario, backup: &[u8], time: RestoreTime, commands: u64) -> Entry {
-    ALL.into_iter().for_each(|pid| cluster.wipe(pid));
+    for pid in ALL {
+        cluster.wipe(pid);
+    }
     cluster.restore_with(ONE, backup, time).unwrap();
     cluster.restart(&ALL);
     cluster.write(ONE, 0..commands);

@@ -6,20 +6,14 @@ use crate::backup::{BackupError, RestoreTime, verify};
 use crate::engine::tests::keyed;
 use crate::machine::Entry;
 
-/// Returns a cluster with the commands 0 to 9, and its backup.
-fn backed_up(mut cluster: Scenario) -> (Scenario, Vec<u8>) {
-    cluster.write(ONE, 0..10);
-    let backup = cluster.backup(ONE).unwrap();
-    (cluster, backup)
-}
-
 fn entries(cluster: &mut Scenario) -> Vec<Entry> {
     cluster.read(ONE, |recorder| recorder.entries.clone()).unwrap()
 }
 
 #[test]
 fn old_entries_stay_the_same_and_new_ones_continue_above_all_earlier_clusters() {
-    let (mut cluster, backup) = backed_up(Scenario::new(3));
+    let mut cluster = Scenario::new(3);
+    let backup = cluster.write_and_back_up();
     cluster.write(ONE, 10..300);
     for _ in 0..2 {
         let old = entries(&mut cluster);
@@ -37,7 +31,8 @@ fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
     let mut cluster = Scenario::new(1);
     for id in 0..3 {
         cluster.write(ONE, [2 * id]);
-        let (old, backup) = (entries(&mut cluster).pop().unwrap(), cluster.backup(ONE).unwrap());
+        let old = entries(&mut cluster).pop().unwrap();
+        let backup = cluster.backup(ONE).unwrap();
         cluster.wipe(ONE);
         cluster.server(ONE).clock_offset = Duration::ZERO;
         cluster.restore_with(ONE, &backup, RestoreTime::Keep).unwrap();
@@ -51,7 +46,8 @@ fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
 
 #[test]
 fn commands_and_reads_wait_once_for_a_majority_of_the_listed_voters() {
-    let (mut cluster, backup) = backed_up(Scenario::new(1));
+    let mut cluster = Scenario::new(1);
+    let backup = cluster.write_and_back_up();
     cluster.rebuild(&roles(&[ONE, TWO, THREE, FOUR], &[FIVE]), ONE, &backup);
     cluster.restart(&[ONE, TWO, FIVE]);
     cluster.wait_for_promotion(TWO);
@@ -75,7 +71,8 @@ fn commands_and_reads_wait_once_for_a_majority_of_the_listed_voters() {
 
 #[test]
 fn a_smaller_target_ends_the_wait() {
-    let (mut cluster, backup) = backed_up(Scenario::new(3));
+    let mut cluster = Scenario::new(3);
+    let backup = cluster.write_and_back_up();
     cluster.rebuild(&file(ALL), TWO, &backup);
     cluster.start(TWO);
     cluster.change(TWO, &[TWO]);
@@ -84,7 +81,8 @@ fn a_smaller_target_ends_the_wait() {
 
 #[test]
 fn empty_servers_wait_for_the_restored_one_and_never_see_the_old_members() {
-    let (mut cluster, backup) = backed_up(Scenario::new(5));
+    let mut cluster = Scenario::new(5);
+    let backup = cluster.write_and_back_up();
     cluster.rebuild(&file(ALL), THREE, &backup);
     cluster.settings.raft.max_append_bytes = 1;
     cluster.server(THREE).snapshot_delay = seconds(5);
@@ -101,8 +99,11 @@ fn empty_servers_wait_for_the_restored_one_and_never_see_the_old_members() {
 
 #[test]
 fn survivors_that_return_disturb_nothing_and_keep_their_data() {
-    let (mut cluster, backup) = backed_up(Scenario::new(5));
-    ALL.into_iter().for_each(|pid| cluster.wipe(pid));
+    let mut cluster = Scenario::new(5);
+    let backup = cluster.write_and_back_up();
+    for pid in ALL {
+        cluster.wipe(pid);
+    }
     cluster.kill_all(&[FOUR, FIVE]);
     cluster.restore(TWO, &backup).unwrap();
     cluster.restart(&ALL);
@@ -112,7 +113,8 @@ fn survivors_that_return_disturb_nothing_and_keep_their_data() {
     let term = cluster.term(TWO);
     cluster.restart(&[FOUR, FIVE]);
     cluster.assert_available(&ALL, seconds(5), millis(50));
-    assert_eq!((cluster.term(TWO), cluster.problem(TWO)), (term, None));
+    assert_eq!(cluster.term(TWO), term);
+    assert_eq!(cluster.problem(TWO), None);
     assert_eq!(cluster.problem(FOUR), Some(Problem::ForeignCluster(ALL.into())));
     cluster.kill(FIVE);
     let kept = verify(&cluster.backup(FIVE).unwrap()[..]).unwrap();
@@ -121,8 +123,11 @@ fn survivors_that_return_disturb_nothing_and_keep_their_data() {
 
 #[test]
 fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
-    let (mut cluster, backup) = backed_up(Scenario::new(3));
-    [TWO, THREE, TWO, THREE].into_iter().for_each(|pid| cluster.elect(pid));
+    let mut cluster = Scenario::new(3);
+    let backup = cluster.write_and_back_up();
+    for pid in [TWO, THREE, TWO, THREE] {
+        cluster.elect(pid);
+    }
     cluster.wipe(ONE);
     cluster.restore(ONE, &backup).unwrap();
     cluster.start(ONE);
@@ -133,7 +138,8 @@ fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
 
 #[test]
 fn a_damaged_survivor_joins_and_keeps_the_files_of_the_old_cluster() {
-    let (mut cluster, backup) = backed_up(Scenario::new(2));
+    let mut cluster = Scenario::new(2);
+    let backup = cluster.write_and_back_up();
     let former = cluster.id(TWO).to_string();
     cluster.wipe(ONE);
     cluster.disk(TWO).remove("identity");
@@ -148,7 +154,7 @@ fn a_damaged_survivor_joins_and_keeps_the_files_of_the_old_cluster() {
 fn the_new_cluster_may_have_other_keys_or_none_but_no_revoked_one() {
     let mut cluster = Scenario::with_file(&keyed(&["a", "b", "cr"]));
     cluster.try_change(ONE, &keyed(&["a", "b", "c"])).unwrap();
-    let (mut cluster, mut backup) = backed_up(cluster);
+    let mut backup = cluster.write_and_back_up();
     for keys in [["b", "c", "x"], ["", "", ""]] {
         cluster.rebuild(&keyed(&keys), ONE, &backup);
         cluster.restart(&ALL);

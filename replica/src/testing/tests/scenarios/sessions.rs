@@ -26,7 +26,9 @@ fn late_packets_of_an_earlier_process_change_nothing() {
     let packets = cluster.capture(TWO, ONE, seconds(1));
     cluster.restart(&[TWO]);
     for id in 4..9 {
-        packets.iter().for_each(|packet| cluster.inject(TWO, ONE, packet.clone()));
+        for packet in &packets {
+            cluster.inject(TWO, ONE, packet.clone());
+        }
         cluster.write(TWO, [id]);
     }
     cluster.assert_reads(TWO, 1..9);
@@ -42,7 +44,9 @@ fn a_late_response_to_an_earlier_process_confirms_no_read() {
     cluster.write(ONE, [1]);
     let read = cluster.begin_read(THREE).unwrap();
     cluster.run(millis(10));
-    late.into_iter().for_each(|packet| cluster.inject(ONE, THREE, packet));
+    for packet in late {
+        cluster.inject(ONE, THREE, packet);
+    }
     assert!(!cluster.run_until(seconds(1), |it| it.is_read_ready(read)));
 }
 
@@ -52,7 +56,9 @@ fn a_process_on_an_undetected_old_disk_gets_its_own_responses() {
     for restarts in 0..3 {
         let mut cluster = Scenario::new(3);
         let old = cluster.disk(THREE).copy();
-        (0..restarts).for_each(|_| cluster.restart(&[THREE]));
+        for _ in 0..restarts {
+            cluster.restart(&[THREE]);
+        }
         cluster.write(THREE, 1..21);
         cluster.replace_disk(THREE, old);
         cluster.elect(TWO);
@@ -71,7 +77,8 @@ fn a_removed_process_does_not_repeat_its_commands() {
     cluster.change(ONE, &[ONE, TWO]);
     cluster.reconfigure(ONE, [ONE, TWO, THREE]);
     cluster.repair();
-    assert_eq!((cluster.wait(ticket), cluster.exit(THREE)), (None, Some(&REMOVED)));
+    assert_eq!(cluster.wait(ticket), None);
+    assert_eq!(cluster.exit(THREE), Some(&REMOVED));
     cluster.start(THREE);
     cluster.write(THREE, [2]);
     cluster.assert_reads(THREE, 1..3);

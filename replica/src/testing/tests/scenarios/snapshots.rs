@@ -86,7 +86,8 @@ fn a_delayed_write_does_not_continue_the_log_after_a_snapshot() {
         cluster.repair_disk(ONE);
         cluster.run(seconds(2));
         cluster.restart(&[ONE]);
-        assert_eq!((cluster.id(ONE), cluster.log_size(ONE)), (member, 0));
+        assert_eq!(cluster.id(ONE), member);
+        assert_eq!(cluster.log_size(ONE), 0);
         cluster.repair();
         cluster.write(ONE, [2]);
     }
@@ -113,7 +114,8 @@ fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
     cluster.until(|it| it.committed(THREE) > Index(100));
     cluster.write(ONE, [200]);
     cluster.run(seconds(1));
-    assert_eq!((cluster.problem(THREE), cluster.log_size(THREE)), (Some(Problem::DiskStalled), 0));
+    assert_eq!(cluster.problem(THREE), Some(Problem::DiskStalled));
+    assert_eq!(cluster.log_size(THREE), 0);
     cluster.assert_reads(THREE, 0..201);
 }
 

@@ -4,24 +4,28 @@ use super::*;
 
 const QUICK: Duration = Duration::from_micros(200);
 
-/// Lets one client write. Returns the median and the 99th percentile of the latency.
-fn latency(
-    cluster: &mut Scenario,
-    server: Pid,
-    mut prepare: impl FnMut(&mut Scenario),
-) -> [Duration; 2] {
-    let write = |id| {
+struct Latency {
+    median: Duration,
+    /// The 99th percentile.
+    tail: Duration,
+}
+
+/// Lets one client write, and measures the latency.
+fn latency(cluster: &mut Scenario, server: Pid, mut prepare: impl FnMut(&mut Scenario)) -> Latency {
+    let mut times = Vec::new();
+    for id in 0..2_000 {
         prepare(cluster);
-        cluster.write(server, [id])
-    };
-    let mut times: Vec<Duration> = (0..2_000).map(write).collect();
+        times.push(cluster.write(server, [id]));
+    }
     times.sort();
-    [times[1_000], times[1_980]]
+    Latency { median: times[1_000], tail: times[1_980] }
 }
 
 fn with_quick_disks(mut cluster: Scenario) -> Scenario {
     cluster.network.delay = Duration::from_micros(50);
-    cluster.servers.values_mut().for_each(|server| server.disk_delay = QUICK);
+    for server in cluster.servers.values_mut() {
+        server.disk_delay = QUICK;
+    }
     cluster
 }
 
@@ -43,7 +47,7 @@ fn the_quorum_avoids_a_disk_that_has_become_slow() {
     let mut cluster = with_quick_disks(Scenario::new(3));
     for slow in [ONE, TWO, THREE] {
         cluster.server(slow).disk_delay = 3 * QUICK;
-        let [median, _] = latency(&mut cluster, ONE, |_| ());
+        let Latency { median, .. } = latency(&mut cluster, ONE, |_| ());
         assert!(median < QUICK * 5 / 2, "{median:?} with a slow disk at server {slow}");
         cluster.server(slow).disk_delay = QUICK;
     }
@@ -53,8 +57,9 @@ fn the_quorum_avoids_a_disk_that_has_become_slow() {
 #[test]
 fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
     for period in [15, 50, 200] {
-        let (mut cluster, mut count) = (with_quick_disks(Scenario::new(3)), 0);
-        let [_, tail] = latency(&mut cluster, ONE, |cluster| {
+        let mut cluster = with_quick_disks(Scenario::new(3));
+        let mut count = 0;
+        let Latency { tail, .. } = latency(&mut cluster, ONE, |cluster| {
             count += 1;
             let delay = if count % period == 0 { millis(3) } else { QUICK };
             cluster.server(Pid::new(1 + count / period % 3)).disk_delay = delay;
@@ -67,7 +72,7 @@ fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
 fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
     let mut cluster = with_quick_disks(Scenario::new(3));
     cluster.server(THREE).disk_delay = 2 * QUICK;
-    let [_, tail] = latency(&mut cluster, THREE, |cluster| {
+    let Latency { tail, .. } = latency(&mut cluster, THREE, |cluster| {
         cluster.write(ONE, [0]);
         let begun = cluster.now();
         cluster.read(THREE, |_| ()).unwrap();
@@ -92,7 +97,8 @@ fn a_silent_member_of_the_quorum_delays_a_request_only_briefly() {
 #[test]
 fn commands_fill_a_link_with_a_round_trip_of_100_ms() {
     let mut cluster = Scenario::new(3);
-    (cluster.network.delay, cluster.network.rate) = (millis(50), Some(20_000_000));
+    cluster.network.delay = millis(50);
+    cluster.network.rate = Some(20_000_000);
     cluster.network.window_bytes = 8 << 20;
     let time = cluster.write(ONE, (0..400).map(|id| Command::sized(id, 50_000)));
     assert!(time < millis(1_300), "{time:?} for the bytes of one second");

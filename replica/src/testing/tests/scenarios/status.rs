@@ -39,7 +39,8 @@ impl Scenario {
 #[test]
 fn a_follower_describes_all_members_within_one_round_trip_and_writes_nothing() {
     let mut cluster = Scenario::new(3);
-    let (start, committed) = (cluster.now(), cluster.committed(ONE));
+    let start = cluster.now();
+    let committed = cluster.committed(ONE);
     let status = cluster.cluster_status(THREE);
     assert_eq!(cluster.ready(THREE), Ok(()));
     assert!(cluster.now() - start < millis(5));
@@ -67,7 +68,9 @@ fn without_a_leader_the_status_has_the_survivors_and_the_last_contact_with_the_o
     let status = cluster.cluster_status(TWO);
     let [survivor, _, dead, ..] = &status.servers[..] else { panic!("{status:?}") };
     assert!(survivor.report.as_ref().unwrap().problem.as_ref().unwrap().contains("no leader"));
-    assert_eq!((&dead.report, dead.lag, dead.version), (&None, None, Some(0)));
+    assert_eq!(dead.report, None);
+    assert_eq!(dead.lag, None);
+    assert_eq!(dead.version, Some(0));
     assert_eq!(dead.since_last_contact.unwrap().as_secs(), 10);
     let problem = Err(CheckError::Problem(Problem::Unreachable(vec![THREE, FOUR, FIVE])));
     assert_eq!([cluster.ready(TWO), cluster.can_stop(TWO)], [problem.clone(), problem]);
@@ -121,7 +124,8 @@ fn a_server_that_is_behind_can_stop_and_is_ready_only_after_it_has_caught_up() {
     assert_eq!(cluster.can_stop(THREE), Ok(()));
     cluster.server(THREE).apply_delay = millis(1);
     cluster.run(seconds(60));
-    assert_eq!((cluster.ready(THREE), cluster.can_stop(TWO)), (Ok(()), Ok(())));
+    assert_eq!(cluster.ready(THREE), Ok(()));
+    assert_eq!(cluster.can_stop(TWO), Ok(()));
 }
 
 #[test]
@@ -141,7 +145,9 @@ fn responses_to_an_earlier_inquiry_are_no_evidence() {
     let responses = cluster.capture(THREE, ONE, millis(10));
     cluster.suspend(THREE, FOREVER);
     let inquiry = cluster.begin_inquiry(ONE, Question::Status);
-    responses.into_iter().for_each(|bytes| cluster.inject(THREE, ONE, bytes));
+    for bytes in responses {
+        cluster.inject(THREE, ONE, bytes);
+    }
     assert_eq!(cluster.wait_for_answer(ONE, inquiry).status.failure_tolerance, Some(0));
 }
 
@@ -170,7 +176,8 @@ fn distant_members_under_load_are_healthy_also_through_a_relay() {
 fn a_permanent_learner_is_ready_and_counts_for_no_majority() {
     let mut cluster = Scenario::new(3);
     assert_eq!(cluster.try_change(THREE, &roles(&[ONE, TWO], &[THREE])), Ok(()));
-    assert_eq!((cluster.ready(THREE), cluster.can_stop(THREE)), (Ok(()), Ok(())));
+    assert_eq!(cluster.ready(THREE), Ok(()));
+    assert_eq!(cluster.can_stop(THREE), Ok(()));
     assert_eq!(cluster.can_stop(TWO), Err(CheckError::TooFewVoters));
     assert_eq!(cluster.cluster_status(THREE).failure_tolerance, Some(0));
 }
@@ -199,7 +206,8 @@ fn a_dry_run_counts_a_listed_voter_that_has_no_vote_at_present() {
 fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
     use Step::{Add, Demote, Promote, Remove, SetUrl};
     let mut cluster = Scenario::new(3);
-    let (committed, replacement) = (cluster.committed(ONE), || file([ONE, TWO, FOUR]));
+    let committed = cluster.committed(ONE);
+    let replacement = || file([ONE, TWO, FOUR]);
     let steps = cluster.plan(replacement()).unwrap().steps;
     assert_eq!(steps, [Add(FOUR), Promote(FOUR), Remove(THREE)]);
     let mut moved = roles(&[ONE, THREE], &[TWO]);
@@ -241,7 +249,8 @@ fn a_peer_that_speaks_versions_1_to_2_is_understood_in_version_1() {
     for (version, leader) in [(2, None), (1, Some(ONE))] {
         cluster.inject(ONE, TWO, [&[b'R', 1, 2, version], &heartbeat[4..]].concat().into());
         cluster.run(millis(1));
-        assert_eq!((cluster.status(TWO).unwrap().leader, cluster.faults(TWO)), (leader, vec![]));
+        assert_eq!(cluster.status(TWO).unwrap().leader, leader);
+        assert_eq!(cluster.faults(TWO), []);
     }
 }
 
@@ -267,8 +276,11 @@ fn a_rejection_expires_and_a_failed_connection_stays_until_the_link_is_up() {
 
 #[test]
 fn a_wiped_majority_bootstraps_no_cluster_and_the_survivor_names_it() {
-    let (mut cluster, wiped) = (Scenario::new(3), [ONE, TWO]);
-    wiped.into_iter().for_each(|pid| cluster.wipe(pid));
+    let mut cluster = Scenario::new(3);
+    let wiped = [ONE, TWO];
+    for pid in wiped {
+        cluster.wipe(pid);
+    }
     cluster.restart(&wiped);
     cluster.assert_unavailable(ONE, 1);
     assert_eq!(cluster.faults(THREE), wiped.map(|pid| Fault::Peer(pid, PeerFault::LostData)));

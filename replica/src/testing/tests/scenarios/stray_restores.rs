@@ -3,17 +3,10 @@
 use super::*;
 use crate::status::{Fault, PeerFault};
 
-/// Returns a cluster with the commands 0 to 9, and its backup.
-fn backed_up(servers: u32, seed: u64) -> (Scenario, Vec<u8>) {
-    let mut cluster = Scenario::with_seed(servers, seed);
-    cluster.write(ONE, 0..10);
-    let backup = cluster.backup(ONE).unwrap();
-    (cluster, backup)
-}
-
 /// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that has only half of them.
 fn with_stray_restore(seed: u64) -> Scenario {
-    let (mut cluster, backup) = backed_up(3, seed);
+    let mut cluster = Scenario::with_seed(3, seed);
+    let backup = cluster.write_and_back_up();
     cluster.wipe(THREE);
     cluster.restore(THREE, &backup).unwrap();
     cluster.start(THREE);
@@ -46,7 +39,8 @@ fn a_stray_restore_answers_nothing_and_both_sides_name_the_other() {
 
 #[test]
 fn an_abandoned_restore_answers_nothing() {
-    let (mut cluster, backup) = backed_up(3, 1);
+    let mut cluster = Scenario::new(3);
+    let backup = cluster.write_and_back_up();
     cluster.rebuild(&file(ALL), ONE, &backup);
     cluster.isolate(ONE);
     cluster.start(ONE);
@@ -111,7 +105,8 @@ fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
         |cluster| cluster.change(ONE, &[ONE, TWO]),
     ];
     for cure in cures {
-        let (mut cluster, backup) = backed_up(3, 1);
+        let mut cluster = Scenario::new(3);
+        let backup = cluster.write_and_back_up();
         cluster.wipe(ONE);
         cluster.wipe(TWO);
         cluster.restore(ONE, &backup).unwrap();
@@ -125,7 +120,8 @@ fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
 
 #[test]
 fn a_restore_does_not_wait_if_all_servers_answer() {
-    let (mut cluster, backup) = backed_up(3, 1);
+    let mut cluster = Scenario::new(3);
+    let backup = cluster.write_and_back_up();
     cluster.rebuild(&file(ALL), ONE, &backup);
     cluster.restart(&ALL);
     assert!(cluster.write(ONE, [10]) < cluster.settings.election_timeouts(4));
@@ -133,7 +129,8 @@ fn a_restore_does_not_wait_if_all_servers_answer() {
 
 #[test]
 fn a_survivor_that_appears_late_keeps_each_leader_from_promoting_a_learner() {
-    let (mut cluster, backup) = backed_up(5, 1);
+    let mut cluster = Scenario::new(5);
+    let backup = cluster.write_and_back_up();
     cluster.kill(FIVE);
     for pid in [ONE, TWO, THREE, FOUR] {
         cluster.wipe(pid);

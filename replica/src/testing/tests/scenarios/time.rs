@@ -70,7 +70,9 @@ fn the_defaults_work_on_long_links() {
             cluster.network.delay = round_trip / 2;
             cluster.write(TWO, [0]);
             let term = cluster.term(TWO);
-            (1..10).for_each(|id| assert!(cluster.write(TWO, [id]) < 4 * round_trip));
+            for id in 1..10 {
+                assert!(cluster.write(TWO, [id]) < 4 * round_trip);
+            }
             assert_eq!(cluster.term(TWO), term, "{round_trip:?}");
             cluster.elect(TWO);
             for id in 10..15 {
@@ -97,7 +99,9 @@ fn a_slow_cluster_changes_its_leader_and_keeps_the_next_one() {
         for_seeds(12, |seed| {
             let mut cluster = Scenario::with_seed(3, seed);
             cluster.network.delay = millis(round_trip / 2);
-            cluster.servers.values_mut().for_each(|server| server.disk_delay = millis(sync));
+            for server in cluster.servers.values_mut() {
+                server.disk_delay = millis(sync);
+            }
             cluster.write(ONE, [0]);
             cluster.submit(ONE, 1);
             changes[seed as usize % 3](&mut cluster);
@@ -105,7 +109,9 @@ fn a_slow_cluster_changes_its_leader_and_keeps_the_next_one() {
                 .until(|it| it.rafts().any(|(_, raft)| raft.is_leader() && raft.term() > Term(1)));
             cluster.write(TWO, [2]);
             let term = cluster.term(TWO);
-            (3..6).for_each(|id| _ = cluster.write(TWO, [id]));
+            for id in 3..6 {
+                cluster.write(TWO, [id]);
+            }
             assert_eq!(cluster.term(TWO), term, "{sync} ms, {round_trip} ms");
         });
     }
@@ -126,7 +132,8 @@ fn all_intervals_follow_a_large_election_timeout() {
     cluster.start(THREE);
     cluster.run(seconds(150));
     cluster.wait_for_promotion(THREE);
-    assert_eq!((cluster.term(ONE), cluster.problem(ONE)), (Term(1), None));
+    assert_eq!(cluster.term(ONE), Term(1));
+    assert_eq!(cluster.problem(ONE), None);
     cluster.kill(ONE);
     cluster.assert_reads(THREE, 1..2);
 }

@@ -74,7 +74,9 @@ impl StateMachine for New {
 /// Returns a cluster with job 0, which these servers have bootstrapped with the old program.
 fn cluster(old: &[Pid]) -> Cluster<New> {
     let mut cluster = Cluster::with_settings(3, 1, small_log(), New::default);
-    old.iter().for_each(|pid| cluster.deploy(*pid, Old::default));
+    for &pid in old {
+        cluster.deploy(pid, Old::default);
+    }
     assert!(run(&mut cluster, add(0)).is_ok());
     cluster.run(seconds(1));
     cluster
@@ -104,7 +106,9 @@ fn deploy<V: StateMachine + Default>(cluster: &mut Cluster<New>, server: Pid) {
 
 /// Adds so many jobs that snapshots replace all earlier entries.
 fn compact(cluster: &mut Cluster<New>) {
-    (1..200).for_each(|job| assert!(run(cluster, add(job)).is_ok()));
+    for job in 1..200 {
+        assert!(run(cluster, add(job)).is_ok());
+    }
 }
 
 #[test]
@@ -157,7 +161,9 @@ fn a_snapshot_of_an_old_leader_delivers_a_refusal() {
     let ticket = cluster.propose(THREE, NewCommand::Cancel);
     // The command is on its way to the leader.
     cluster.run(Duration::from_micros(50));
-    [ONE, TWO].into_iter().for_each(|pid| cluster.cut(pid, THREE));
+    for pid in [ONE, TWO] {
+        cluster.cut(pid, THREE);
+    }
     cluster.run(seconds(40));
     compact(&mut cluster);
     // From now on, the command would pass.
@@ -189,10 +195,14 @@ fn a_late_rollback_is_refused_and_undoes_nothing() {
         if is_compacted {
             compact(&mut cluster);
         }
-        ALL.into_iter().for_each(|pid| cluster.deploy(pid, Old::default));
+        for pid in ALL {
+            cluster.deploy(pid, Old::default);
+        }
         cluster.run(millis(1));
         assert_eq!(ALL.map(|pid| cluster.exit(pid)), [Some(&TOO_OLD), Some(&TOO_OLD), None]);
-        [ONE, TWO].into_iter().for_each(|pid| deploy::<New>(&mut cluster, pid));
+        for pid in [ONE, TWO] {
+            deploy::<New>(&mut cluster, pid);
+        }
         assert_eq!(cluster.exit(THREE), Some(&TOO_OLD));
         deploy::<New>(&mut cluster, THREE);
         assert_eq!(ALL.map(|pid| cluster.read(pid, |new| new.cancelled)), [Some(1); 3]);

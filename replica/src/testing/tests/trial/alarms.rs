@@ -12,7 +12,8 @@ pub(super) fn set(cluster: &mut Journals, random: &mut Rng) {
 
 /// Checks that an alarm rings in the recovered cluster, although no command follows it.
 pub(super) fn await_ring(site: &mut Site, victim: Option<Pid>) {
-    let (membership, cluster) = (site.membership().unwrap(), &mut site.cluster);
+    let membership = site.membership().unwrap();
+    let cluster = &mut site.cluster;
     let is_healthy = |pid: &Pid| membership.target.contains_key(pid) && Some(*pid) != victim;
     let server = cluster.running().find(is_healthy).unwrap();
     let ticket = cluster.propose(server, Command::SetAlarm(cluster.settings.election_timeouts(4)));

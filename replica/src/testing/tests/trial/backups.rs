@@ -11,8 +11,8 @@ use crate::testing::tests::journal::{Command, Record};
 /// Backs up a server, unless a fault prevents that. The backup of a running server must have every answered command.
 pub(super) fn take(site: &mut Site, pid: Pid) -> Option<Vec<u8>> {
     use BackupError::{Directory, NoData, Stopped, TimedOut};
-    let (is_running, seen) =
-        (site.cluster.process(pid).is_some(), site.checks.borrow().history.seen());
+    let is_running = site.cluster.process(pid).is_some();
+    let seen = site.checks.borrow().history.seen();
     let backup = match site.cluster.backup(pid) {
         Err(Directory(_) | NoData(_) | Stopped | TimedOut) => return None,
         result => result.unwrap(),

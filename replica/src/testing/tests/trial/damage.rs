@@ -21,7 +21,7 @@ impl Damage {
 
 /// Damages any file. Half of the time, it aims at the end of the log.
 pub(super) fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Damage {
-    let (name, place) = choose_place(disk, random);
+    let Place { name, offset } = choose_place(disk, random);
     let mut content = disk.content(&name).unwrap();
     let kinds = [Damage::Removed, Damage::Truncated, Damage::ZeroedEnd, Damage::FlippedBit];
     let damage = if content.is_empty() { Damage::Removed } else { random.choice(kinds).unwrap() };
@@ -30,9 +30,9 @@ pub(super) fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Damage {
             disk.remove(&name);
             return damage;
         }
-        Damage::Truncated => content.truncate(place),
-        Damage::ZeroedEnd => content[place..].fill(0),
-        Damage::FlippedBit => content[place] ^= 1 << random.u8(..8),
+        Damage::Truncated => content.truncate(offset),
+        Damage::ZeroedEnd => content[offset..].fill(0),
+        Damage::FlippedBit => content[offset] ^= 1 << random.u8(..8),
     }
     disk.put(&name, &content);
     damage
@@ -45,8 +45,8 @@ pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng)
     let can_inspect = storage::inspect(disk.copy().start_process()).is_ok();
 
     let disk = disk.copy();
-    let (name, place) = choose_place(&disk, random);
-    disk.make_unreadable(&name, place);
+    let Place { name, offset } = choose_place(&disk, random);
+    disk.make_unreadable(&name, offset);
     match storage::inspect(disk.start_process()) {
         Ok(_) | Err(OpenError::SeveralClusters(_)) => {}
         Err(error) => assert!(!can_inspect, "{error}"),
@@ -58,8 +58,13 @@ pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng)
     }
 }
 
-/// Returns a file, and an offset within its data.
-fn choose_place(disk: &SimulatedDisk, random: &mut Rng) -> (String, usize) {
+struct Place {
+    name: String,
+    /// The offset is within the data of the file.
+    offset: usize,
+}
+
+fn choose_place(disk: &SimulatedDisk, random: &mut Rng) -> Place {
     let last_byte = |name: &str| {
         let content = disk.content(name).unwrap();
         content.iter().rposition(|byte| *byte != 0).unwrap_or(0)
@@ -67,9 +72,10 @@ fn choose_place(disk: &SimulatedDisk, random: &mut Rng) -> (String, usize) {
     let names = disk.names();
     // A segment without batches has only its size.
     let last_segment = names.iter().rfind(|name| name.ends_with(".log") && last_byte(name) > 64);
-    if let (Some(name), true) = (last_segment, random.bool()) {
-        return (name.clone(), last_byte(name) - random.usize(..64));
+    let aims_at_end = random.bool();
+    if let Some(name) = last_segment.filter(|_| aims_at_end) {
+        return Place { name: name.clone(), offset: last_byte(name) - random.usize(..64) };
     }
     let name = random.choice(&names).unwrap();
-    (name.clone(), random.usize(..=last_byte(name)))
+    Place { name: name.clone(), offset: random.usize(..=last_byte(name)) }
 }

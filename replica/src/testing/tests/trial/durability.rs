@@ -12,15 +12,19 @@ use crate::storage::{Recovered, SimulatedDisk, inspect};
 
 /// The synced data of each process, by pid and start number.
 #[derive(Default)]
-pub(super) struct Durability(BTreeMap<(Pid, u64), Synced>);
+pub(super) struct Durability {
+    processes: BTreeMap<(Pid, u64), Synced>,
+}
 
 /// The data that was last found on a disk. Only a new promise needs another look.
 struct Synced {
     disk: SimulatedDisk,
     state: HardState,
     entry: LogId,
-    /// The segment and the offset of that entry.
-    place: (String, usize),
+    /// The segment that has that entry.
+    segment: String,
+    /// The offset of the entry in its segment.
+    offset: usize,
 }
 
 impl Durability {
@@ -33,7 +37,7 @@ impl Durability {
     ) {
         let server = &cluster.servers[&pid];
         let synced =
-            self.0.entry((pid, server.starts)).or_insert_with(|| Synced::new(&server.disk));
+            self.processes.entry((pid, server.starts)).or_insert_with(|| Synced::new(&server.disk));
         if raft.is_leader() && raft.durable() > Index(0) {
             // A leader counts its own vote and its own entries.
             synced.check_vote(raft, HardState { term: raft.term(), vote: Some(raft.id()) });
@@ -64,8 +68,13 @@ impl Durability {
 
 impl Synced {
     fn new(disk: &SimulatedDisk) -> Self {
-        let (state, entry, place) = Default::default();
-        Self { disk: disk.clone(), state, entry, place }
+        Self {
+            disk: disk.clone(),
+            state: HardState::default(),
+            entry: LogId::default(),
+            segment: String::new(),
+            offset: 0,
+        }
     }
 
     fn check_vote(&mut self, raft: &Raft, vote: HardState) {
@@ -95,17 +104,20 @@ impl Synced {
 
     /// Looks for the bytes of an entry, behind those of the last one. This is much faster than a recovery.
     fn find(&mut self, member: MemberId, entry: &LogEntry) -> bool {
-        let (disk, prefix, mut bytes) = (self.disk.durable_copy(), member.to_string(), Vec::new());
+        let disk = self.disk.durable_copy();
+        let prefix = member.to_string();
+        let mut bytes = Vec::new();
         encode(entry, &mut bytes);
         for name in disk.names() {
-            if name < self.place.0 || !name.starts_with(&prefix) || !name.ends_with(".log") {
+            if name < self.segment || !name.starts_with(&prefix) || !name.ends_with(".log") {
                 continue;
             }
-            let (content, from) =
-                (disk.content(&name).unwrap(), if name == self.place.0 { self.place.1 } else { 0 });
+            let content = disk.content(&name).unwrap();
+            let from = if name == self.segment { self.offset } else { 0 };
             let is_at = |&at: &usize| content[at] == bytes[0] && content[at..].starts_with(&bytes);
             if let Some(at) = (from..content.len()).find(is_at) {
-                self.place = (name, at);
+                self.segment = name;
+                self.offset = at;
                 return true;
             }
         }
@@ -125,7 +137,9 @@ pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovere
     let prefix = member.to_string();
     let others =
         copy.names().into_iter().filter(|name| name != "identity" && !name.starts_with(&prefix));
-    others.for_each(|name| copy.remove(&name));
+    for name in others {
+        copy.remove(&name);
+    }
     let recovered = inspect(copy.start_process()).ok()?.recovered;
     (recovered.member == member && recovered.damage.is_none()).then_some(recovered)
 }

@@ -89,7 +89,10 @@ impl Faults {
         let pids = cluster.pids();
         let anyone = pids[self.random.usize(..pids.len())];
         // Often the leader, since that hurts most.
-        let victim = cluster.leader().filter(|_| self.random.bool()).unwrap_or(anyone);
+        let victim = match cluster.leader() {
+            Some(leader) if self.random.bool() => leader,
+            _ => anyone,
+        };
         let time = Duration::from_millis(self.random.u64(..3_000));
         let slow = time / (1 << self.random.u8(1..8));
         match self.kinds[self.random.usize(..self.kinds.len())] {
@@ -170,7 +173,9 @@ impl Faults {
     /// Ends all faults.
     pub(super) fn end(cluster: &mut Journals) {
         cluster.repair();
-        cluster.pids().into_iter().for_each(|pid| heal_server(cluster, pid));
+        for pid in cluster.pids() {
+            heal_server(cluster, pid);
+        }
     }
 }
 

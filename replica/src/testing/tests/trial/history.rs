@@ -45,7 +45,8 @@ impl History {
 
     /// Continues in a new cluster, with the journal of a backup.
     pub(super) fn rewind(&mut self, journal: Vec<u64>) {
-        let (commands, seen) = (std::mem::take(&mut self.commands), journal.len());
+        let commands = std::mem::take(&mut self.commands);
+        let seen = journal.len();
         *self = Self { commands, journal, seen, inherited: seen, ..Self::default() };
     }
 
@@ -90,14 +91,13 @@ impl History {
             }
             self.open_commands.entry(pid).or_default().pop_front();
         }
-        while let Some(&(ticket, seen_before)) = self.open_reads.get(&pid).and_then(VecDeque::front)
-        {
-            if cluster.is_read_ready(ticket) {
+        while let Some(&(read, seen_before)) = self.open_reads.get(&pid).and_then(VecDeque::front) {
+            if cluster.is_read_ready(read) {
                 let length =
                     journal::read(cluster, pid, |content| self.compare(&content.ids, cluster));
                 assert!(length >= seen_before, "a read at server {pid} is stale");
                 self.seen = self.seen.max(length);
-            } else if cluster.can_answer(ticket.0) && cluster.refusal(ticket.0).is_none() {
+            } else if cluster.can_answer(read.ticket) && cluster.refusal(read.ticket).is_none() {
                 break;
             }
             self.open_reads.entry(pid).or_default().pop_front();
@@ -128,7 +128,8 @@ impl History {
         assert_eq!(self.journal[..common], journal[..common], "two journals differ");
         for &id in &journal[common..] {
             self.journal.push(id);
-            let (command, position) = (&mut self.commands[id as usize], self.journal.len());
+            let command = &mut self.commands[id as usize];
+            let position = self.journal.len();
             assert_eq!(command.position.replace(position), None, "command {id} was applied twice");
             assert!(position > command.seen_before, "command {id} was applied before it began");
             assert!(!command.is_refused, "command {id} was refused, but applied");

@@ -7,24 +7,32 @@ use crate::testing::tests::journal::{self, Quirk};
 /// The servers notice a different response within this time.
 const DETECTION: Duration = Duration::from_secs(17);
 
-/// Machines whose `restore` fails, as if their memory were too small.
-pub(super) struct SmallMachines(Vec<Pid>);
+/// Machines that fail to restore a snapshot, as if their memory were too small.
+pub(super) struct SmallMachines {
+    pids: Vec<Pid>,
+}
 
 impl SmallMachines {
     /// Chooses some pids for every eighth seed. Servers that the operator adds later may get them.
     pub(super) fn new(mut random: Rng) -> Self {
         let is_active = random.u8(..8) == 0;
-        Self((1..=6).map(Pid::new).filter(|_| is_active && random.bool()).collect())
+        let mut pids = Vec::new();
+        for pid in (1..=6).map(Pid::new) {
+            if is_active && random.bool() {
+                pids.push(pid);
+            }
+        }
+        Self { pids }
     }
 
     pub(super) fn step(&self, cluster: &Journals) {
-        for &pid in &self.0 {
+        for &pid in &self.pids {
             set_quirk(cluster, pid, Quirk::FailsToRestore);
         }
     }
 
     pub(super) fn end(self, cluster: &Journals) {
-        for pid in self.0 {
+        for pid in self.pids {
             set_quirk(cluster, pid, Quirk::None);
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct Members {
 }
 
 struct Change {
-    ticket: CallTicket,
+    call: CallTicket,
     servers: Servers,
     /// The only target that the call may replace, if it names one.
     base: Option<Servers>,
@@ -50,7 +50,9 @@ impl Members {
     }
 
     pub(super) fn handle_loss(&mut self, pid: Pid) {
-        self.lost.extend(self.at(pid));
+        if let Some(member) = self.at(pid) {
+            self.lost.insert(member);
+        }
     }
 
     pub(super) fn handle_rollback(&mut self, member: MemberId) {
@@ -60,11 +62,11 @@ impl Members {
 
     pub(super) fn handle_call(
         &mut self,
-        ticket: CallTicket,
+        call: CallTicket,
         base: Option<Servers>,
         servers: Servers,
     ) {
-        self.changes.push(Change { ticket, servers, base, begun: self.checked, is_checked: false });
+        self.changes.push(Change { call, servers, base, begun: self.checked, is_checked: false });
     }
 
     /// Drops the packets with which a member would break a promise that a rollback has made it forget.
@@ -90,7 +92,8 @@ impl Members {
 
     pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, committed: &[Arc<Membership>]) {
         let process = cluster.process(pid).unwrap();
-        let (raft, stop) = (process.parts.engine.raft(), process.parts.engine.stopped());
+        let raft = process.parts.engine.raft();
+        let stop = process.parts.engine.stopped();
         let promise = self.promised.entry(raft.id()).or_default();
         *promise =
             raft.log().last().max(LogId { term: raft.term(), index: Index(0) }).max(*promise);
@@ -129,7 +132,7 @@ impl Members {
         }
         self.checked = committed.len();
         let open = self.changes.iter_mut().filter(|change| !change.is_checked);
-        for change in open.filter(|change| change.ticket.0.server == pid) {
+        for change in open.filter(|change| change.call.ticket.server == pid) {
             change.check(cluster, committed);
         }
     }
@@ -157,7 +160,7 @@ impl Members {
     /// Checks that each target comes from a call that was not refused.
     pub(super) fn check_targets(&self, cluster: &Journals, committed: &[Arc<Membership>]) {
         let is_accepted = |change: &&Change| {
-            let error = cluster.result(change.ticket).and_then(Result::err);
+            let error = cluster.result(change.call).and_then(Result::err);
             matches!(error, None | Some(CallError::TimedOut | CallError::Superseded))
         };
         for (before, after) in committed.iter().zip(committed.iter().skip(1)) {
@@ -177,15 +180,17 @@ impl Members {
 fn needs_call(before: &Servers, after: &Servers) -> bool {
     let mut after = after.clone();
     for (pid, _) in before.iter().filter(|(_, address)| address.keys.is_empty()) {
-        after.entry(*pid).and_modify(|address| address.keys.clear());
+        if let Some(address) = after.get_mut(pid) {
+            address.keys.clear();
+        }
     }
     *before != after
 }
 
 impl Change {
     fn check(&mut self, cluster: &Journals, committed: &[Arc<Membership>]) {
-        let result = cluster.result(self.ticket);
-        self.is_checked = result.is_some() || !cluster.can_answer(self.ticket.0);
+        let result = cluster.result(self.call);
+        self.is_checked = result.is_some() || !cluster.can_answer(self.call.ticket);
         let mut during = committed[self.begun.saturating_sub(1)..].iter();
         let is_true = match result {
             Some(Ok(())) => during.any(|step| {

@@ -125,7 +125,11 @@ impl Operator {
             Action::PromoteOrDemoteFromOldList => {
                 site.reconfigure_from(pid, old_file.clone(), with_other_role(old_file, pid));
             }
-            Action::BackUp => self.backups.extend(backups::take(site, pid)),
+            Action::BackUp => {
+                if let Some(backup) = backups::take(site, pid) {
+                    self.backups.push(backup);
+                }
+            }
             Action::FailDisk => self.fail_disk(site.cluster.disk(pid)),
         }
         // Otherwise the server starts later, and a fault may interrupt that.
@@ -154,7 +158,7 @@ impl Operator {
         let free = (1..=MAX_PID).map(Pid::new).filter(|pid| !file.contains_key(pid));
         let Some(pid) = self.random.choice(free.take(2).collect::<Vec<_>>()) else { return };
         let has_keys = site.cluster.servers.values().any(|server| server.key.is_some());
-        let keys = has_keys.then(|| Key(self.name())).into_iter().collect();
+        let keys = if has_keys { [Key(self.name())].into() } else { [].into() };
         let address =
             Address { url: url.unwrap_or_else(|| self.name()), keys, ..Address::default() };
         if !site.cluster.servers.contains_key(&pid) {
@@ -186,14 +190,17 @@ impl Operator {
 
     /// Gives servers other urls. Each one gets a new url, or that of the server before it.
     fn relocate(&mut self, site: &mut Site, pids: &[Pid], file: Servers) {
-        let (mut free, reuses_urls) = (self.name(), self.random.bool());
+        let mut free = self.name();
+        let reuses_urls = self.random.bool();
         for &pid in pids {
             let old = site.address(pid);
             site.set_address(pid, Address { url: free, ..old });
             free = if reuses_urls { old.url } else { self.name() };
         }
         let file = site.with_real_urls(file);
-        pids.iter().for_each(|pid| site.restart_with(*pid, &file));
+        for &pid in pids {
+            site.restart_with(pid, &file);
+        }
         self.reconfigure(site, file);
     }
 
@@ -207,7 +214,9 @@ impl Operator {
             file.insert(pid, address.clone());
             site.set_address(pid, address);
         }
-        file.keys().for_each(|pid| site.restart_with(*pid, &file));
+        for pid in file.keys() {
+            site.restart_with(*pid, &file);
+        }
     }
 
     /// Does the next step of a rotation: list a second key, use it, drop the first one. Sometimes skips a step.
@@ -218,7 +227,8 @@ impl Operator {
         else {
             return;
         };
-        let (server, is_hasty) = (site.cluster.server(pid), self.random.u8(..6) == 0);
+        let server = site.cluster.server(pid);
+        let is_hasty = self.random.u8(..6) == 0;
         let is_first_step = keys.len() == 1;
         if is_first_step {
             keys.insert(Key(self.name()));
@@ -302,12 +312,12 @@ fn select(file: Servers, keeps: impl Fn(Pid) -> bool) -> Servers {
 }
 
 fn with_other_role(mut file: Servers, pid: Pid) -> Servers {
-    file.entry(pid).and_modify(|address| {
+    if let Some(address) = file.get_mut(&pid) {
         address.suffrage = match address.suffrage {
             Suffrage::Voter => Suffrage::Learner,
             Suffrage::Learner => Suffrage::Voter,
         };
-    });
+    }
     file
 }
 
@@ -316,7 +326,8 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
     let Some(raft) = cluster.raft(to).filter(|raft| raft.durable() >= raft.commit()) else {
         return;
     };
-    let (known, to_member) = (Arc::clone(raft.log().membership_at(raft.commit())), Some(raft.id()));
+    let known = Arc::clone(raft.log().membership_at(raft.commit()));
+    let to_member = Some(raft.id());
     for pid in cluster.pids() {
         let packet = Packet {
             cluster: Some(current.cluster),

@@ -13,6 +13,13 @@ const LIMIT: u32 = 200;
 /// After how many election timeouts the operator looks for servers that cannot recover by themselves.
 const VISIT: u32 = 6;
 
+/// The requests that a process must answer.
+#[derive(Clone, Copy)]
+struct Probe {
+    command: Ticket,
+    read: ReadTicket,
+}
+
 /// Waits until the cluster works. It has to do that without the victim.
 pub(super) fn await_recovery(site: &mut Site, victim: Option<Pid>) {
     let mut probes = BTreeMap::new();
@@ -27,9 +34,12 @@ pub(super) fn await_recovery(site: &mut Site, victim: Option<Pid>) {
             wipe_excluded(site);
         }
         let members = membership.target.keys().filter(|pid| Some(**pid) != victim);
-        let silent = members.filter(|pid| !has_answered(site, **pid, &mut probes)).count();
+        let mut have_all_answered = true;
+        for &pid in members {
+            have_all_answered &= has_answered(site, pid, &mut probes);
+        }
         let is_settled = membership.has_reached_target() && membership.leaving.is_empty();
-        if silent == 0 && is_settled && use_listed_keys(site, &membership.target) {
+        if have_all_answered && is_settled && use_listed_keys(site, &membership.target) {
             return;
         }
     }
@@ -43,18 +53,17 @@ fn use_listed_keys(site: &Site, servers: &Servers) -> bool {
 }
 
 /// Begins a command and a read at each new process. Returns whether both have ended, and so all earlier ones.
-fn has_answered(
-    site: &mut Site,
-    pid: Pid,
-    probes: &mut BTreeMap<(Pid, u64), (Ticket, ReadTicket)>,
-) -> bool {
-    let (cluster, history) = (&mut site.cluster, &mut site.checks.borrow_mut().history);
+fn has_answered(site: &mut Site, pid: Pid, probes: &mut BTreeMap<(Pid, u64), Probe>) -> bool {
+    let cluster = &mut site.cluster;
+    let history = &mut site.checks.borrow_mut().history;
     if cluster.process(pid).is_none() {
         return false;
     }
     let probe = probes.entry((pid, cluster.server(pid).starts));
-    let (command, read) =
-        *probe.or_insert_with(|| (history.propose(cluster, pid, 0), history.read(cluster, pid)));
+    let Probe { command, read } = *probe.or_insert_with(|| Probe {
+        command: history.propose(cluster, pid, 0),
+        read: history.read(cluster, pid),
+    });
     if cluster.refusal(command).is_some() {
         probes.remove(&(pid, cluster.server(pid).starts));
     }
@@ -75,7 +84,9 @@ fn correct_files(site: &mut Site) {
     }
     let outdated: Vec<Pid> =
         file.keys().copied().filter(|pid| !knows_all(site, *pid, &file)).collect();
-    outdated.into_iter().for_each(|pid| site.restart_with(pid, &file));
+    for pid in outdated {
+        site.restart_with(pid, &file);
+    }
 }
 
 fn knows_all(site: &Site, pid: Pid, file: &Servers) -> bool {

@@ -31,7 +31,8 @@ fn restore_next_to_a_cluster(random: &mut Rng) {
     let history = Rc::<RefCell<History>>::default();
     let mut pids = cluster.pids();
     random.shuffle(&mut pids);
-    let (stray, real) = (pids[0], &pids[1..]);
+    let stray = pids[0];
+    let real = &pids[1..];
 
     let ticket = history.borrow_mut().propose(&mut cluster, real[0], 0);
     cluster.wait(ticket).unwrap();
@@ -39,9 +40,13 @@ fn restore_next_to_a_cluster(random: &mut Rng) {
     let backup = back_up(&mut cluster, real[0]);
     if random.bool() {
         // The operator abandons the restore on the stray server, and begins again without it.
-        pids.iter().for_each(|pid| cluster.wipe(*pid));
+        for &pid in &pids {
+            cluster.wipe(pid);
+        }
         cluster.restore(real[0], &backup).unwrap();
-        real.iter().for_each(|pid| cluster.start(*pid));
+        for &pid in real {
+            cluster.start(pid);
+        }
     }
     await_voters(&mut cluster, real);
     trace(&cluster, format_args!("operator: restores a stray backup on {stray}"));
@@ -119,10 +124,14 @@ fn restore_after_wrong_clocks(random: &mut Rng) {
         let token = append(&mut cluster, first, &record).index;
 
         let backup = random.choice(&backups).unwrap();
-        pids.iter().for_each(|pid| cluster.wipe(*pid));
+        for &pid in &pids {
+            cluster.wipe(pid);
+        }
         record.lock().clear();
         let expected_ahead = restore_with_any_time(&mut cluster, first, backup, random);
-        pids.iter().for_each(|pid| cluster.start(*pid));
+        for &pid in &pids {
+            cluster.start(pid);
+        }
         let restored_at = true_time(&cluster);
         let entry = append(&mut cluster, first, &record);
         assert!(entry.index > token, "a fencing token has gone back");

@@ -16,8 +16,8 @@ pub(super) struct Safety {
     leaders: BTreeMap<Term, (Pid, u64)>,
     /// Every entry that any log has had.
     entries: BTreeMap<LogId, Appended>,
-    /// The committed entry of each index, with the term in which it was committed.
-    committed: Vec<(LogId, Term)>,
+    /// The committed entry of each index.
+    committed: Vec<Committed>,
     /// The memberships that any log has had, and the committed ones by their versions.
     proposed_memberships: Vec<Arc<Membership>>,
     memberships: Vec<Arc<Membership>>,
@@ -37,6 +37,13 @@ struct Appended {
     at: Duration,
 }
 
+#[derive(Clone, Default, PartialEq)]
+struct Committed {
+    id: LogId,
+    /// The term in which the entry was committed.
+    in_term: Term,
+}
+
 /// The state of a process at its last check.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Checked {
@@ -51,18 +58,21 @@ impl Safety {
         self.ballast_bytes = bytes;
     }
 
-    /// Begins with a log that has just been restored.
+    /// Begins with a log that has just been restored from a backup.
     pub(super) fn restored(log: &Log) -> Self {
-        let (inherited, quorum_offset) = (log.last().index - 1, log.last_time().since_epoch());
-        let committed = vec![Default::default(); inherited.0 as usize];
+        let inherited = log.last().index - 1;
+        let quorum_offset = log.last_time().since_epoch();
+        let committed = vec![Committed::default(); inherited.0 as usize];
         Self { committed, quorum_offset, inherited, ..Self::default() }
     }
 
     /// Returns the entries of this cluster up to an entry, if that is committed.
     pub(super) fn committed_up_to(&self, last: LogId) -> Option<impl Iterator<Item = &LogEntry>> {
         let committed = self.committed.get(self.inherited.0 as usize..last.index.0 as usize)?;
-        (committed.last()?.0 == last)
-            .then(|| committed.chunk_by(PartialEq::eq).map(|ids| &self.entries[&ids[0].0].entry))
+        if committed.last()?.id != last {
+            return None;
+        }
+        Some(committed.chunk_by(PartialEq::eq).map(|same| &self.entries[&same[0].id].entry))
     }
 
     pub(super) fn memberships(&self) -> &[Arc<Membership>] {
@@ -76,7 +86,8 @@ impl Safety {
     }
 
     pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, raft: &Raft) {
-        let (server, log) = (&cluster.servers[&pid], raft.log());
+        let server = &cluster.servers[&pid];
+        let log = raft.log();
         let offset = self.clock_offsets.entry(pid).or_default();
         *offset = server.clock_offset.max(*offset);
         // A cluster exists once its first entry is durable. Until then, its leader is silent.
@@ -96,8 +107,8 @@ impl Safety {
         } else if let Some(term) = led_term {
             let other = self.leaders.insert(term, (pid, now.start));
             assert_eq!(other, None, "Election Safety: term {term}");
-            let earlier = self.committed.iter().rfind(|(_, committed_in)| *committed_in < term);
-            let is_complete = earlier.is_none_or(|(id, _)| contains(log, *id));
+            let earlier = self.committed.iter().rfind(|committed| committed.in_term < term);
+            let is_complete = earlier.is_none_or(|committed| contains(log, committed.id));
             assert!(is_complete, "Leader Completeness: server {pid}");
         }
         let unchanged = if contains(log, before.last) { before.last.index } else { Index(0) };
@@ -142,18 +153,20 @@ impl Safety {
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: Index) {
-        let (log, commit) = (raft.log(), id_at(raft.log(), raft.commit()));
+        let log = raft.log();
+        let commit = id_at(raft.log(), raft.commit());
         let later = log.entries_from(checked + 1).map(|entry| entry.id);
         let ids = [log.start()].into_iter().chain(later.take_while(|id| *id <= commit));
         for id @ LogId { index, .. } in ids.filter(|id| id.index > self.inherited) {
-            if index > Index(self.committed.len() as u64) {
-                assert_eq!(self.entries[&id].previous.index, Index(self.committed.len() as u64));
-                self.committed.resize(index.0 as usize, (id, raft.term()));
+            let known = Index(self.committed.len() as u64);
+            if index > known {
+                assert_eq!(self.entries[&id].previous.index, known);
+                self.committed.resize(index.0 as usize, Committed { id, in_term: raft.term() });
                 if let Payload::Membership(membership) = &self.entries[&id].entry.payload {
                     self.memberships.push(Arc::clone(membership));
                 }
             }
-            assert_eq!(self.committed[index.0 as usize - 1].0, id, "State Machine Safety");
+            assert_eq!(self.committed[index.0 as usize - 1].id, id, "State Machine Safety");
         }
     }
 

@@ -152,7 +152,9 @@ impl Site {
     }
 
     pub(super) fn with_real_urls(&self, mut file: Servers) -> Servers {
-        file.iter_mut().for_each(|(pid, address)| address.url = self.address(*pid).url);
+        for (pid, address) in &mut file {
+            address.url = self.address(*pid).url;
+        }
         file
     }
 
@@ -166,7 +168,8 @@ impl Site {
 
     /// Gives a server a file for its next start. Its own entry is corrected, since it would not start otherwise.
     pub(super) fn copy_file(&mut self, pid: Pid, file: &Servers) {
-        let (own, server) = (self.address(pid), self.cluster.server(pid));
+        let own = self.address(pid);
+        let server = self.cluster.server(pid);
         server.file.clone_from(file);
         server.file.retain(|_, address| address.url != own.url);
         server.file.insert(pid, own);
@@ -188,7 +191,8 @@ impl Drop for Site {
             let cluster = &self.cluster;
             trace(cluster, format_args!("end: {:?} {cluster:#?}", cluster.settings));
             for (pid, raft) in cluster.rafts() {
-                let (log, peers) = (raft.log(), &cluster.process(pid).unwrap().peers);
+                let log = raft.log();
+                let peers = &cluster.process(pid).unwrap().peers;
                 let own = (raft.id(), self.address(pid), log.last());
                 let membership = log.membership();
                 trace(
