@@ -219,7 +219,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     ///
-    /// After a [restore](crate::backup::restore), it continues at the nanoseconds since 1970, so it stays a valid
+    /// In a cluster that [starts from a backup](crate::backup::restore), it continues at the nanoseconds since 1970, so it stays a valid
     /// [fencing token](crate::backup::restore#fencing-tokens) if the restoring machines have correct clocks. Such a
     /// number fits into an `i64`, but not into an `f64`.
     pub index: u64,
@@ -229,8 +229,8 @@ pub struct Entry {
     /// have reached. So a wrong clock on a minority of the servers does not affect it. After wrong clocks on a
     /// majority, it stays ahead, and the status [warns](crate::Warning::TimeAhead).
     ///
-    /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it in a
-    /// restore. So do not panic if a time in your state is later than this one.
+    /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a
+    /// cluster starts from a backup. So do not panic if a time in your state is later than this one.
     pub time: SystemTime,
     /// A random number. Use it to seed a random generator.
     pub seed: u64,

@@ -60,7 +60,8 @@ pub fn serve<M: StateMachine>(
 ///
 /// Each scrape asks the other members for their state. It blocks for up to 2 s while one of them is silent or behind.
 pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
-    let (monitor, directory) = replica.metrics.clone();
+    let monitor = replica.monitor.clone();
+    let directory = replica.directory.clone();
     let shared = Arc::clone(&replica.shared);
     for (name, help, times) in [
         ("sync", "Time to write a batch of the log to the disk", &shared.sync_times),
@@ -82,7 +83,7 @@ type Samples = Vec<(Vec<(&'static str, String)>, f64)>;
 
 impl collector::Collector for Collector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let answer = self.shared.inquire(Question::Status, INQUIRY_TIMEOUT);
+        let answer = self.shared.control.inquire(Question::Status, INQUIRY_TIMEOUT);
         let tolerance = answer.and_then(|answer| answer.status.failure_tolerance).unwrap_or(0);
         let status = self.shared.status();
         for (name, help, samples) in gauges(&status, tolerance, disk_usage(&self.directory)) {

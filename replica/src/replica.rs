@@ -8,7 +8,6 @@ mod pending;
 
 use std::future::poll_fn;
 use std::io::Write;
-use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
@@ -19,11 +18,11 @@ use raft_cluster::{Config, Pid};
 use serde::de::DeserializeOwned;
 
 pub use self::builder::Builder;
-pub use self::error::{ProposeError, ReadError, StartError, TransferError};
+pub use self::error::{ReadError, StartError, TransferError};
 use self::operator::Operator;
-pub use self::pending::Pending;
 #[cfg(feature = "testing")]
 pub(crate) use self::pending::into_result;
+pub use self::pending::{Pending, ProposeError};
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
 use crate::entry::OpenBatch;
@@ -58,38 +57,14 @@ pub struct Replica<M: StateMachine> {
     config: Config,
     timeout: Duration,
     #[cfg(feature = "prometheus")]
-    pub(crate) metrics: (raft_cluster::Monitor, std::path::PathBuf),
+    pub(crate) monitor: raft_cluster::Monitor,
+    #[cfg(feature = "prometheus")]
+    pub(crate) directory: std::path::PathBuf,
     /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
     _last_reference: DropOnLargeStack<Arc<SharedMachine<M>>>,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts server `pid` of the cluster with the default options.
-    ///
-    /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its
-    /// own. `machine` is the state before the first command. It is not replicated, so it must be the same on all
-    /// servers and at every start. To load existing data, propose it as commands.
-    ///
-    /// This does not wait for the other servers. A new cluster begins once all listed servers run. After that, a
-    /// majority is enough. If the directory of a member is empty or damaged, the server rejoins by itself.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError`] lists all causes.
-    pub fn start(
-        config: &Config,
-        pid: Pid,
-        directory: impl AsRef<Path>,
-        machine: M,
-    ) -> Result<Self, StartError> {
-        Self::builder(config, pid, directory).start(machine)
-    }
-
-    /// Returns a builder, which sets the options of a server and starts it.
-    pub fn builder(config: &Config, pid: Pid, directory: impl AsRef<Path>) -> Builder<M> {
-        Builder::new(config, pid, directory.as_ref())
-    }
-
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
     /// [`StateMachine::apply`].
     ///
@@ -321,7 +296,7 @@ impl<M: StateMachine> Replica<M> {
             result => return result,
         }
         // The copy may have fallen behind while this server has watched it.
-        let last_read = self.shared.settings().election_timeouts(LAST_READ);
+        let last_read = self.shared.settings.election_timeouts(LAST_READ);
         self.read_within(last_read, find)?.ok_or(ReadError::NotFound)
     }
 
@@ -342,7 +317,7 @@ impl<M: StateMachine> Replica<M> {
             if left().is_zero() {
                 return Err(ReadError::TimedOut);
             }
-            self.changed_since(index).wait(left()).map_err(ReadError::of_wait)?;
+            self.changed_since(index).wait(left()).map_err(ProposeError::into_read_error)?;
         }
     }
 
@@ -372,7 +347,7 @@ impl<M: StateMachine> Replica<M> {
         &self,
         mut find: impl FnMut(&M) -> Option<R>,
     ) -> Result<R, ReadError> {
-        self.barrier().await.map_err(ReadError::of_wait)?;
+        self.barrier().await.map_err(ProposeError::into_read_error)?;
         loop {
             let index = self.applied_index();
             if let Some(found) = self.machine.read(Duration::MAX, &mut find)? {
@@ -381,7 +356,7 @@ impl<M: StateMachine> Replica<M> {
             let changed = self.changed_since(index);
             // A slow closure would always find a new change, and never give its thread back.
             yield_now().await;
-            changed.await.map_err(ReadError::of_wait)?;
+            changed.await.map_err(ProposeError::into_read_error)?;
         }
     }
 
@@ -401,12 +376,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
-        self.barrier().wait(timeout).map_err(ReadError::of_wait)
+        self.barrier().wait(timeout).map_err(ProposeError::into_read_error)
     }
 
     /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the
     /// server is cut off. After a start, it has the first state until the server has read its data directory and
-    /// heard the leader. The call blocks while the state machine applies commands or restores a snapshot.
+    /// heard the leader. The call blocks while the state machine applies commands or loads a snapshot.
     ///
     /// # Panics
     ///
@@ -524,7 +499,7 @@ impl<M: StateMachine> Replica<M> {
     /// If the snapshot fails, or takes longer than the [timeout](Builder::timeout).
     pub fn snapshot(&self) -> Result<u64, SnapshotError> {
         assert_outside();
-        self.shared.snapshot(self.timeout)
+        self.shared.control.snapshot(self.timeout)
     }
 
     /// Returns the state of this server. Its `Display` says in words why the cluster makes no progress.
@@ -589,7 +564,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn shutdown(&self) -> Report {
         assert_outside();
         *self.threads.lock() = None;
-        Report { failure: self.shared.failure().map(ToString::to_string) }
+        Report { failure: self.shared.stopped.failure().map(ToString::to_string) }
     }
 }
 

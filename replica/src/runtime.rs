@@ -1,4 +1,11 @@
-//! The threads of a replica, and the queues between them. They decide nothing.
+//! The threads of a replica, and the queues between them.
+//!
+//! The engine makes all decisions that safety depends on. The runtime decides only about the work of this process:
+//!
+//! - when a batch of commands or reads leaves, and when too many commands wait (`commands`, `reads`).
+//! - when waiting callers wake up (`changes`).
+//! - which writes share a sync, and whether the memory has room to check a snapshot (`workers`, `memory`).
+//! - that the server stops when any thread ends.
 //!
 //! | thread | does |
 //! |---|---|
@@ -13,20 +20,23 @@
 
 mod changes;
 pub(crate) mod commands;
+mod control;
 mod engine_thread;
 mod events;
 pub(crate) mod histogram;
 pub(crate) mod memory;
 mod network;
 pub(crate) mod reads;
+mod replies;
 mod shared;
 pub(crate) mod signal;
 mod slot;
-mod snapshot_requests;
 mod stack;
+mod stop;
 #[cfg(feature = "tracing")]
 mod trace;
 mod transport_faults;
+mod wait_group;
 pub(crate) mod workers;
 
 use std::io;
@@ -35,22 +45,23 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{
-    Receiver, RecvError, RecvTimeoutError, Select, Sender, bounded, unbounded,
-};
+use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, Select, bounded, unbounded};
 use raft_cluster::Pid;
 
 pub(crate) use self::commands::Rejection;
+pub use self::control::SnapshotError;
 use self::engine_thread::{EngineThread, Jobs};
 use self::network::Lanes;
 pub(crate) use self::network::Network;
-use self::shared::Failure;
 pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Claim;
-pub use self::snapshot_requests::SnapshotError;
 pub(crate) use self::stack::DropOnLargeStack;
-use self::workers::{ApplyWorker, LogWorker, Parts, run_upkeep};
-use crate::engine::output::{ApplyJob, LogJob, Report};
+use self::stop::Failure;
+pub(crate) use self::wait_group::WaitGroup;
+use self::workers::{
+    ApplyResult, ApplyWorker, LogResult, LogWorker, Parts, SnapshotWorker, UpkeepResult, run_upkeep,
+};
+use crate::engine::output::{ApplyJob, LogJob, Report, SnapshotJob};
 use crate::storage::{Directory, Files, Upkeep};
 
 /// The pause before the log tries a delayed write again.
@@ -62,8 +73,7 @@ pub(crate) struct Threads {
     pid: Pid,
     shared: Arc<Shared>,
     handles: Vec<JoinHandle<()>>,
-    /// Each thread holds a clone of the sender, so the channel disconnects when the last one ends.
-    running: (Option<Sender<()>>, Receiver<()>),
+    running: WaitGroup,
     shutdown_timeout: Duration,
 }
 
@@ -75,29 +85,36 @@ impl Threads {
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
         let Parts { engine, log, upkeep, mut apply, mut snapshots } = parts;
-        let ((shared, inputs), (alive, ended)) =
-            (Shared::new(pid, engine.settings().clone(), snapshots.files().clone()), bounded(0));
-        let (shared, running) = (Arc::new(shared), (Some(alive), ended));
-        let mut threads = Self { pid, shared, handles: Vec::new(), running, shutdown_timeout };
-        let (log_jobs, apply_jobs, snapshot_jobs) = (unbounded(), unbounded(), unbounded());
-        let jobs = Jobs { log: log_jobs.0, apply: apply_jobs.0, snapshots: snapshot_jobs.0 };
-        let (lanes, (logging, log_ended)) = (Arc::clone(network.lanes()), bounded::<()>(0));
+        let (shared, inputs) =
+            Shared::new(pid, engine.settings().clone(), snapshots.files().clone());
+        let mut threads = Self {
+            pid,
+            shared: Arc::new(shared),
+            handles: Vec::new(),
+            running: WaitGroup::new(),
+            shutdown_timeout,
+        };
+        let (log_sender, log_jobs) = unbounded();
+        let (apply_sender, apply_jobs) = unbounded();
+        let (snapshot_sender, snapshot_jobs) = unbounded();
+        let jobs = Jobs { log: log_sender, apply: apply_sender, snapshots: snapshot_sender };
+        let lanes = Arc::clone(network.lanes());
+        // The log thread holds the sender, so the upkeep learns of its end.
+        let (logging, log_ended) = bounded::<()>(0);
         let engine = EngineThread::new(engine, network, inputs, jobs);
 
         // A captured state passes through the engine, which drops it if the server stops.
         threads.spawn_with(stack::large(), "engine", engine, EngineThread::run)?;
         threads.spawn("log", (log, logging), move |(log, _), shared| {
-            write_log(log, &log_jobs.1, &lanes, shared)
+            write_log(log, &log_jobs, &lanes, shared)
         })?;
         threads
             .spawn("upkeep", upkeep, move |upkeep, shared| keep_up(upkeep, &log_ended, shared))?;
-        threads.spawn_with(stack::large(), "apply", apply_jobs.1, move |jobs, shared| {
+        threads.spawn_with(stack::large(), "apply", apply_jobs, move |jobs, shared| {
             apply_entries(&mut *apply, jobs, shared)
         })?;
-        threads.spawn_with(stack::large(), "snapshots", snapshot_jobs.1, move |jobs, shared| {
-            for job in jobs.iter().take_while(|_| !shared.has_stopped()) {
-                shared.report(snapshots.run(job, &shared.has_stopped));
-            }
+        threads.spawn_with(stack::large(), "snapshots", snapshot_jobs, move |jobs, shared| {
+            handle_snapshots(&mut snapshots, jobs, shared);
             Ok(())
         })?;
         Ok(threads)
@@ -126,7 +143,8 @@ impl Threads {
         mut state: S,
         run: impl FnOnce(&mut S, &Shared) -> Result<(), Failure> + Send + 'static,
     ) -> io::Result<()> {
-        let (shared, alive) = (Arc::clone(&self.shared), self.running.0.clone());
+        let shared = Arc::clone(&self.shared);
+        let token = self.running.token();
         #[cfg(feature = "tracing")]
         let span = tracing::error_span!(target: trace::TARGET, "replica", pid = self.pid.as_u32());
         let handle = builder.name(format!("{name}-{}", self.pid)).spawn(move || {
@@ -134,7 +152,8 @@ impl Threads {
             let _entered = span.enter();
             let result = catch_unwind(AssertUnwindSafe(|| run(&mut state, &shared)));
             shared.stop(result.unwrap_or(Err(Failure::Panicked(name))));
-            drop((state, alive));
+            drop(state);
+            drop(token);
         })?;
         self.handles.push(handle);
         Ok(())
@@ -144,9 +163,8 @@ impl Threads {
 impl Drop for Threads {
     /// Waits until all threads have ended. Leaves blocked ones behind, and names them.
     fn drop(&mut self) {
-        self.shared.request_shutdown();
-        self.running.0 = None;
-        if self.running.1.recv_timeout(self.shutdown_timeout) == Err(RecvTimeoutError::Timeout) {
+        self.shared.control.shutdown();
+        if !self.running.wait(self.shutdown_timeout) {
             let blocked = self.handles.iter().filter(|handle| !handle.is_finished());
             let names: Vec<&str> = blocked.filter_map(|handle| handle.thread().name()).collect();
             self.shared.stop(Err(Failure::Blocked(names.join(", "))));
@@ -173,11 +191,11 @@ fn apply_entries(
             None => next_job(jobs).map_err(RecvTimeoutError::from),
         };
         let job = match job {
-            Ok(job) if !shared.has_stopped() => job,
+            Ok(job) if !shared.stopped.is_set() => job,
             Ok(_) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => continue,
         };
-        let (report, outcomes) = apply.run(job)?;
+        let ApplyResult { report, outcomes } = apply.run(job)?;
         // This comes first, so that no caller gets a response or ends a barrier, and then sees an earlier index.
         if let Report::Applied(applied) = &report {
             shared.changes.handle_applied(applied.index);
@@ -192,6 +210,22 @@ fn apply_entries(
     }
 }
 
+/// Does the jobs of the snapshot worker.
+fn handle_snapshots<F: Files>(
+    snapshots: &mut SnapshotWorker<F>,
+    jobs: &Receiver<SnapshotJob>,
+    shared: &Shared,
+) {
+    for job in jobs {
+        if shared.stopped.is_set() {
+            return;
+        }
+        let report = snapshots.run(job, shared.stopped.as_atomic());
+        shared.report(report);
+    }
+}
+
+/// Writes the log, and sends the packets that have waited for each write.
 fn write_log<F: Files>(
     log: &mut LogWorker<F>,
     jobs: &Receiver<LogJob>,
@@ -203,9 +237,11 @@ fn write_log<F: Files>(
             let Ok(job) = next_job(jobs) else { return Ok(()) };
             log.push(job);
         }
-        jobs.try_iter().for_each(|job| log.push(job));
+        for job in jobs.try_iter() {
+            log.push(job);
+        }
         let begun = Instant::now();
-        let Some((report, packets)) = log.run()? else { continue };
+        let Some(LogResult { report, packets }) = log.run()? else { continue };
         for (to, packet) in packets {
             // If the packet is dropped, the peer asks again.
             lanes.send(to, &packet);
@@ -214,7 +250,7 @@ fn write_log<F: Files>(
         shared.report(report);
         if !is_delayed {
             shared.sync_times.add(begun.elapsed());
-        } else if shared.has_stopped() {
+        } else if shared.stopped.is_set() {
             return Ok(());
         } else {
             let retry = Instant::now() + WRITE_RETRY;
@@ -234,7 +270,7 @@ fn keep_up<F: Files>(
     let mut pause = Duration::ZERO;
     loop {
         let is_last = log_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected);
-        let (report, next_pause) = run_upkeep(upkeep)?;
+        let UpkeepResult { report, pause: next_pause } = run_upkeep(upkeep)?;
         if is_last {
             return Ok(());
         }

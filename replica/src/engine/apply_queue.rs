@@ -51,7 +51,7 @@ impl ApplyQueue {
         self.restored = snapshot.id.last.index;
         self.dispatched = self.restored;
         self.sessions = snapshot.header.sessions.clone();
-        ApplyJob::Restore(snapshot)
+        ApplyJob::LoadSnapshot(snapshot)
     }
 
     /// Returns the entries that were committed since the last call.

@@ -65,7 +65,7 @@ pub(crate) struct LogWrite {
 pub(crate) enum ApplyJob {
     Apply(Vec<LogEntry>),
     Capture,
-    Restore(StoredSnapshot),
+    LoadSnapshot(StoredSnapshot),
 }
 
 #[derive(Debug)]

@@ -66,7 +66,7 @@ pub(crate) enum MachineError {
     #[error(
         "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
     )]
-    Restore(io::Error),
+    LoadSnapshot(io::Error),
     #[error(
         "the command of entry {index} cannot be decoded: {cause}; start a program that knows it, and give new commands \
          a `required_version`"
@@ -118,7 +118,9 @@ impl<M: StateMachine> Applier<M> {
         let mut outcomes = Vec::new();
         Arc::clone(&self.machine).write(|machine| {
             for entry in entries {
-                outcomes.extend(self.apply_entry(machine, entry)?);
+                if let Some(own) = self.apply_entry(machine, entry)? {
+                    outcomes.push(own);
+                }
             }
             self.update_deadline(machine)
         })?;
@@ -126,6 +128,7 @@ impl<M: StateMachine> Applier<M> {
         Ok(outcomes)
     }
 
+    /// Returns the outcomes if the entry is a batch of this process.
     fn apply_entry(
         &mut self,
         machine: &mut M,
@@ -140,8 +143,12 @@ impl<M: StateMachine> Applier<M> {
         }
         let takes_effect = self.header.apply(entry);
         self.header.sessions.check_version(M::VERSION)?;
-        let (Payload::Command(command), true) = (&entry.payload, takes_effect) else {
-            return self.handle_deadline(machine, entry.id.index).map(|()| None);
+        let command = match &entry.payload {
+            Payload::Command(command) if takes_effect => command,
+            _ => {
+                self.handle_deadline(machine, entry.id.index)?;
+                return Ok(None);
+            }
         };
         let outcomes = Arc::new(self.apply_batch(machine, command, previous)?);
         self.header.responses.push(command.session, Arc::clone(&outcomes), self.max_response_bytes);
@@ -257,23 +264,25 @@ impl<M: StateMachine> Applier<M> {
         Ok(CapturedSnapshot { header: self.header.clone(), state })
     }
 
-    /// Replaces the state by that of a snapshot.
-    pub(crate) fn restore(
+    /// Replaces the state by that of a snapshot. Returns the outcomes of the batches of this process that it includes.
+    pub(crate) fn load_snapshot(
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, mut state, .. } = snapshot;
         header.sessions.check_version(M::VERSION)?;
         Arc::clone(&self.machine).write(|machine| {
-            MachineError::catch("restore", header.last.index, || machine.restore(&mut state))?
-                // The reader repeats an error that the application has ignored.
-                .and_then(|()| io::copy(&mut state, &mut io::sink()).map(drop))
-                .map_err(MachineError::Restore)?;
+            let result =
+                MachineError::catch("restore", header.last.index, || machine.restore(&mut state))?;
+            result.map_err(MachineError::LoadSnapshot)?;
+            // The reader repeats an error that the application has ignored.
+            io::copy(&mut state, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
             self.update_deadline(machine)
         })?;
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last.index);
         self.header = header;
+        // A batch whose outcomes were dropped gets empty ones, which count as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }
@@ -331,10 +340,10 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_fails_although_the_application_ignores_a_read_error() {
+    fn loading_a_snapshot_fails_although_the_application_ignores_a_read_error() {
         let machine = Arc::new(SharedMachine::new(Careless));
         let mut applier = Applier::new(machine, OWN, 0, RequestLimits::default());
-        let result = applier.restore(StoredSnapshot::of(LogId::default(), BrokenFile));
-        assert!(matches!(result, Err(MachineError::Restore(_))), "{result:?}");
+        let result = applier.load_snapshot(StoredSnapshot::of(LogId::default(), BrokenFile));
+        assert!(matches!(result, Err(MachineError::LoadSnapshot(_))), "{result:?}");
     }
 }

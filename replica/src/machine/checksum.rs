@@ -21,7 +21,7 @@ pub(crate) struct Checksum {
 /// The checksums of the last two windows.
 ///
 /// The times of the entries decide where a window begins, so the servers need not agree about that. After a
-/// restored snapshot, the first window has another range than on other servers, and is not compared.
+/// loaded snapshot, the first window has another range than on other servers, and is not compared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checksums {
     /// The window before the current one.

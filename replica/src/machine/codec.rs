@@ -47,10 +47,14 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
 
 /// Decodes a command. An unknown field is an error: servers that know it would apply another command.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let (mut from, mut unknown) = (rmp_serde::Deserializer::from_read_ref(bytes), None);
+    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
     from.set_max_depth(MAX_DEPTH);
+    let mut unknown = None;
     let command = serde_ignored::deserialize(&mut from, |path| unknown = Some(path.to_string()))?;
-    unknown.map_or(Ok(command), |field| Err(CodecError::UnknownField(field)))
+    match unknown {
+        None => Ok(command),
+        Some(field) => Err(CodecError::UnknownField(field)),
+    }
 }
 
 /// Appends a response to a buffer.

@@ -43,14 +43,16 @@ impl Outcomes {
     #[inline]
     pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
         let room = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
-        self.ranges.push(outcome.and_then(|response| {
-            let range = self.responses.len()..self.responses.len() + response.len();
-            if range.end > room {
-                return Err(NoResponse::Lost);
+        let start = self.responses.len();
+        let range = match outcome {
+            Ok(response) if start + response.len() > room => Err(NoResponse::Lost),
+            Ok(response) => {
+                self.responses.extend_from_slice(response);
+                Ok(start..self.responses.len())
             }
-            self.responses.extend_from_slice(response);
-            Ok(range)
-        }));
+            Err(cause) => Err(cause),
+        };
+        self.ranges.push(range);
     }
 
     #[inline]

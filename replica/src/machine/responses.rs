@@ -35,11 +35,11 @@ impl Responses {
 
     /// Drops the responses that are acknowledged, or whose session has ended.
     pub(super) fn release(&mut self, sessions: &Sessions) {
-        self.0.retain(|id, kept| {
-            let Some(session) = sessions.get(*id) else { return false };
-            kept.drop_while(|kept| kept.dropped < session.acknowledged);
-            true
-        });
+        self.0.retain(|id, _| sessions.get(*id).is_some());
+        for (id, kept) in &mut self.0 {
+            let acknowledged = sessions.get(*id).map_or(0, |session| session.acknowledged);
+            kept.drop_while(|kept| kept.dropped < acknowledged);
+        }
     }
 
     /// Returns whether the counters fit the responses.

@@ -65,9 +65,10 @@ impl Sessions {
             }
             Payload::OpenSession(open) => self.open(open),
             Payload::Command(command) => self.advance(command),
-            Payload::Acknowledge { session, sequence } => {
-                self.get_mut(*session).is_some_and(|session| session.acknowledge(*sequence))
-            }
+            Payload::Acknowledge { session, sequence } => match self.get_mut(*session) {
+                Some(session) => session.acknowledge(*sequence),
+                None => false,
+            },
             Payload::MarkDiverged(session) => self.mark_diverged(*session),
         }
     }
@@ -155,7 +156,8 @@ impl Sessions {
     }
 
     fn advance(&mut self, command: &Command) -> bool {
-        let is_next = self.get_mut(command.session).is_some_and(|session| session.advance(command));
+        let Some(session) = self.get_mut(command.session) else { return false };
+        let is_next = session.advance(command);
         let required = command.body.version;
         if is_next && required > self.version && self.older_than(required).is_empty() {
             self.version = required;
@@ -224,7 +226,8 @@ mod tests {
     /// Opens session 7, and returns which of the entries take effect afterwards.
     fn apply<const N: usize>(payloads: [Payload; N]) -> [bool; N] {
         let mut sessions = Sessions::default();
-        assert!(sessions.apply(&members(&[1])) && sessions.apply(&open(7, None)));
+        assert!(sessions.apply(&members(&[1])));
+        assert!(sessions.apply(&open(7, None)));
         payloads.map(|payload| sessions.apply(&payload))
     }
 

@@ -91,6 +91,7 @@ mod tests {
         let machine = SharedMachine::new(());
         let read = || machine.read(Duration::from_millis(1), |()| ());
         let during = machine.write(|()| thread::scope(|scope| scope.spawn(read).join().unwrap()));
-        assert_eq!((during, read()), (Err(Unreadable::Locked), Err(Unreadable::Poisoned)));
+        assert_eq!(during, Err(Unreadable::Locked));
+        assert_eq!(read(), Err(Unreadable::Poisoned));
     }
 }

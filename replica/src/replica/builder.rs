@@ -13,13 +13,42 @@ use crate::event::Event;
 use crate::id::MemberId;
 use crate::machine::{SharedMachine, StateMachine};
 use crate::membership::{Key, servers_of};
-use crate::replica::{Replica, StartError, admin};
+use crate::replica::error::StartError;
+use crate::replica::{Replica, admin};
 use crate::runtime::workers::{CheckPolicy, Parts};
 use crate::runtime::{DropOnLargeStack, Network, Threads, memory};
 use crate::storage::{self, Directory, OpenError, Opened, Owner};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl<M: StateMachine> Replica<M> {
+    /// Starts server `pid` of the cluster with the default options.
+    ///
+    /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its
+    /// own. `machine` is the state before the first command. It is not replicated, so it must be the same on all
+    /// servers and at every start. To load existing data, propose it as commands.
+    ///
+    /// This does not wait for the other servers. A new cluster begins once all listed servers run. After that, a
+    /// majority is enough. If the directory of a member is empty or damaged, the server rejoins by itself.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] lists all causes.
+    pub fn start(
+        config: &Config,
+        pid: Pid,
+        directory: impl AsRef<Path>,
+        machine: M,
+    ) -> Result<Self, StartError> {
+        Self::builder(config, pid, directory).start(machine)
+    }
+
+    /// Returns a builder, which sets the options of a server and starts it.
+    pub fn builder(config: &Config, pid: Pid, directory: impl AsRef<Path>) -> Builder<M> {
+        Builder::new(config, pid, directory.as_ref())
+    }
+}
 
 /// Sets the options of a server, and starts it. [`Replica::builder`] returns one.
 #[derive(Clone, Debug)]
@@ -38,7 +67,7 @@ pub struct Builder<M> {
 }
 
 impl<M: StateMachine> Builder<M> {
-    pub(super) fn new(config: &Config, pid: Pid, directory: &Path) -> Self {
+    fn new(config: &Config, pid: Pid, directory: &Path) -> Self {
         Self {
             config: config.clone(),
             pid,
@@ -129,17 +158,20 @@ impl<M: StateMachine> Builder<M> {
             return Err(StartError::NoVoters);
         }
         let machine = Arc::new(SharedMachine::new(machine));
-        let (directory, parts) =
-            self.open(Arc::clone(&machine), MemberId(random()?), random()?).map_err(|error| {
-                StartError::Directory { directory: self.directory.clone(), source: error.into() }
-            })?;
+        let new_member = MemberId(random()?);
+        let seed = random()?;
+        let opened = self.open(Arc::clone(&machine), new_member, seed);
+        let (directory, parts) = opened.map_err(|error| StartError::Directory {
+            directory: self.directory.clone(),
+            source: error.into(),
+        })?;
         if let Some(stop) = parts.engine.stopped() {
             return Err(StartError::Incompatible { reason: stop.to_string() });
         }
-        let transport = self.connect(&own_config)?;
+        let (mailbox, server) = self.connect(&own_config)?;
         #[cfg(feature = "prometheus")]
-        let metrics = (transport.1.monitor(), self.directory);
-        let network = Network::new(own_config, transport);
+        let monitor = server.monitor();
+        let network = Network::new(own_config, mailbox, server);
         let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
         let mut threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
@@ -155,7 +187,9 @@ impl<M: StateMachine> Builder<M> {
             config: self.config,
             timeout: self.timeout,
             #[cfg(feature = "prometheus")]
-            metrics,
+            monitor,
+            #[cfg(feature = "prometheus")]
+            directory: self.directory,
         })
     }
 
@@ -166,14 +200,15 @@ impl<M: StateMachine> Builder<M> {
         seed: u64,
     ) -> Result<(Directory, Parts<Directory>), OpenError> {
         let Self { pid, is_join_only, .. } = *self;
-        let (listed, cluster_name) =
-            (servers_of(&self.config), self.config.cluster().map(str::to_owned));
+        let listed = servers_of(&self.config);
+        let cluster_name = self.config.cluster().map(str::to_owned);
         let owner = Owner { pid, cluster_name, new_member, listed_servers: listed.len() };
         let (directory, opened) = open_directory(&self.directory, &owner)?;
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
         let settings = self.settings.clone();
         let setup = Setup { pid, key, version: M::VERSION, listed, is_join_only, settings, seed };
-        Ok((directory, Parts::new(setup, opened, machine, self.snapshot_check)?))
+        let parts = Parts::new(setup, opened, machine, self.snapshot_check)?;
+        Ok((directory, parts))
     }
 
     fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {
@@ -198,7 +233,8 @@ impl<M: StateMachine> Builder<M> {
 /// This is not generic, so that applications do not compile the storage again.
 fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
     let directory = Directory::open(path)?;
-    Ok((directory.clone(), storage::open(directory, owner)?))
+    let opened = storage::open(directory.clone(), owner)?;
+    Ok((directory, opened))
 }
 
 fn random() -> Result<u64, StartError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_cluster::{Config, Pid};
 
-use super::{ReadError, TransferError};
+use super::error::{ReadError, TransferError};
 use crate::engine::{Call, Question, Until};
 use crate::membership::{Servers, servers_of};
 use crate::runtime::Shared;
@@ -21,21 +21,22 @@ pub(super) struct Operator<'a> {
 
 impl Operator<'_> {
     pub(super) fn cluster_status(self) -> Option<ClusterStatus> {
-        Some(self.shared.inquire(Question::Status, self.timeout)?.status)
+        Some(self.shared.control.inquire(Question::Status, self.timeout)?.status)
     }
 
     pub(super) fn check(self, question: Question) -> Result<(), CheckError> {
-        let answer = self.shared.inquire(question, self.timeout);
-        answer.ok_or_else(|| CheckError::Problem(self.shared.why_stopped()))?.verdict
+        let answer = self.shared.control.inquire(question, self.timeout);
+        answer.ok_or_else(|| CheckError::Problem(self.shared.stopped.problem()))?.verdict
     }
 
     pub(super) fn transfer_leadership(self, to: Pid) -> Result<(), TransferError> {
-        let result = self.shared.call(Call::TransferLeadership(to), self.timeout);
+        let result = self.shared.control.call(Call::TransferLeadership(to), self.timeout);
         result.ok_or(TransferError::Stopped)?.map_err(|_| TransferError::TimedOut { to })
     }
 
     pub(super) fn reconfigure(self, config: &Config) -> Result<(), ReconfigureError> {
-        let result = self.shared.call(Call::Reconfigure(self.target(config)?), self.timeout);
+        let result =
+            self.shared.control.call(Call::Reconfigure(self.target(config)?), self.timeout);
         result.ok_or(ReconfigureError::Stopped)?
     }
 
@@ -47,20 +48,25 @@ impl Operator<'_> {
     ) -> Result<(), ReconfigureError> {
         let servers = self.target(config)?;
         let call = Call::ReconfigureFrom { base, servers, until };
-        self.shared.call(call, self.timeout).ok_or(ReconfigureError::Stopped)?
+        self.shared.control.call(call, self.timeout).ok_or(ReconfigureError::Stopped)?
     }
 
     /// Returns the cluster's list, with every change that was committed before this call.
     pub(super) fn servers(self) -> Result<Servers, ReadError> {
-        let barrier = self.shared.call(Call::Barrier, self.timeout).ok_or(ReadError::Stopped)?;
+        let barrier =
+            self.shared.control.call(Call::Barrier, self.timeout).ok_or(ReadError::Stopped)?;
         barrier.map_err(|_| ReadError::TimedOut)?;
-        self.shared.target().ok_or(ReadError::Stopped)
+        self.shared.control.target().ok_or(ReadError::Stopped)
     }
 
     pub(super) fn plan(self, config: &Config) -> Result<Plan, ReconfigureError> {
         let target = self.target(config)?;
-        self.shared.call(Call::Barrier, self.timeout).ok_or(ReconfigureError::Stopped)??;
-        let plan = self.cluster_status().and_then(|status| self.shared.plan(target, status));
+        self.shared
+            .control
+            .call(Call::Barrier, self.timeout)
+            .ok_or(ReconfigureError::Stopped)??;
+        let plan =
+            self.cluster_status().and_then(|status| self.shared.control.plan(target, status));
         plan.ok_or(ReconfigureError::Stopped)?
     }
 

@@ -1,4 +1,4 @@
-//! A result that has not arrived yet.
+//! A result that has not arrived yet, and the errors that can arrive instead.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,11 +6,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 
-use super::ProposeError;
+use super::error::ReadError;
+use crate::engine::Refusal;
 use crate::machine::{NoResponse, Outcome, assert_outside, decode_response};
 use crate::runtime::Claim;
+use crate::status::list;
 
 /// The response to a [submitted](crate::Replica::submit) command, the end of a [barrier](crate::Replica::barrier), or
 /// the next [change](crate::Replica::changed_since). Dropping it cancels nothing.
@@ -47,11 +50,13 @@ impl<R: DeserializeOwned> Pending<R> {
         if !self.claim.is_ready() {
             return None;
         }
-        Some(match (self.claim.outcome(), self.claim.refusal()) {
-            (Some(outcome), _) => into_result(outcome),
-            (None, Some(refusal)) => Err(refusal.into()),
-            (None, None) => Err(ProposeError::Stopped),
-        })
+        if let Some(outcome) = self.claim.outcome() {
+            return Some(into_result(outcome));
+        }
+        match self.claim.refusal() {
+            Some(refusal) => Some(Err(refusal.into())),
+            None => Some(Err(ProposeError::Stopped)),
+        }
     }
 }
 
@@ -67,6 +72,113 @@ impl<R: DeserializeOwned> Future for Pending<R> {
 impl<R> fmt::Debug for Pending<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pending").finish_non_exhaustive()
+    }
+}
+
+/// Why there is no response to a command. `R` is the type of the response.
+///
+/// "Nothing was proposed" describes only this call. An earlier attempt with the same
+/// [request id](crate::Replica::propose_once) may have been applied, or may still be.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum ProposeError<R> {
+    /// Too many commands wait for their responses. Nothing was proposed. Try again later.
+    #[error("too many commands wait for their responses; nothing was proposed")]
+    Busy,
+    /// Too many voters are short of space, on their disks or in their logs. Nothing was proposed.
+    ///
+    /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership changes still work.
+    /// [`Replica::status`](crate::Replica::status) names the servers.
+    #[error(
+        "the cluster is short of space, and accepts only commands that free some; nothing was proposed"
+    )]
+    NoSpace,
+    /// This server has [diverged](crate::Problem::Diverged). Nothing was proposed. Use another server.
+    #[error(
+        "this server has diverged from the others; nothing was proposed, so use another server"
+    )]
+    Diverged,
+    /// The command is too large. Nothing was proposed.
+    #[error("the command has {size} bytes, and the limit is {limit}; nothing was proposed")]
+    TooLarge {
+        /// The size of the command in bytes.
+        size: usize,
+        /// The size of the largest command in bytes.
+        limit: usize,
+    },
+    /// The command does not survive [encoding and decoding](crate::StateMachine#encoding). Nothing was proposed.
+    #[error("the command does not survive encoding: {0}; nothing was proposed")]
+    InvalidCommand(String),
+    /// These servers are not known to run the version that the command
+    /// [requires](crate::StateMachine::required_version). The command was not applied.
+    ///
+    /// A request id keeps this outcome, so no late attempt is applied either. After the upgrade, use a new id.
+    #[error("the command needs a later version of the program on {}; it was not applied", list(.0))]
+    NotUpgraded(Vec<Pid>),
+    /// The command was applied, but its response does not survive
+    /// [encoding and decoding](crate::StateMachine#encoding).
+    #[error("the command was applied, but its response does not survive encoding: {0}")]
+    InvalidResponse(String),
+    /// The request id belongs to another command. This one was not applied, and never will be under this id.
+    #[error(
+        "the request id belongs to another command, so this one was not applied; use a new id for each command"
+    )]
+    Reused,
+    /// The request id is older than all that the cluster remembers. This attempt did nothing, and no later one will.
+    /// An earlier attempt may have been applied, so look at the state before you use a new id.
+    #[error(
+        "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
+    )]
+    Expired,
+    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time). This attempt did
+    /// nothing. But another one with this id may be applied once its time has come, so the outcome is unknown.
+    #[error(
+        "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
+    )]
+    WrongClock,
+    /// The response has not arrived in time. The command is still under way, and is never applied twice.
+    /// [`wait`](Pending::wait) again, or drop it.
+    #[error(
+        "there is no response yet, but the command may still be applied; check that enough servers run, or see `Replica::status`"
+    )]
+    TimedOut(Pending<R>),
+    /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
+    /// only 16 MiB of its responses. Or the command has a request id, and the responses to later ids take 32 MiB.
+    ///
+    /// In the first case, the lost outcome may also have been an error such as `NotUpgraded`.
+    #[error(
+        "the command was committed, but its response is gone, since this server was far behind or the attempt was late"
+    )]
+    ResponseLost,
+    /// The server has stopped. The command may have been applied.
+    /// [`Replica::status`](crate::Replica::status) says why.
+    #[error("the server has stopped; the command may have been applied")]
+    Stopped,
+}
+
+impl ProposeError<()> {
+    /// Converts the error of a barrier, or of a wait for a change.
+    pub(super) fn into_read_error(self) -> ReadError {
+        match self {
+            Self::TimedOut(_) => ReadError::TimedOut,
+            Self::Diverged => ReadError::Diverged,
+            _ => ReadError::Stopped,
+        }
+    }
+}
+
+impl<R> From<Refusal> for ProposeError<R> {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::NoSpace => Self::NoSpace,
+            Refusal::Diverged => Self::Diverged,
+        }
+    }
+}
+
+impl<R> fmt::Debug for ProposeError<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

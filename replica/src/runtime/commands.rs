@@ -81,7 +81,8 @@ impl Commands {
         command: OpenBatch,
         space_use: SpaceUse,
     ) -> Result<Claim, Rejection> {
-        let (mut state, bytes) = (self.state.lock(), command.content_size());
+        let bytes = command.content_size();
+        let mut state = self.state.lock();
         if state.is_closed {
             return Err(Rejection::Stopped);
         }
@@ -94,7 +95,10 @@ impl Commands {
         let claim = state.push(command, space_use, self.batch_bytes);
         let ends_hold = state.proposed.is_empty()
             && state.count >= state.expected
-            && state.held_until.take().is_some();
+            && state.held_until.is_some();
+        if ends_hold {
+            state.held_until = None;
+        }
         drop(state);
         if claim.is_first() || ends_hold {
             self.engine.notify();
@@ -148,8 +152,10 @@ impl Commands {
     /// Returns when the next batch is due.
     pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Duration> {
         let state = self.state.lock();
-        (!state.fresh.is_empty())
-            .then(|| state.held_until.unwrap_or(now).saturating_duration_since(now))
+        if state.fresh.is_empty() {
+            return None;
+        }
+        Some(state.held_until.unwrap_or(now).saturating_duration_since(now))
     }
 
     /// Completes the oldest batch. Returns when its first command was submitted, unless the queue is closed.
@@ -257,29 +263,38 @@ mod tests {
 
     /// Submits commands, and returns the sizes of the batches that are due then.
     fn submit(commands: &Commands, count: usize, now: Instant) -> Vec<u16> {
-        (0..count).for_each(|_| drop(commands.submit("".into(), MayGrow).unwrap()));
+        for _ in 0..count {
+            commands.submit("".into(), MayGrow).unwrap();
+        }
         commands.poll(now).iter().map(Batch::count).collect()
     }
 
     #[test]
     fn callers_that_return_at_once_end_up_in_one_batch() {
-        let ((signal, woken), now) = (Signal::new(), Instant::now());
+        let (signal, woken) = Signal::new();
+        let now = Instant::now();
         let commands = Commands::new(signal, BATCH_BYTES);
         assert_eq!(submit(&commands, 2, now), [2]);
-        assert!(submit(&commands, 3, now).is_empty() && woken.try_recv().is_ok());
+        assert!(submit(&commands, 3, now).is_empty());
+        assert!(woken.try_recv().is_ok());
         commands.complete(Arc::default(), now);
         assert!(woken.try_recv().is_ok(), "the timeout has changed");
-        assert!(submit(&commands, 1, now).is_empty() && woken.is_empty());
-        assert_eq!((submit(&commands, 1, now), woken.len()), (vec![5], 1));
+        assert!(submit(&commands, 1, now).is_empty());
+        assert!(woken.is_empty());
+        assert_eq!(submit(&commands, 1, now), [5]);
+        assert_eq!(woken.len(), 1);
     }
 
     #[test]
     fn a_batch_waits_only_briefly_and_not_if_it_is_full() {
-        let (commands, now) = (Commands::new(Signal::new().0, 3 * INDEX_OVERHEAD), Instant::now());
-        assert_eq!([1, 4].map(|count| submit(&commands, count, now)), [[1], [3]]);
+        let commands = Commands::new(Signal::new().0, 3 * INDEX_OVERHEAD);
+        let now = Instant::now();
+        assert_eq!(submit(&commands, 1, now), [1]);
+        assert_eq!(submit(&commands, 4, now), [3]);
         assert_eq!(commands.poll_timeout(now), Some(MAX_HOLD));
         let now = now + MAX_HOLD;
-        assert_eq!([1, 3].map(|count| submit(&commands, count, now)), [[2], [3]]);
+        assert_eq!(submit(&commands, 1, now), [2]);
+        assert_eq!(submit(&commands, 3, now), [3]);
         while commands.complete(Arc::default(), now).is_some() {}
         assert!(submit(&commands, 1, now).is_empty());
         assert_eq!(commands.poll_timeout(now), Some(3 * LINGER));
@@ -289,7 +304,8 @@ mod tests {
     fn a_full_queue_rejects_commands_until_one_is_complete() {
         let commands = Commands::new(Signal::new().0, BATCH_BYTES);
         let submit = |size| commands.submit(vec![0; size].into(), MayGrow);
-        let [first, second] = [MAX_BYTES / 2; 2].map(|size| submit(size).unwrap());
+        let first = submit(MAX_BYTES / 2).unwrap();
+        let second = submit(MAX_BYTES / 2).unwrap();
         assert_eq!(submit(1).unwrap_err(), Rejection::Busy);
         commands.poll(Instant::now());
         commands.complete(Arc::default(), Instant::now());
@@ -324,17 +340,22 @@ mod tests {
         assert!(sent.outcome().is_some() && mixed[1].outcome().is_some());
         assert_eq!(mixed.map(|claim| claim.refusal()), [Some(Refusal::NoSpace), None]);
         let state = commands.state.lock();
-        assert_eq!((state.count, state.bytes), (0, 0));
+        assert_eq!(state.count, 0);
+        assert_eq!(state.bytes, 0);
     }
 
     #[test]
     fn small_commands_are_limited_by_count_and_give_all_their_room_back() {
-        let (commands, now) = (Commands::new(Signal::new().0, BATCH_BYTES), Instant::now());
-        (0..MAX_COUNT).for_each(|_| drop(commands.submit("x".into(), MayGrow).unwrap()));
+        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let now = Instant::now();
+        for _ in 0..MAX_COUNT {
+            commands.submit("x".into(), MayGrow).unwrap();
+        }
         assert_eq!(commands.submit("x".into(), MayGrow).unwrap_err(), Rejection::Busy);
         commands.poll(now);
         while commands.complete(Arc::default(), now).is_some() {}
         let state = commands.state.lock();
-        assert_eq!((state.count, state.bytes), (0, 0));
+        assert_eq!(state.count, 0);
+        assert_eq!(state.bytes, 0);
     }
 }

@@ -1,20 +1,22 @@
 //! Connects the engine with the channels and the clocks.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, select_biased};
 use raft_cluster::{Envelope, Event};
 
+use super::control::Request;
 use super::network::Network;
-use super::shared::{Failure, Inputs, Request, Shared, deliver};
+use super::replies::Replies;
+use super::shared::{Inputs, Shared};
+use super::signal::deliver;
 use super::slot::Completion;
-use super::snapshot_requests::SnapshotRequests;
+use super::stop::Failure;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
-use crate::engine::{Answer, CallError, CallId, Engine, Link, Refusal, Stop, TransportFault};
+use crate::engine::{Engine, GateChange, Link, Refusal, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::PeerFault;
 
@@ -29,9 +31,7 @@ pub(super) struct EngineThread {
     network: Network,
     inputs: Inputs,
     jobs: Jobs,
-    replies: BTreeMap<CallId, Sender<Result<(), CallError>>>,
-    snapshot_requests: SnapshotRequests,
-    answers: BTreeMap<u64, Sender<Answer>>,
+    replies: Replies,
     transport_faults: TransportFaults,
     monitored_at: Instant,
     #[cfg(feature = "tracing")]
@@ -44,7 +44,7 @@ pub(super) struct Jobs {
     pub snapshots: Sender<SnapshotJob>,
 }
 
-/// The input that has woken the thread, if any.
+/// The input that has woken the thread, if any. It comes first among those of its kind.
 #[derive(Default)]
 struct First {
     envelope: Option<Envelope>,
@@ -59,9 +59,7 @@ impl EngineThread {
             network,
             inputs,
             jobs,
-            replies: BTreeMap::new(),
-            snapshot_requests: SnapshotRequests::default(),
-            answers: BTreeMap::new(),
+            replies: Replies::default(),
             transport_faults: TransportFaults::default(),
             monitored_at: Instant::now(),
             #[cfg(feature = "tracing")]
@@ -70,12 +68,16 @@ impl EngineThread {
     }
 
     pub(super) fn run(&mut self, shared: &Shared) -> Result<(), Failure> {
-        let (mut first, mut last_turn) = (First::default(), Instant::now());
-        while !shared.has_stopped() {
+        let mut first = First::default();
+        let mut last_turn = Instant::now();
+        while !shared.stopped.is_set() {
             let now = Instant::now();
-            let elapsed = now - std::mem::replace(&mut last_turn, now);
+            let elapsed = now - last_turn;
+            last_turn = now;
             self.engine.tick(elapsed, Timestamp::wall_clock());
-            shared.commands.poll(now).into_iter().for_each(|batch| self.engine.propose(batch));
+            for batch in shared.commands.poll(now) {
+                self.engine.propose(batch);
+            }
             shared.reads.poll(elapsed, || self.engine.read());
             self.take_inputs(first);
             self.pass_output(shared)?;
@@ -106,8 +108,9 @@ impl EngineThread {
         let timeout = batches.into_iter().flatten().fold(self.engine.poll_timeout(), Duration::min);
         let failed = |_| Failure::Network("its socket has failed".to_owned());
         let mut first = First::default();
+        // `Shared` has the sender of the requests, so that channel never disconnects.
         select_biased! {
-            recv(self.inputs.requests) -> request => first.request = request.into_iter().next(),
+            recv(self.inputs.requests) -> request => first.request = request.ok(),
             recv(self.inputs.signal) -> _ => {}
             recv(self.network.inbox()) -> envelope => first.envelope = Some(envelope.map_err(failed)?),
             recv(self.network.events()) -> event => first.event = Some(event.map_err(failed)?),
@@ -117,72 +120,68 @@ impl EngineThread {
     }
 
     fn take_inputs(&mut self, first: First) {
-        let Self { engine, network, inputs, .. } = self;
-        inputs.reports.try_iter().for_each(|report| engine.handle_report(report));
-        for envelope in
-            first.envelope.into_iter().chain(network.inbox().try_iter().take(MAX_PER_TURN))
-        {
+        let Self { engine, network, inputs, replies, transport_faults, .. } = self;
+        for report in inputs.reports.try_iter() {
+            engine.handle_report(report);
+        }
+        if let Some(envelope) = first.envelope {
             engine.handle_packet(envelope.from, &envelope.msg);
         }
-        for event in first.event.into_iter().chain(network.events().try_iter().take(MAX_PER_TURN)) {
-            handle_event(engine, &mut self.transport_faults, &event);
+        for envelope in network.inbox().try_iter().take(MAX_PER_TURN) {
+            engine.handle_packet(envelope.from, &envelope.msg);
         }
-        match first.request {
-            Some(Request::Call(call, timeout, reply)) => {
-                self.replies.insert(engine.call(call, timeout), reply);
-            }
-            Some(Request::Status(reply)) => deliver(&reply, engine.status()),
-            Some(Request::Snapshot(reply)) => self.snapshot_requests.push(engine.snapshot(), reply),
-            Some(Request::Excerpt(after, reply)) => deliver(&reply, engine.excerpt(after)),
-            Some(Request::Inquire(question, timeout, reply)) => {
-                self.answers.insert(engine.inquire(question, timeout), reply);
-            }
-            Some(Request::Plan(target, status, reply)) => {
-                deliver(&reply, engine.plan(target, &status));
-            }
-            Some(Request::Target(reply)) => deliver(&reply, engine.target()),
-            Some(Request::Shutdown) => engine.shutdown(),
-            None => {}
+        if let Some(event) = first.event {
+            handle_event(engine, transport_faults, &event);
+        }
+        for event in network.events().try_iter().take(MAX_PER_TURN) {
+            handle_event(engine, transport_faults, &event);
+        }
+        if let Some(request) = first.request {
+            replies.handle_request(request, engine);
         }
     }
 
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
         if let Some(change) = output.gate.take() {
-            shared.reads.change_gate(&change);
-            if change.refusal == Some(Refusal::Diverged) {
-                shared.changes.close(Completion::Refused(Refusal::Diverged));
-            }
-            for batch in shared.commands.change_gate(change) {
-                self.engine.propose(batch);
-            }
+            self.change_gate(change, shared);
         }
         if let Some(peers) = &output.peers {
             let events = self.network.set_peers(peers);
-            output.events.extend(events.map_err(|error| Failure::Network(error.to_string()))?);
+            let events = events.map_err(|error| Failure::Network(error.to_string()))?;
+            output.events.extend(events);
         }
-        for (to, packet) in output.packets {
+        for (to, packet) in output.packets.drain(..) {
             if !self.network.lanes().send(to, &packet) {
                 self.engine.handle_undeliverable(to);
             }
         }
-        output.events.iter().for_each(|event| self.snapshot_requests.handle_event(event));
-        output.events.into_iter().for_each(|event| shared.events.publish(event));
-        output.log.into_iter().for_each(|job| deliver(&self.jobs.log, job));
-        output.apply.into_iter().for_each(|job| deliver(&self.jobs.apply, job));
-        output.snapshots.into_iter().for_each(|job| deliver(&self.jobs.snapshots, job));
+        // A caller that gets its reply finds the events that have led to it.
+        for event in &output.events {
+            shared.events.publish(event.clone());
+        }
+        self.replies.handle_output(&mut output);
+        for job in output.log {
+            deliver(&self.jobs.log, job);
+        }
+        for job in output.apply {
+            deliver(&self.jobs.apply, job);
+        }
+        for job in output.snapshots {
+            deliver(&self.jobs.snapshots, job);
+        }
         shared.reads.complete(output.ready_reads);
-        for (id, answer) in output.answers {
-            if let Some(reply) = self.answers.remove(&id) {
-                deliver(&reply, answer);
-            }
-        }
-        for (id, result) in output.replies {
-            if let Some(reply) = self.replies.remove(&id) {
-                deliver(&reply, result);
-            }
-        }
         Ok(())
+    }
+
+    fn change_gate(&mut self, change: GateChange, shared: &Shared) {
+        shared.reads.change_gate(&change);
+        if change.refusal == Some(Refusal::Diverged) {
+            shared.changes.close(Completion::Refused(Refusal::Diverged));
+        }
+        for batch in shared.commands.change_gate(change) {
+            self.engine.propose(batch);
+        }
     }
 }
 

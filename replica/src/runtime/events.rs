@@ -23,10 +23,15 @@ struct State {
 
 impl Events {
     pub(crate) fn subscribe(&self) -> Receiver<Event> {
-        let ((sender, receiver), mut state) = (bounded(CAPACITY), self.0.lock());
-        if !state.is_closed && state.current.iter().all(|event| offer(&sender, event)) {
-            state.subscribers.push(sender);
+        let (sender, receiver) = bounded(CAPACITY);
+        let mut state = self.0.lock();
+        if state.is_closed {
+            return receiver;
         }
+        for event in &state.current {
+            offer(&sender, event);
+        }
+        state.subscribers.push(sender);
         receiver
     }
 

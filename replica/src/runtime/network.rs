@@ -32,18 +32,25 @@ struct Outboxes {
 }
 
 impl Network {
-    pub(crate) fn new(config: Config, (mailbox, server): (Mailbox, Server)) -> Self {
+    pub(crate) fn new(config: Config, mailbox: Mailbox, server: Server) -> Self {
         Self { config, lanes: Arc::default(), mailbox, server }
     }
 
     /// Returns a configuration without peers. The transport starts with it, since the file may have revoked keys.
     pub(crate) fn own_config(config: &Config, pid: Pid) -> ConfigBuilder {
-        let builder = config.cluster().into_iter().fold(Config::builder(), ConfigBuilder::cluster);
+        let mut builder = Config::builder();
+        if let Some(name) = config.cluster() {
+            builder = builder.cluster(name);
+        }
         let Some(url) = config.url(pid) else { return builder };
-        let keys = config.public_keys(pid).iter().copied();
-        let entry = keys.fold(ServerEntry::new(pid, url), ServerEntry::public_key);
-        let listen = config.listen(pid).map(|address| address.to_string());
-        builder.entry(listen.into_iter().fold(entry, ServerEntry::listen))
+        let mut entry = ServerEntry::new(pid, url);
+        for &key in config.public_keys(pid) {
+            entry = entry.public_key(key);
+        }
+        if let Some(address) = config.listen(pid) {
+            entry = entry.listen(address.to_string());
+        }
+        builder.entry(entry)
     }
 
     pub(super) fn lanes(&self) -> &Arc<Lanes> {
@@ -64,8 +71,8 @@ impl Network {
 
     /// Replaces the peers. Returns an event for each one that the transport cannot have together with the others.
     pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Event>, Box<dyn Error>> {
-        let (mut builder, mut events) =
-            (Self::own_config(&self.config, self.server.pid()), Vec::new());
+        let mut builder = Self::own_config(&self.config, self.server.pid());
+        let mut events = Vec::new();
         for (&server, address) in peers {
             match with_peer(builder.clone(), server, address) {
                 Ok(extended) => builder = extended,
@@ -75,14 +82,20 @@ impl Network {
             }
         }
         self.server.reconfigure(&builder.build()?)?;
-        let open = |pid| {
-            let outbox = || self.server.outbox_to(pid);
-            Some(Outboxes { urgent: outbox()?, bulk: outbox()? })
-        };
         let mut lanes = self.lanes.0.write();
-        let keep_or_open = |pid| Some((pid, lanes.remove(&pid).or_else(|| open(pid))?));
-        *lanes = self.server.peers().into_iter().filter_map(keep_or_open).collect();
+        let mut former = std::mem::take(&mut *lanes);
+        for pid in self.server.peers() {
+            if let Some(outboxes) = former.remove(&pid).or_else(|| self.open_outboxes(pid)) {
+                lanes.insert(pid, outboxes);
+            }
+        }
         Ok(events)
+    }
+
+    fn open_outboxes(&self, pid: Pid) -> Option<Outboxes> {
+        let urgent = self.server.outbox_to(pid)?;
+        let bulk = self.server.outbox_to(pid)?;
+        Some(Outboxes { urgent, bulk })
     }
 }
 
@@ -103,9 +116,10 @@ fn with_peer(
 impl Lanes {
     /// Sends a packet, or drops it if there is no room. Returns whether it was sent.
     pub(super) fn send(&self, to: Pid, packet: &Packet) -> bool {
-        self.0.read().get(&to).is_some_and(|outboxes| {
-            let outbox = if packet.is_bulk() { &outboxes.bulk } else { &outboxes.urgent };
-            outbox.try_send(Envelope::to(to, packet.encode()).or_return()).is_ok()
-        })
+        let lanes = self.0.read();
+        let Some(outboxes) = lanes.get(&to) else { return false };
+        let outbox = if packet.is_bulk() { &outboxes.bulk } else { &outboxes.urgent };
+        let envelope = Envelope::to(to, packet.encode()).or_return();
+        outbox.try_send(envelope).is_ok()
     }
 }

@@ -64,8 +64,11 @@ impl Reads {
         if state.begun.len() == state.begun.capacity() {
             state.begun.retain(|(_, slot)| Arc::strong_count(slot) > 1);
         }
-        state.begun.push((begin(), mem::take(&mut state.fresh)));
-        (state.count, state.hold) = (0, MAX_HOLD);
+        let number = begin();
+        let slot = mem::take(&mut state.fresh);
+        state.begun.push((number, slot));
+        state.count = 0;
+        state.hold = MAX_HOLD;
     }
 
     /// Returns when the next batch is due.
@@ -83,7 +86,9 @@ impl Reads {
             state.hold = Duration::ZERO;
         }
         drop(state);
-        completed.iter().for_each(|(_, slot)| slot.fill(Completion::Readable));
+        for (_, slot) in completed {
+            slot.fill(Completion::Readable);
+        }
     }
 
     /// Fails all waiting and later reads if this process has diverged. Other refusals concern only commands.

@@ -1,4 +1,4 @@
-//! Wakes the engine.
+//! Wakes a thread, or passes it a value.
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
@@ -16,4 +16,9 @@ impl Signal {
         // Otherwise the thread has a notification already, or has ended.
         let _ = self.0.try_send(());
     }
+}
+
+/// Sends a value to a thread. If that has ended or given up, the value is no longer needed.
+pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
+    let _ = to.send(value);
 }

@@ -46,7 +46,9 @@ impl Slot {
         self.result.get_or_init(|| result);
         let wakers = mem::take(&mut *self.lock());
         self.filled.notify_all();
-        wakers.into_values().for_each(Waker::wake);
+        for waker in wakers.into_values() {
+            waker.wake();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Waker>> {
@@ -158,11 +160,10 @@ mod tests {
     fn the_latest_task_of_each_claim_is_woken() {
         let slot = Arc::<Slot>::default();
         let claims = [0, 1].map(|position| slot.claim(position));
-        let tasks = [0, 0, 1].map(|position| {
-            let task = Arc::<Task>::default();
-            claims[position].register(&Arc::clone(&task).into());
-            task
-        });
+        let tasks: [Arc<Task>; 3] = Default::default();
+        for (position, task) in [0, 0, 1].into_iter().zip(&tasks) {
+            claims[position].register(&Arc::clone(task).into());
+        }
         slot.fill(Completion::Readable);
         assert_eq!(tasks.map(|task| task.0.load(Ordering::Relaxed)), [false, true, true]);
     }

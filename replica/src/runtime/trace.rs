@@ -1,8 +1,9 @@
 //! Logs with the crate `tracing`. The span of each thread has the pid.
 
+use std::fmt::Display;
+
 use tracing::{error, info, warn};
 
-use super::shared::Failure;
 use crate::event::Event;
 use crate::status::{Problem, Role, Status, Warning};
 
@@ -18,16 +19,18 @@ impl StatusLog {
     }
 
     pub(super) fn update(&mut self, status: Status) {
-        let (before, now) = (std::mem::replace(&mut self.0, status), &self.0);
-        if (now.role, now.term) != (before.role, before.term) {
+        let before = std::mem::replace(&mut self.0, status);
+        let now = &self.0;
+        if now.role != before.role || now.term != before.term {
             info!(target: TARGET, term = now.term, "the role of this server is {}", now.role);
         }
         if now.members != before.members {
-            let pids = |voter| -> Vec<u32> {
-                let members = now.members.iter().filter(|member| member.voter == voter);
-                members.map(|member| member.pid.as_u32()).collect()
-            };
-            let [voters, learners] = [true, false].map(pids);
+            let mut voters = Vec::new();
+            let mut learners = Vec::new();
+            for member in &now.members {
+                let pids = if member.voter { &mut voters } else { &mut learners };
+                pids.push(member.pid.as_u32());
+            }
             info!(target: TARGET, ?voters, ?learners, "a membership is committed");
         }
         match &now.waiting {
@@ -81,6 +84,6 @@ pub(super) fn event(event: &Event) {
     }
 }
 
-pub(super) fn failure(failure: &Failure) {
+pub(super) fn failure(failure: &impl Display) {
     error!(target: TARGET, "the server stops: {failure}");
 }

@@ -25,20 +25,33 @@ impl TransportFaults {
     /// Returns the faults since the last call.
     pub(super) fn poll(&mut self, stats: Stats) -> Vec<TransportFault> {
         let before = std::mem::replace(&mut self.stats, stats);
-        let rejected = self.rejections.iter().filter_map(|&rejection| {
-            let (fault, count) = rejected(rejection, &self.stats.rejections)?;
-            (count > rejected(rejection, &before.rejections)?.1)
-                .then_some(TransportFault::Rejected(fault))
-        });
-        let failed = self.stats.peers.iter().filter_map(|peer| {
-            let before =
-                before.peer(peer.pid).map(|peer| peer.connection_failures).unwrap_or_default();
-            let mut pairs = failed(peer.connection_failures).into_iter().zip(failed(before));
-            let ((fault, _), _) = pairs.find(|(now, before)| now.1 > before.1)?;
-            Some(TransportFault::ConnectionFailed(peer.pid, fault))
-        });
-        rejected.chain(failed).collect()
+        let mut faults = Vec::new();
+        for &rejection in &self.rejections {
+            let Some((fault, count)) = rejected(rejection, &self.stats.rejections) else {
+                continue;
+            };
+            if rejected(rejection, &before.rejections).is_some_and(|(_, before)| count > before) {
+                faults.push(TransportFault::Rejected(fault));
+            }
+        }
+        for peer in &self.stats.peers {
+            let before = before.peer(peer.pid).map(|peer| peer.connection_failures);
+            if let Some(fault) = new_failure(before.unwrap_or_default(), peer.connection_failures) {
+                faults.push(TransportFault::ConnectionFailed(peer.pid, fault));
+            }
+        }
+        faults
     }
+}
+
+/// Returns the first fault whose counter has risen.
+fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<PeerFault> {
+    for ((fault, count), (_, earlier_count)) in failed(now).into_iter().zip(failed(before)) {
+        if count > earlier_count {
+            return Some(fault);
+        }
+    }
+    None
 }
 
 /// Returns the fault and its counter. Other rejections are no sign of a peer: any port scanner causes them.

@@ -65,15 +65,19 @@ pub(crate) struct LogWorker<F: Files> {
 }
 
 /// A report of the log, and the packets that have waited for it.
-pub(crate) type Logged = (Report, Vec<(Pid, Packet)>);
+pub(crate) struct LogResult {
+    pub report: Report,
+    pub packets: Vec<(Pid, Packet)>,
+}
 
 impl<F: Files> LogWorker<F> {
     /// Adds a job. Consecutive writes merge, and share one `fdatasync` (group commit).
     pub(crate) fn push(&mut self, job: LogJob) {
         match (self.jobs.back_mut(), job) {
             (Some(LogJob::Write(write)), LogJob::Write(next)) => {
-                (write.number, write.cluster, write.state) =
-                    (next.number, next.cluster, next.state);
+                write.number = next.number;
+                write.cluster = next.cluster;
+                write.state = next.state;
                 write.entries.extend(next.entries);
                 write.then.extend(next.then);
                 write.is_awaited |= next.is_awaited;
@@ -91,24 +95,28 @@ impl<F: Files> LogWorker<F> {
     /// Does jobs until there is something to report. Pause after [`Report::WriteDelayed`].
     ///
     /// After an error, the server must stop: Linux reports a failed write only once.
-    pub(crate) fn run(&mut self) -> io::Result<Option<Logged>> {
+    pub(crate) fn run(&mut self) -> io::Result<Option<LogResult>> {
         while let Some(job) = self.jobs.pop_front() {
             match job {
                 LogJob::Write(write) => return self.write(write).map(Some),
                 LogJob::Compact(last) => self.wal.compact(last),
                 LogJob::DeleteFormerFiles(cluster) => self.wal.delete_former_files(cluster),
                 LogJob::Retire => {
-                    return self.wal.retire().map(|()| Some((Report::Retired, Vec::new())));
+                    self.wal.retire()?;
+                    return Ok(Some(LogResult { report: Report::Retired, packets: Vec::new() }));
                 }
             }
         }
         Ok(None)
     }
 
-    fn write(&mut self, write: LogWrite) -> io::Result<Logged> {
+    fn write(&mut self, write: LogWrite) -> io::Result<LogResult> {
         let LogWrite { number, cluster, state, is_awaited, .. } = write;
         match self.wal.write(cluster, state, &write.entries) {
-            Ok(()) => Ok((Report::Written { number, is_awaited }, write.then)),
+            Ok(()) => {
+                let report = Report::Written { number, is_awaited };
+                Ok(LogResult { report, packets: write.then })
+            }
             Err(WriteError::Failed(error)) => Err(error),
             Err(WriteError::Retry(error)) => {
                 // A snapshot that is queued behind the write can make room for it.
@@ -118,14 +126,20 @@ impl<F: Files> LogWorker<F> {
                     }
                 }
                 self.jobs.push_front(LogJob::Write(write));
-                Ok((Report::WriteDelayed(error), Vec::new()))
+                Ok(LogResult { report: Report::WriteDelayed(error), packets: Vec::new() })
             }
         }
     }
 }
 
-/// Runs the upkeep once. Returns the space on the disk, and the pause before the next run.
-pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<(Report, Duration)> {
+/// The space on the disk, and the pause before the next run of the upkeep.
+pub(crate) struct UpkeepResult {
+    pub report: Report,
+    pub pause: Duration,
+}
+
+/// Runs the upkeep once.
+pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<UpkeepResult> {
     let result = upkeep.run();
     let mut space = upkeep.disk_space();
     let pause = match result {
@@ -141,26 +155,31 @@ pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<(Report
             UPKEEP_INTERVAL
         }
     };
-    Ok((Report::Measured(space), pause))
+    Ok(UpkeepResult { report: Report::Measured(space), pause })
 }
 
 /// Runs the state machine, and hides its type.
 pub(crate) trait ApplyWorker: Send {
-    /// Does a job. Also returns the outcomes of the next batches of this process.
-    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Arc<Outcomes>>), MachineError>;
+    fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError>;
+}
+
+/// A report of the state machine, and the outcomes of the next batches of this process.
+pub(crate) struct ApplyResult {
+    pub report: Report,
+    pub outcomes: Vec<Arc<Outcomes>>,
 }
 
 impl<M: StateMachine> ApplyWorker for Applier<M> {
-    fn run(&mut self, job: ApplyJob) -> Result<(Report, Vec<Arc<Outcomes>>), MachineError> {
+    fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError> {
         let outcomes = match job {
             ApplyJob::Apply(entries) => self.apply(&entries)?,
-            ApplyJob::Restore(snapshot) => self.restore(snapshot)?,
+            ApplyJob::LoadSnapshot(snapshot) => self.load_snapshot(snapshot)?,
             ApplyJob::Capture => {
-                let captured = SnapshotReport::Captured(self.capture());
-                return Ok((Report::Snapshot(captured), Vec::new()));
+                let report = Report::Snapshot(SnapshotReport::Captured(self.capture()));
+                return Ok(ApplyResult { report, outcomes: Vec::new() });
             }
         };
-        Ok((Report::Applied(self.applied()), outcomes))
+        Ok(ApplyResult { report: Report::Applied(self.applied()), outcomes })
     }
 }
 
@@ -219,9 +238,8 @@ impl<F: Files> SnapshotWorker<F> {
         writer.check()?;
         let mut is_unchecked = false;
         let id = writer.file.finish_with_check(|content, file_bytes| {
-            let (Some(check), CheckPolicy::IfItFits(fits)) = (state.check, self.check) else {
-                return Ok(());
-            };
+            let Some(check) = state.check else { return Ok(()) };
+            let CheckPolicy::IfItFits(fits) = self.check else { return Ok(()) };
             is_unchecked = !fits(file_bytes);
             if is_unchecked { Ok(()) } else { read_back(check, content, has_stopped) }
         })?;
@@ -244,7 +262,8 @@ impl<F: Files> SnapshotWorker<F> {
             incoming.write(new)?;
         }
         if incoming.received() < id.size {
-            let received = self.incoming.insert(incoming).received();
+            let received = incoming.received();
+            self.incoming = Some(incoming);
             return Ok(Receipt::Respond(ChunkResult::Received(received)));
         }
         match incoming.finish() {
@@ -252,7 +271,8 @@ impl<F: Files> SnapshotWorker<F> {
                 Ok(Receipt::Respond(ChunkResult::Damaged))
             }
             result => {
-                let snapshot = result.and_then(|()| StoredSnapshot::open(&self.snapshots, id))?;
+                result?;
+                let snapshot = StoredSnapshot::open(&self.snapshots, id)?;
                 self.completed = id.last.index;
                 Ok(Receipt::Complete(snapshot))
             }

@@ -234,7 +234,7 @@ impl Process {
     pub(super) fn copies_state(&self, worker: Worker) -> bool {
         match worker {
             Worker::Log | Worker::Upkeep => false,
-            Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::Restore(_))),
+            Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::LoadSnapshot(_))),
             Worker::Snapshots => matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Write(_))),
         }
     }
@@ -277,11 +277,14 @@ impl Process {
                 let Some(logged) = self.parts.log.run().map_err(disk_failed)? else {
                     return Ok(None);
                 };
-                (report, work.packets) = logged;
+                report = logged.report;
+                work.packets = logged.packets;
             }
             Worker::Apply => {
                 let Some(job) = self.apply_jobs.pop_front() else { return Ok(None) };
-                (report, work.outcomes) = self.parts.apply.run(job).map_err(machine_failed)?;
+                let applied = self.parts.apply.run(job).map_err(machine_failed)?;
+                report = applied.report;
+                work.outcomes = applied.outcomes;
             }
             Worker::Snapshots => {
                 let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
@@ -289,7 +292,9 @@ impl Process {
                 report = self.parts.snapshots.run(job, &has_stopped);
             }
             Worker::Upkeep => {
-                (report, work.pause) = run_upkeep(&mut self.parts.upkeep).map_err(disk_failed)?;
+                let upkeep = run_upkeep(&mut self.parts.upkeep).map_err(disk_failed)?;
+                report = upkeep.report;
+                work.pause = upkeep.pause;
             }
         }
         Ok(Some(report))

@@ -170,7 +170,10 @@ fn copy(mut from: impl BufRead, mut to: impl Write) -> Result<(), AdminError> {
     loop {
         let length = match from.fill_buf() {
             Ok([]) => return Ok(()),
-            Ok(bytes) => to.write_all(bytes).map(|()| bytes.len()).map_err(AdminError::Write)?,
+            Ok(bytes) => {
+                to.write_all(bytes).map_err(AdminError::Write)?;
+                bytes.len()
+            }
             Err(error) if error.kind() == ErrorKind::Interrupted => 0,
             Err(error) => return Err(connection_error(error)),
         };

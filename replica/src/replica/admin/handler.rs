@@ -26,8 +26,12 @@ pub(super) fn handle(client: &UnixStream, request: Request, shared: &Shared, con
         let causes = std::iter::successors(Some(&*error), |&error| error.source());
         let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
         // The client cannot ask a stopped server for the reason.
-        let failure = shared.failure().map(ToString::to_string);
-        texts.extend(failure.filter(|failure| !error.to_string().contains(failure)));
+        if let Some(failure) = shared.stopped.failure() {
+            let failure = failure.to_string();
+            if !error.to_string().contains(&failure) {
+                texts.push(failure);
+            }
+        }
         send_failure(client, texts.join(": "));
     }
 }
@@ -63,7 +67,7 @@ fn run(
             let list = ServerList::new(operator.config.cluster(), operator.servers()?);
             Ok(send(client, &Frame::Done(list))?)
         }
-        Operation::Snapshot => respond(client, shared.snapshot(timeout)),
+        Operation::Snapshot => respond(client, shared.control.snapshot(timeout)),
         Operation::Backup => respond(client, shared.backup(DataFrames(client), timeout)),
     }
 }

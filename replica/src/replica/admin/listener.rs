@@ -11,14 +11,13 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use raft_cluster::Config;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::handler::{handle, send_failure};
 use super::protocol::Request;
 use super::socket::SocketFile;
-use crate::runtime::{Shared, Threads};
+use crate::runtime::{Shared, Threads, WaitGroup};
 use crate::storage::Directory;
 
 /// How many requests may be incomplete. A further client replaces the oldest one, so stuck clients lock out nobody.
@@ -42,11 +41,13 @@ pub(in crate::replica) fn serve(
     config: Config,
     threads: &mut Threads,
 ) -> io::Result<()> {
-    let (socket, stop) = (SocketFile::bind(directory)?, threads.shared().stop_signal()?);
+    let socket = SocketFile::bind(directory)?;
+    let stop = threads.shared().stopped.socket()?;
     let listener = Listener { socket, stop, incomplete: VecDeque::new() };
     threads.spawn("admin", listener, move |listener, shared| {
         thread::scope(|scope| {
-            let (clients, running) = (Vec::new(), bounded(0));
+            let clients = Vec::new();
+            let running = WaitGroup::new();
             listener.run(Handlers { scope, shared, config: &config, clients, running });
         });
         Ok(())
@@ -72,13 +73,12 @@ struct Handlers<'scope, 'env> {
     shared: &'env Shared,
     config: &'env Config,
     clients: Vec<Weak<UnixStream>>,
-    /// Each thread holds a clone of the sender, so the channel disconnects when the last one ends.
-    running: (Sender<()>, Receiver<()>),
+    running: WaitGroup,
 }
 
 impl Listener {
     fn run(&mut self, mut handlers: Handlers) {
-        while !handlers.shared.has_stopped() {
+        while !handlers.shared.stopped.is_set() {
             // The client stays in the backlog, and gets another attempt or its own timeout.
             if self.wait().and_then(|()| self.accept()).is_err() {
                 thread::sleep(BACKOFF);
@@ -147,11 +147,12 @@ impl Handlers<'_, '_> {
         }
         let Self { shared, config, .. } = *self;
         let stream = Arc::new(stream);
-        let (client, running) = (Arc::clone(&stream), self.running.0.clone());
+        let client = Arc::clone(&stream);
+        let token = self.running.token();
         let builder = thread::Builder::new().name("admin-client".to_owned());
         let started = builder.spawn_scoped(self.scope, move || {
             handle(&client, request, shared, config);
-            drop(running);
+            drop(token);
         });
         match started {
             Ok(_) => self.clients.push(Arc::downgrade(&stream)),
@@ -162,9 +163,8 @@ impl Handlers<'_, '_> {
     }
 
     /// Disconnects the clients that do not take their results. All operations end when the server stops.
-    fn stop(self) {
-        drop(self.running.0);
-        if self.running.1.recv_timeout(DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+    fn stop(mut self) {
+        if !self.running.wait(DRAIN_TIMEOUT) {
             for client in self.clients.iter().filter_map(Weak::upgrade) {
                 // This fails only if the client has disconnected.
                 let _ = client.shutdown(Shutdown::Both);

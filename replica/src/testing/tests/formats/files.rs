@@ -164,7 +164,7 @@ fn a_directory_keeps_its_encoding_and_its_effects() {
     let mut applier = applier(Arc::clone(&machine));
     let snapshot = StoredSnapshot::open(&snapshots, recovered.snapshot.unwrap()).unwrap();
     assert_eq!(*snapshot.header.membership, membership());
-    let kept = applier.restore(snapshot).unwrap();
+    let kept = applier.load_snapshot(snapshot).unwrap();
     assert_eq!(kept[0].get(1), Ok(&b"\xa3two"[..]));
     assert_eq!(kept[1].get(0), Err(&NoResponse::NotUpgraded(vec![Pid::new(2)])));
     applier.apply(&recovered.entries).unwrap();

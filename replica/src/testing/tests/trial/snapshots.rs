@@ -145,7 +145,7 @@ fn check_restart(cluster: &Journals, pid: Pid, record: &Record) {
     let session = SessionId { member, nonce: 0 };
     let mut applier = Applier::new(Arc::clone(&machine), session, 0, cluster.settings.requests);
     if let Some(id) = recovered.snapshot {
-        applier.restore(StoredSnapshot::open(&snapshots, id).unwrap()).unwrap();
+        applier.load_snapshot(StoredSnapshot::open(&snapshots, id).unwrap()).unwrap();
     }
     // Later entries on the disk may be uncommitted, and wait for their replacement.
     let last = raft.commit().min(raft.durable());

@@ -1,0 +1,108 @@
+//! Lets other threads call the engine. Commands and reads have queues of their own.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+use super::signal::deliver;
+use crate::backup::Excerpt;
+use crate::engine::{Answer, Call, CallError, Question};
+use crate::id::Index;
+use crate::membership::Servers;
+use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
+
+/// Sends requests to the engine, and blocks until it replies. A result is `None` if the server stops before.
+#[derive(Debug)]
+pub(crate) struct Control {
+    requests: Sender<Request>,
+}
+
+pub(super) enum Request {
+    Call(Call, Duration, Sender<Result<(), CallError>>),
+    Status(Sender<Status>),
+    Inquire(Question, Duration, Sender<Answer>),
+    Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
+    Target(Sender<Servers>),
+    Snapshot(Sender<Result<u64, SnapshotError>>),
+    Excerpt(Index, Sender<Excerpt>),
+    Shutdown,
+}
+
+/// Why a snapshot was not written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotError {
+    /// The server knows no committed entry yet.
+    #[error("the server has no state yet; see its status")]
+    NoState,
+    /// The snapshot has failed for this reason, such as a full disk.
+    #[error("the snapshot cannot be written: {0}")]
+    Failed(String),
+    /// The snapshot takes longer. [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
+    #[error("the snapshot is not written yet; the server continues with it")]
+    TimedOut,
+    /// The server has stopped.
+    #[error("the server has stopped")]
+    Stopped,
+}
+
+impl Control {
+    pub(super) fn new() -> (Self, Receiver<Request>) {
+        // Without a buffer, no request is left behind when the engine ends.
+        let (requests, receiver) = bounded(0);
+        (Self { requests }, receiver)
+    }
+
+    pub(super) fn status(&self) -> Option<Status> {
+        self.request(Request::Status)
+    }
+
+    pub(crate) fn call(&self, call: Call, timeout: Duration) -> Option<Result<(), CallError>> {
+        self.request(|reply| Request::Call(call, timeout, reply))
+    }
+
+    pub(crate) fn inquire(&self, question: Question, timeout: Duration) -> Option<Answer> {
+        self.request(|reply| Request::Inquire(question, timeout, reply))
+    }
+
+    pub(crate) fn plan(
+        &self,
+        target: Servers,
+        status: ClusterStatus,
+    ) -> Option<Result<Plan, ReconfigureError>> {
+        self.request(|reply| Request::Plan(target, status, reply))
+    }
+
+    /// Returns the committed target.
+    pub(crate) fn target(&self) -> Option<Servers> {
+        self.request(Request::Target)
+    }
+
+    /// Returns the next committed entries after an index.
+    pub(super) fn excerpt(&self, after: Index) -> Option<Excerpt> {
+        self.request(|reply| Request::Excerpt(after, reply))
+    }
+
+    /// Blocks until a new snapshot is durable. Returns the index of its last entry.
+    pub(crate) fn snapshot(&self, timeout: Duration) -> Result<u64, SnapshotError> {
+        let (reply, response) = bounded(1);
+        deliver(&self.requests, Request::Snapshot(reply));
+        match response.recv_timeout(timeout) {
+            Ok(result) => result,
+            Err(RecvTimeoutError::Timeout) => Err(SnapshotError::TimedOut),
+            Err(RecvTimeoutError::Disconnected) => Err(SnapshotError::Stopped),
+        }
+    }
+
+    /// Lets the engine begin its shutdown.
+    pub(super) fn shutdown(&self) {
+        deliver(&self.requests, Request::Shutdown);
+    }
+
+    fn request<T>(&self, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {
+        let (reply, response) = bounded(1);
+        deliver(&self.requests, request(reply));
+        // The channel disconnects if the engine ends without a reply.
+        response.recv().ok()
+    }
+}

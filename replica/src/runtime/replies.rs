@@ -1,0 +1,83 @@
+//! Passes requests to the engine, and keeps the callers that wait for a later turn.
+
+use std::collections::BTreeMap;
+
+use crossbeam_channel::Sender;
+
+use super::control::{Request, SnapshotError};
+use super::signal::deliver;
+use crate::engine::output::Output;
+use crate::engine::{Answer, CallError, CallId, Engine};
+use crate::event::Event;
+use crate::id::Index;
+
+/// The requests that have no result yet. Dropping this tells their callers that the server has stopped.
+#[derive(Debug, Default)]
+pub(super) struct Replies {
+    calls: BTreeMap<CallId, Sender<Result<(), CallError>>>,
+    inquiries: BTreeMap<u64, Sender<Answer>>,
+    snapshots: Vec<AwaitedSnapshot>,
+}
+
+#[derive(Debug)]
+struct AwaitedSnapshot {
+    /// The snapshot must reach this index.
+    index: Index,
+    reply: Sender<Result<u64, SnapshotError>>,
+}
+
+impl Replies {
+    /// Replies to a request at once, or begins it.
+    pub(super) fn handle_request(&mut self, request: Request, engine: &mut Engine) {
+        match request {
+            Request::Status(reply) => deliver(&reply, engine.status()),
+            Request::Plan(target, status, reply) => deliver(&reply, engine.plan(target, &status)),
+            Request::Target(reply) => deliver(&reply, engine.target()),
+            Request::Excerpt(after, reply) => deliver(&reply, engine.excerpt(after)),
+            Request::Call(call, timeout, reply) => {
+                let id = engine.call(call, timeout);
+                self.calls.insert(id, reply);
+            }
+            Request::Inquire(question, timeout, reply) => {
+                let id = engine.inquire(question, timeout);
+                self.inquiries.insert(id, reply);
+            }
+            Request::Snapshot(reply) => match engine.snapshot() {
+                Some(index) => self.snapshots.push(AwaitedSnapshot { index, reply }),
+                None => deliver(&reply, Err(SnapshotError::NoState)),
+            },
+            Request::Shutdown => engine.shutdown(),
+        }
+    }
+
+    /// Takes the results of a turn out of its output, and passes them to their callers.
+    pub(super) fn handle_output(&mut self, output: &mut Output) {
+        for (id, result) in output.replies.drain(..) {
+            if let Some(reply) = self.calls.remove(&id) {
+                deliver(&reply, result);
+            }
+        }
+        for (id, answer) in output.answers.drain(..) {
+            if let Some(reply) = self.inquiries.remove(&id) {
+                deliver(&reply, answer);
+            }
+        }
+        for event in &output.events {
+            self.handle_event(event);
+        }
+    }
+
+    fn handle_event(&mut self, event: &Event) {
+        for awaited in std::mem::take(&mut self.snapshots) {
+            match event {
+                Event::Snapshot(index) if Index(*index) >= awaited.index => {
+                    deliver(&awaited.reply, Ok(*index));
+                }
+                Event::SnapshotFailed(cause) => {
+                    deliver(&awaited.reply, Err(SnapshotError::Failed(cause.clone())));
+                }
+                _ => self.snapshots.push(awaited),
+            }
+        }
+    }
+}

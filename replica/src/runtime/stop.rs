@@ -1,0 +1,82 @@
+//! Records that a server has stopped, and why.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::engine::Stop;
+use crate::machine::MachineError;
+use crate::status::Problem;
+
+/// Tells all threads that the server has stopped.
+#[derive(Debug, Default)]
+pub(crate) struct StopFlag {
+    is_set: AtomicBool,
+    failure: OnceLock<Failure>,
+    /// These are closed when the flag is set.
+    sockets: Mutex<Vec<UnixStream>>,
+}
+
+/// Why a server has stopped by itself.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Engine(#[from] Stop),
+    #[error(transparent)]
+    Machine(#[from] MachineError),
+    #[error(
+        "the log cannot be written: {0}; check the data directory and its disk, and start the server again"
+    )]
+    Log(#[from] io::Error),
+    #[error("the server has lost its network: {0}")]
+    Network(String),
+    #[error("the {0} thread of the server has panicked, which is a mistake in this library")]
+    Panicked(&'static str),
+    #[error("the disk or the state machine hangs, so these threads have not ended: {0}")]
+    Blocked(String),
+}
+
+impl StopFlag {
+    pub(crate) fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Acquire)
+    }
+
+    pub(super) fn as_atomic(&self) -> &AtomicBool {
+        &self.is_set
+    }
+
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        self.failure.get()
+    }
+
+    /// Says why the server has stopped.
+    pub(crate) fn problem(&self) -> Problem {
+        match self.failure() {
+            Some(failure) => Problem::Stopped(failure.to_string()),
+            None => Problem::Stopped(Stop::Shutdown.to_string()),
+        }
+    }
+
+    /// Returns a socket that becomes readable at the next [`set`](Self::set), for a thread that waits in `poll`.
+    pub(crate) fn socket(&self) -> io::Result<UnixStream> {
+        let (sender, receiver) = UnixStream::pair()?;
+        self.sockets.lock().push(sender);
+        Ok(receiver)
+    }
+
+    /// Sets the flag. The first failure counts, since it has caused the others.
+    pub(super) fn set(&self, result: Result<(), Failure>) {
+        if let Err(failure) = result {
+            self.failure.get_or_init(|| {
+                #[cfg(feature = "tracing")]
+                super::trace::failure(&failure);
+                failure
+            });
+        }
+        self.is_set.store(true, Ordering::Release);
+        self.sockets.lock().clear();
+    }
+}
