@@ -1,0 +1,125 @@
+//! A booking service that never sells a seat twice. This file has only its business logic.
+//!
+//! ```sh
+//! cargo run -p raft-service --example bookings -- --local 3
+//! ```
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use raft_service::{Entry, Service, StateMachine};
+use serde::{Deserialize, Serialize};
+
+const MAX_NAME_BYTES: usize = 100;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Inventory {
+    items: BTreeMap<String, Item>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Item {
+    stock: u64,
+    /// The customer of each booking.
+    bookings: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Restock { item: String, count: u32 },
+    Book { item: String, customer: String },
+    Cancel { item: String, booking: String },
+}
+
+/// Each receipt has the stock after its command.
+#[derive(Serialize, Deserialize)]
+enum Receipt {
+    Restocked { stock: u64 },
+    Booked { booking: String, stock: u64 },
+    Cancelled { stock: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Refusal {
+    SoldOut,
+    NoSuchBooking,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Query {
+    Stock { item: String },
+    Bookings { item: String },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Answer {
+    Stock(u64),
+    Bookings(BTreeMap<String, String>),
+}
+
+impl StateMachine for Inventory {
+    type Command = Command;
+    type Response = Result<Receipt, Refusal>;
+
+    fn apply(&mut self, command: Command, entry: &Entry) -> Result<Receipt, Refusal> {
+        match command {
+            Command::Restock { item, count } => {
+                let item = self.items.entry(item).or_default();
+                item.stock = item.stock.saturating_add(count.into());
+                Ok(Receipt::Restocked { stock: item.stock })
+            }
+            Command::Book { item, customer } => {
+                let item = self.items.get_mut(&item).ok_or(Refusal::SoldOut)?;
+                item.stock = item.stock.checked_sub(1).ok_or(Refusal::SoldOut)?;
+                // The index is unique. It is a string, since JavaScript and jq round numbers above 2^53.
+                let booking = entry.index.to_string();
+                item.bookings.insert(booking.clone(), customer);
+                Ok(Receipt::Booked { booking, stock: item.stock })
+            }
+            Command::Cancel { item, booking } => {
+                let item = self.items.get_mut(&item).ok_or(Refusal::NoSuchBooking)?;
+                item.bookings.remove(&booking).ok_or(Refusal::NoSuchBooking)?;
+                item.stock = item.stock.saturating_add(1);
+                Ok(Receipt::Cancelled { stock: item.stock })
+            }
+        }
+    }
+}
+
+impl Service for Inventory {
+    type Query = Query;
+    type Answer = Answer;
+
+    fn query(&self, query: &Query) -> Answer {
+        match query {
+            Query::Stock { item } => {
+                Answer::Stock(self.items.get(item).map_or(0, |item| item.stock))
+            }
+            Query::Bookings { item } => {
+                let bookings = self.items.get(item).map(|item| item.bookings.clone());
+                Answer::Bookings(bookings.unwrap_or_default())
+            }
+        }
+    }
+
+    fn check(command: &Command) -> Result<(), String> {
+        match command {
+            Command::Restock { item, .. } | Command::Cancel { item, .. } => check_name(item),
+            Command::Book { item, customer } => {
+                check_name(item)?;
+                check_name(customer)
+            }
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES {
+        return Err(format!("a name must have 1 to {MAX_NAME_BYTES} bytes"));
+    }
+    Ok(())
+}
+
+fn main() -> ExitCode {
+    raft_service::run(Inventory::default)
+}

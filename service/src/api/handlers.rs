@@ -1,0 +1,159 @@
+//! Answers the requests of each path.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::Response;
+use raft_replica::RequestId;
+use raft_replica::prometheus::prometheus_client::encoding::text;
+use raft_replica::prometheus::prometheus_client::registry::Registry;
+use tokio::time::timeout;
+
+use super::admission::{Admission, Admitted, REQUEST_TIMEOUT};
+use super::coalesced::Coalesced;
+use super::leader::Leader;
+use super::outbox::{Content, Outbox};
+use super::pool::Pool;
+use super::queries::Queries;
+use super::watches::Watches;
+use super::{request, response};
+use crate::backend::Backend;
+use crate::error::{Context, Error};
+use crate::failure::{Applied, Code, Failure};
+use crate::format::Format;
+use crate::metrics::Metrics;
+use crate::stop::Stop;
+
+/// How many commands and plain queries may wait.
+const MAX_REQUESTS: usize = 8_192;
+
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+pub(super) struct Handlers {
+    pub leader: Leader,
+    pub stop: Stop,
+    backend: Arc<dyn Backend>,
+    admission: Admission,
+    outbox: Arc<Outbox>,
+    /// Commands have threads of their own, since queries block while the state changes.
+    command_pool: Pool,
+    queries: Arc<Queries>,
+    watches: Watches,
+    readiness: Coalesced<bool>,
+    registry: Arc<Registry>,
+    scrape: Coalesced<Option<bytes::Bytes>>,
+}
+
+impl Handlers {
+    pub(super) fn start(backend: Arc<dyn Backend>, metrics: &Metrics) -> Result<Self, Error> {
+        let mut registry = Registry::default();
+        backend.register_metrics(&mut registry);
+        metrics.register(&mut registry);
+        let outbox = Arc::new(Outbox::new());
+        let queries = Arc::new(Queries {
+            backend: Arc::clone(&backend),
+            pool: Pool::start("service-query").context("cannot start a thread")?,
+            outbox: Arc::clone(&outbox),
+        });
+        Ok(Self {
+            leader: Leader::follow(backend.events())?,
+            stop: Stop::default(),
+            backend,
+            admission: Admission::new(MAX_REQUESTS),
+            outbox,
+            command_pool: Pool::start("service-command").context("cannot start a thread")?,
+            watches: Watches::new(Arc::clone(&queries), metrics.clone()),
+            queries,
+            readiness: Coalesced::default(),
+            registry: Arc::new(registry),
+            scrape: Coalesced::default(),
+        })
+    }
+
+    pub(super) async fn command(&self, request: Request) -> Result<Response, Failure> {
+        let id = request::request_id(request.headers())?;
+        let command = request::payload(request).await?;
+        let format = command.format;
+        let command = self.admission.admit(command)?;
+        let execution = execute(Arc::clone(&self.backend), Arc::clone(&self.outbox), id, command);
+        let content = timeout(REQUEST_TIMEOUT, self.command_pool.spawn(execution)).await;
+        let content = content.map_err(|_| Failure::timed_out().applied(Applied::Unknown))??;
+        Ok(response::ok(format.media_type(), content))
+    }
+
+    pub(super) async fn query(&self, request: Request) -> Result<Response, Failure> {
+        let watch = request::watch(request.uri())?;
+        let query = request::payload(request).await?;
+        let format = query.format;
+        let answer = match watch {
+            None => self.queries.answer(self.admission.admit(query)?).await?,
+            Some(watch) => {
+                let news = tokio::select! {
+                    () = self.stop.requested() => return Err(Failure::stopping()),
+                    news = self.watches.watch(query, watch) => news?,
+                };
+                let Some(answer) = news else {
+                    return Ok(response::tagged(watch.unless, StatusCode::NO_CONTENT));
+                };
+                answer
+            }
+        };
+        Ok(response::tagged(answer.digest, response::ok(format.media_type(), answer.content)))
+    }
+
+    pub(super) async fn new_id(&self) -> Result<Response, Failure> {
+        let _place = self.admission.reserve(0)?;
+        let time = timeout(REQUEST_TIMEOUT, self.backend.cluster_time()?).await;
+        // Another attempt is harmless, whatever has happened to this one.
+        let Ok(Ok(time)) = time else {
+            return Err(Failure::timed_out());
+        };
+        let id = RequestId::at(time);
+        Ok(response::ok(Format::Json.media_type(), format!("\"{id}\"")))
+    }
+
+    pub(super) async fn ready(&self) -> Result<Response, Failure> {
+        if self.stop.is_requested() {
+            return Err(Failure::stopping());
+        }
+        let backend = Arc::clone(&self.backend);
+        if !self.readiness.get(move || backend.is_ready()).await? {
+            // The cause may name files and addresses, and the client has shown no token.
+            let detail = "this server is not ready; `raftctl ready` says why";
+            return Err(Failure::new(Code::Unavailable, detail));
+        }
+        Ok(response::ok(PLAIN_TEXT, "ready\n"))
+    }
+
+    pub(super) fn live(&self) -> Result<Response, Failure> {
+        if self.leader.has_replica_stopped() {
+            return Err(Failure::stopping());
+        }
+        Ok(response::ok(PLAIN_TEXT, "live\n"))
+    }
+
+    pub(super) async fn metrics(&self) -> Result<Response, Failure> {
+        let registry = Arc::clone(&self.registry);
+        let scrape = move || {
+            let mut metrics = String::new();
+            text::encode(&mut metrics, &registry).is_ok().then(|| metrics.into())
+        };
+        let Some(metrics) = self.scrape.get(scrape).await? else {
+            return Err(Failure::new(Code::InvalidResponse, "cannot encode the metrics"));
+        };
+        Ok(response::ok(OPEN_METRICS, metrics))
+    }
+}
+
+/// Runs a command. This runs the user's code.
+async fn execute(
+    backend: Arc<dyn Backend>,
+    outbox: Arc<Outbox>,
+    id: Option<RequestId>,
+    command: Admitted,
+) -> Result<Content, Failure> {
+    let response = backend.submit(id, &command.payload)?.await?;
+    outbox.store(response).map_err(|failure| failure.applied(Applied::Yes))
+}

@@ -1,0 +1,118 @@
+//! Reads the parts of a request.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, Uri};
+use http_body_util::BodyExt;
+use raft_replica::RequestId;
+use tokio::time::timeout;
+
+use super::watches::Watch;
+use crate::digest::Digest;
+use crate::failure::{Code, Failure};
+use crate::format::{Format, Payload};
+
+const MAX_BODY_BYTES: usize = 1 << 20;
+
+/// How long a client may take to send a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a watch waits.
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// Returns the `Idempotency-Key`. It may have quotes, as the IETF's draft of that header and `/v1/ids` write it.
+pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failure> {
+    let mut keys = headers.get_all("idempotency-key").iter();
+    let Some(key) = keys.next() else {
+        return Ok(None);
+    };
+    match String::from_utf8_lossy(key.as_bytes()).trim_matches('"').parse() {
+        Ok(id) if keys.next().is_none() => Ok(Some(id)),
+        _ => {
+            let detail = "the Idempotency-Key must be one UUIDv7; POST /v1/ids returns one";
+            Err(Failure::new(Code::InvalidId, detail))
+        }
+    }
+}
+
+/// Returns the parameters of a watch, or `None` for a plain query.
+pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
+    let mut unless = None;
+    let mut wait = DEFAULT_WAIT;
+    for parameter in uri.query().unwrap_or_default().split_terminator('&') {
+        match parameter.split_once('=') {
+            // A watcher has no digest before its first answer.
+            Some(("unless", "")) => {}
+            Some(("unless", tag)) => unless = Some(parse_digest(tag)?),
+            Some(("wait", seconds)) => wait = parse_wait(seconds)?,
+            _ => return Err(malformed("the parameters are `unless=DIGEST` and `wait=SECONDS`")),
+        }
+    }
+    Ok(unless.map(|unless| Watch { unless, wait }))
+}
+
+/// Parses an `ETag`, with or without its quotes.
+fn parse_digest(tag: &str) -> Result<Digest, Failure> {
+    let digits = tag.replace("%22", "");
+    let digest = Digest::from_hex(digits.trim_matches('"'));
+    digest.ok_or_else(|| malformed("`unless` must be the ETag of an answer"))
+}
+
+fn parse_wait(seconds: &str) -> Result<Duration, Failure> {
+    match seconds.parse().map(Duration::try_from_secs_f64) {
+        Ok(Ok(wait)) => Ok(wait.min(MAX_WAIT)),
+        _ => Err(malformed("`wait` must be a number of seconds")),
+    }
+}
+
+/// Reads the body, and drops the rest of the request. Its headers would keep a buffer of the connection alive.
+pub(super) async fn payload(request: Request) -> Result<Payload, Failure> {
+    let format = format(request.headers())?;
+    let read = timeout(BODY_TIMEOUT, read_body(request.into_body())).await;
+    let bytes =
+        read.map_err(|_| Failure::new(Code::Unavailable, "the body has come too slowly"))?;
+    Ok(Payload { format, bytes: bytes?.into_boxed_slice().into() })
+}
+
+/// A web page can send neither of the two types to another origin without that origin's consent.
+fn format(headers: &HeaderMap) -> Result<Format, Failure> {
+    let header = headers.get(CONTENT_TYPE).map_or(&[][..], |header| header.as_bytes());
+    let media_type = header.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii();
+    let is_named =
+        |format: &Format| media_type.eq_ignore_ascii_case(format.media_type().as_bytes());
+    Format::ALL.into_iter().find(is_named).ok_or_else(|| {
+        let detail = "the Content-Type must be application/json or application/msgpack";
+        Failure::new(Code::UnsupportedMediaType, detail)
+    })
+}
+
+/// Copies each piece at once. A piece of one byte would otherwise keep a whole buffer of the connection alive.
+async fn read_body(mut body: Body) -> Result<Vec<u8>, Failure> {
+    if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
+        return Err(too_large());
+    }
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| malformed("the body is incomplete"))?;
+        let Some(piece) = frame.data_ref() else {
+            continue;
+        };
+        if bytes.len() + piece.len() > MAX_BODY_BYTES {
+            return Err(too_large());
+        }
+        bytes.extend_from_slice(piece);
+    }
+    Ok(bytes)
+}
+
+fn too_large() -> Failure {
+    Failure::new(Code::TooLarge, format_args!("a body may have up to {MAX_BODY_BYTES} bytes"))
+}
+
+fn malformed(detail: &str) -> Failure {
+    Failure::new(Code::Malformed, detail)
+}

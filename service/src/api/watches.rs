@@ -1,0 +1,258 @@
+//! Lets requests wait until the answer to their query changes.
+//!
+//! One task serves all watchers, in rounds. A round takes the new watchers, makes a linearizable read, and then
+//! evaluates each distinct query once. So a watcher only sees evaluations after a read index of its own, and never
+//! goes backwards after a failover.
+//!
+//! Two rules bound the cost, however often the state changes. A pause after each round limits the time spent on
+//! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP.
+
+use std::collections::HashMap;
+use std::mem;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::admission::{Admission, Admitted, REQUEST_TIMEOUT};
+use super::queries::{Answer, Queries};
+use crate::digest::Digest;
+use crate::failure::Failure;
+use crate::format::Payload;
+use crate::metrics::Metrics;
+
+/// How many watchers may wait.
+const MAX_WATCHERS: u32 = 10_240;
+
+/// The average time between two admitted watchers.
+const ADMISSION_INTERVAL: Duration = Duration::from_micros(500);
+
+/// The pause after a round, as a multiple of its duration, and its limits.
+const PAUSE_FACTOR: u32 = 9;
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often the places of disconnected watchers are freed while nothing else happens.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Watches {
+    queries: Arc<Queries>,
+    metrics: Metrics,
+    admission: Admission,
+    pacer: Pacer,
+    /// The first watcher starts the task, since only a request is sure to run in an async runtime. Each queued watcher
+    /// holds its places, which bounds the queue.
+    arrivals: OnceLock<mpsc::UnboundedSender<Watcher>>,
+}
+
+/// The parameters of a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Watch {
+    pub unless: Digest,
+    pub wait: Duration,
+}
+
+struct Watcher {
+    query: Arc<Admitted>,
+    /// `None` takes any answer.
+    unless: Option<Digest>,
+    reply: oneshot::Sender<Result<Answer, Failure>>,
+}
+
+impl Watches {
+    pub(super) fn new(queries: Arc<Queries>, metrics: Metrics) -> Self {
+        let admission = Admission::new(MAX_WATCHERS as usize);
+        Self { queries, metrics, admission, pacer: Pacer::new(), arrivals: OnceLock::new() }
+    }
+
+    /// Returns the first answer with another digest. Returns `None` if the time has ended, and a linearizable read has
+    /// then found the same digest.
+    pub(super) async fn watch(
+        &self,
+        query: Payload,
+        watch: Watch,
+    ) -> Result<Option<Answer>, Failure> {
+        let deadline = Instant::now() + watch.wait;
+        let query = Arc::new(self.admission.admit(query)?);
+        self.pacer.take_turn().await;
+        let wait = deadline.saturating_duration_since(Instant::now());
+        if let Ok(answer) = timeout(wait, self.next_answer(&query, Some(watch.unless))).await {
+            return answer.map(Some);
+        }
+        // The copy may have fallen behind meanwhile. A server that is cut off must not report that nothing has changed.
+        let last_answer = timeout(REQUEST_TIMEOUT, self.next_answer(&query, None)).await;
+        let answer = last_answer.map_err(|_| Failure::timed_out())??;
+        Ok((answer.digest != watch.unless).then_some(answer))
+    }
+
+    async fn next_answer(
+        &self,
+        query: &Arc<Admitted>,
+        unless: Option<Digest>,
+    ) -> Result<Answer, Failure> {
+        let arrivals = self.arrivals.get_or_init(|| {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            tokio::spawn(run_rounds(Arc::clone(&self.queries), self.metrics.clone(), receiver));
+            sender
+        });
+        let (reply, answer) = oneshot::channel();
+        let watcher = Watcher { query: Arc::clone(query), unless, reply };
+        arrivals.send(watcher).map_err(|_| Failure::stopping())?;
+        answer.await.map_err(|_| Failure::stopping())?
+    }
+}
+
+/// Runs until the sender of `arrivals` is dropped.
+async fn run_rounds(
+    queries: Arc<Queries>,
+    metrics: Metrics,
+    mut arrivals: mpsc::UnboundedReceiver<Watcher>,
+) {
+    let mut topics = Topics::default();
+    loop {
+        metrics.watchers.set(topics.count_watchers());
+        let has_watchers = !topics.by_query.is_empty();
+        let index = topics.index;
+        let mut arrived = Vec::new();
+        tokio::select! {
+            // New watchers go first, so that the sweep and a change never delay them.
+            biased;
+            count = arrivals.recv_many(&mut arrived, 2 * MAX_WATCHERS as usize) => if count == 0 {
+                return;
+            },
+            // If this fails, the read below fails too.
+            _ = async { queries.backend.changed_since(index).await }, if has_watchers => {}
+            () = sleep(SWEEP_INTERVAL), if has_watchers => {
+                topics.sweep();
+                continue;
+            }
+        }
+        for watcher in arrived {
+            topics.add(watcher);
+        }
+
+        let read = timeout(REQUEST_TIMEOUT, queries.catch_up()).await;
+        if let Err(failure) = read.unwrap_or_else(|_| Err(Failure::timed_out())) {
+            topics.fail_all(&failure);
+            continue;
+        }
+        let begun = Instant::now();
+        let round = {
+            let queries = Arc::clone(&queries);
+            let metrics = metrics.clone();
+            async move {
+                topics.evaluate(&queries, &metrics);
+                topics
+            }
+        };
+        topics = queries.pool.spawn(round).await;
+        sleep((begun.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+    }
+}
+
+/// The waiting watchers, grouped by the bytes of their queries.
+#[derive(Default)]
+struct Topics {
+    by_query: HashMap<Payload, Topic>,
+    /// The last round has seen at least this index.
+    index: u64,
+}
+
+#[derive(Default)]
+struct Topic {
+    watchers: Vec<Watcher>,
+    has_new_watchers: bool,
+}
+
+impl Topics {
+    fn add(&mut self, watcher: Watcher) {
+        let topic = self.by_query.entry(watcher.query.payload.clone()).or_default();
+        topic.watchers.push(watcher);
+        topic.has_new_watchers = true;
+    }
+
+    /// Evaluates the queries that may have news for a watcher. This runs the user's code.
+    fn evaluate(&mut self, queries: &Queries, metrics: &Metrics) {
+        self.sweep();
+        let index = queries.backend.applied_index();
+        let has_changed = index != self.index;
+        self.index = index;
+        self.by_query.retain(|query, topic| {
+            if has_changed || topic.has_new_watchers {
+                metrics.watch_evaluations.inc();
+                topic.evaluate(query, queries);
+            }
+            !topic.watchers.is_empty()
+        });
+    }
+
+    /// Forgets the watchers whose requests have ended.
+    fn sweep(&mut self) {
+        self.by_query.retain(|_, topic| {
+            topic.watchers.retain(|watcher| !watcher.reply.is_closed());
+            !topic.watchers.is_empty()
+        });
+    }
+
+    fn fail_all(&mut self, failure: &Failure) {
+        for (_, topic) in self.by_query.drain() {
+            reply(topic.watchers, &Err(failure.clone()));
+        }
+    }
+
+    fn count_watchers(&self) -> i64 {
+        self.by_query.values().map(|topic| topic.watchers.len() as i64).sum()
+    }
+}
+
+impl Topic {
+    fn evaluate(&mut self, query: &Payload, queries: &Queries) {
+        self.has_new_watchers = false;
+        let evaluation = match queries.backend.evaluate(query) {
+            Ok(evaluation) => evaluation,
+            Err(failure) => return reply(mem::take(&mut self.watchers), &Err(failure)),
+        };
+        let is_current = |watcher: &Watcher| watcher.unless == Some(evaluation.digest);
+        if self.watchers.iter().all(is_current) {
+            return;
+        }
+        let (current, outdated) = mem::take(&mut self.watchers).into_iter().partition(is_current);
+        self.watchers = current;
+        reply(outdated, &queries.store(evaluation));
+    }
+}
+
+fn reply(watchers: Vec<Watcher>, result: &Result<Answer, Failure>) {
+    for watcher in watchers {
+        // The client may have disconnected.
+        let _ = watcher.reply.send(result.clone());
+    }
+}
+
+/// A token bucket that admits watchers in the order of their arrival. A full bucket admits all of them at once.
+///
+/// A waiting watcher gets its answer without a delay. Only its return has to wait, and it then skips some answers.
+struct Pacer {
+    /// The time at which the bucket is full again.
+    full_at: Mutex<Instant>,
+}
+
+impl Pacer {
+    fn new() -> Self {
+        Self { full_at: Mutex::new(Instant::now()) }
+    }
+
+    async fn take_turn(&self) {
+        let mut full_at = self.full_at.lock().await;
+        let now = Instant::now();
+        let owed = full_at.saturating_duration_since(now);
+        if let Some(excess) = owed.checked_sub(ADMISSION_INTERVAL * MAX_WATCHERS) {
+            sleep_until(now + excess).await;
+        }
+        *full_at = now + owed + ADMISSION_INTERVAL;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! Hides the user's types from the HTTP layer.
+
+use std::future::poll_fn;
+use std::panic::{self, AssertUnwindSafe};
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::SystemTime;
+
+use crossbeam_channel::Receiver;
+use raft_replica::prometheus::prometheus_client::registry::Registry;
+use raft_replica::{Event, Pending, Replica, RequestId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::digest::Digest;
+use crate::failure::{Applied, Code, Failure};
+use crate::format::{Format, Payload, unencodable};
+use crate::service::Service;
+
+/// A replica whose commands, queries and results are bytes. No method panics.
+///
+/// [`submit`](Self::submit), its future and [`evaluate`](Self::evaluate) run the user's code. They and
+/// [`is_ready`](Self::is_ready) must not run on a worker of the async runtime.
+pub(crate) trait Backend: Send + Sync {
+    /// Decodes, checks and proposes a command.
+    fn submit(&self, id: Option<RequestId>, command: &Payload) -> Result<Submitted, Failure>;
+
+    /// Answers a query from this server's copy.
+    fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure>;
+
+    fn is_ready(&self) -> bool;
+
+    fn barrier(&self) -> Pending<()>;
+
+    fn applied_index(&self) -> u64;
+
+    fn changed_since(&self, index: u64) -> Pending<()>;
+
+    fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure>;
+
+    fn events(&self) -> Receiver<Event>;
+
+    fn register_metrics(&self, registry: &mut Registry);
+}
+
+/// The future response to a command, in the format of that command.
+pub(crate) type Submitted = Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + Send>>;
+
+/// The answer to a query, in the format of that query.
+#[derive(Debug)]
+pub(crate) struct Evaluation {
+    pub digest: Digest,
+    pub bytes: Vec<u8>,
+}
+
+impl<S: Service> Backend for Replica<S> {
+    fn submit(&self, id: Option<RequestId>, command: &Payload) -> Result<Submitted, Failure> {
+        let pending = catch_panic(|| {
+            let command = command.decode()?;
+            S::check(&command).map_err(|reason| Failure::new(Code::Refused, reason))?;
+            let pending = match id {
+                Some(id) => self.submit_once(id, command)?,
+                None => self.submit(command)?,
+            };
+            Ok(pending)
+        })?;
+        Ok(Box::pin(encode_response(pending, command.format)))
+    }
+
+    fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure> {
+        catch_panic(|| {
+            let decoded = query.decode()?;
+            let read = || self.read_local(|state| catch_panic(|| Ok(state.query(&decoded))));
+            // `read_local` itself panics after `apply` has. That is no fault of this query.
+            let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
+                return Err(Failure::stopping());
+            };
+            encode_answer(&answer?, query.format)
+        })
+    }
+
+    fn is_ready(&self) -> bool {
+        self.ready().is_ok()
+    }
+
+    fn barrier(&self) -> Pending<()> {
+        self.barrier()
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.applied_index()
+    }
+
+    fn changed_since(&self, index: u64) -> Pending<()> {
+        self.changed_since(index)
+    }
+
+    fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure> {
+        Ok(self.cluster_time()?)
+    }
+
+    fn events(&self) -> Receiver<Event> {
+        self.events()
+    }
+
+    fn register_metrics(&self, registry: &mut Registry) {
+        raft_replica::prometheus::register(registry, self);
+    }
+}
+
+fn encode_response<R: Serialize + DeserializeOwned>(
+    mut pending: Pending<R>,
+    format: Format,
+) -> impl Future<Output = Result<Vec<u8>, Failure>> + Send {
+    poll_fn(move |cx| {
+        // The user's code runs only once there is a response: the poll decodes it.
+        let step = catch_panic(|| match Pin::new(&mut pending).poll(cx) {
+            Poll::Pending => Ok(Poll::Pending),
+            Poll::Ready(Err(error)) => Ok(Poll::Ready(Err(error.into()))),
+            Poll::Ready(Ok(response)) => Ok(Poll::Ready(Ok(format.encode(&response)?))),
+        });
+        step.unwrap_or_else(|failure| Poll::Ready(Err(failure.applied(Applied::Yes))))
+    })
+}
+
+fn encode_answer(answer: &impl Serialize, format: Format) -> Result<Evaluation, Failure> {
+    let message_pack = Format::MessagePack.encode(answer)?;
+    let digest = Digest::of_message_pack(&message_pack).map_err(unencodable)?;
+    let bytes = match format {
+        Format::MessagePack => message_pack,
+        Format::Json => format.encode(answer)?,
+    };
+    Ok(Evaluation { digest, bytes })
+}
+
+/// Runs the user's code. It has no mutable access to the state, so a panic leaves nothing half changed.
+fn catch_panic<T>(run: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
+        Err(Failure::new(
+            Code::Panicked,
+            "the service has panicked; the server's log has the message",
+        ))
+    })
+}

@@ -1,0 +1,170 @@
+//! The encodings of bodies: JSON, and MessagePack with the names of fields and variants.
+
+use std::fmt::Display;
+use std::io::Cursor;
+
+use bytes::Bytes;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::failure::{Code, Failure};
+
+/// How deeply the arrays and maps of a request may nest. A client would repeat a stack overflow on every server.
+const MAX_DEPTH: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Format {
+    Json,
+    MessagePack,
+}
+
+/// An encoded command or query.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Payload {
+    pub format: Format,
+    pub bytes: Bytes,
+}
+
+impl Format {
+    pub(crate) const ALL: [Self; 2] = [Self::Json, Self::MessagePack];
+
+    pub(crate) fn media_type(self) -> &'static str {
+        match self {
+            Self::Json => "application/json",
+            Self::MessagePack => "application/msgpack",
+        }
+    }
+
+    /// Encodes a response or an answer.
+    pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, Failure> {
+        match self {
+            Self::Json => serde_json::to_vec(value).map_err(unencodable),
+            Self::MessagePack => rmp_serde::to_vec_named(value).map_err(unencodable),
+        }
+    }
+}
+
+impl Payload {
+    /// Decodes one value that fills the whole body, and has no unknown field.
+    pub(crate) fn decode<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        match self.format {
+            Format::Json => {
+                check_json_depth(&self.bytes)?;
+                let mut from = serde_json::Deserializer::from_slice(&self.bytes);
+                let value = decode_known_fields(&mut from)?;
+                from.end().map_err(malformed)?;
+                Ok(value)
+            }
+            Format::MessagePack => {
+                check_message_pack(&self.bytes)?;
+                decode_known_fields(&mut rmp_serde::Deserializer::from_read_ref(&self.bytes))
+            }
+        }
+    }
+}
+
+fn decode_known_fields<'de, T: Deserialize<'de>>(
+    from: impl Deserializer<'de>,
+) -> Result<T, Failure> {
+    let mut unknown = None;
+    let value = serde_ignored::deserialize(from, |path| {
+        unknown.get_or_insert_with(|| path.to_string());
+    });
+    match unknown {
+        Some(field) => Err(malformed(format_args!("unknown field `{field}`"))),
+        None => value.map_err(malformed),
+    }
+}
+
+/// Counts the brackets outside of strings. The decoder finds all other mistakes.
+fn check_json_depth(json: &[u8]) -> Result<(), Failure> {
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => {
+                bytes.next();
+            }
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if depth > MAX_DEPTH {
+            return Err(too_deep());
+        }
+    }
+    Ok(())
+}
+
+/// Walks the value without its type, since the decoder does not count the depth of the enums that it knows.
+/// This also proves that each array is as long as it claims, before a collection reserves room for it.
+fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
+    let mut from = rmp_serde::Deserializer::new(Cursor::new(bytes));
+    // This limit is exclusive.
+    from.set_max_depth(MAX_DEPTH + 1);
+    match IgnoredAny::deserialize(&mut from) {
+        Err(rmp_serde::decode::Error::DepthLimitExceeded) => Err(too_deep()),
+        Err(error) => Err(malformed(error)),
+        Ok(_) if from.position() < bytes.len() as u64 => Err(malformed("bytes follow the value")),
+        Ok(_) => Ok(()),
+    }
+}
+
+fn too_deep() -> Failure {
+    malformed(format_args!("it nests deeper than {MAX_DEPTH} levels"))
+}
+
+fn malformed(cause: impl Display) -> Failure {
+    Failure::new(Code::Malformed, format_args!("cannot decode the body: {cause}"))
+}
+
+pub(crate) fn unencodable(cause: impl Display) -> Failure {
+    Failure::new(Code::InvalidResponse, format_args!("cannot encode the result: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Tree {
+        Leaf { name: String },
+        Inner(Box<Tree>),
+    }
+
+    /// Returns a tree whose encoding has this depth.
+    fn tree(depth: usize, name: &str) -> Tree {
+        let leaf = Tree::Leaf { name: name.to_owned() };
+        (2..depth).fold(leaf, |inner, _| Tree::Inner(inner.into()))
+    }
+
+    fn decode(format: Format, bytes: Vec<u8>) -> Result<Tree, String> {
+        let payload = Payload { format, bytes: bytes.into() };
+        payload.decode().map_err(|failure| failure.detail)
+    }
+
+    #[test]
+    fn both_formats_have_the_same_limit_of_depth() {
+        for format in Format::ALL {
+            let deepest = tree(MAX_DEPTH, "\\\"[{[{\\");
+            assert_eq!(decode(format, format.encode(&deepest).unwrap()), Ok(deepest));
+            let deeper = format.encode(&tree(MAX_DEPTH + 1, "")).unwrap();
+            assert!(decode(format, deeper).unwrap_err().contains("deeper"));
+        }
+    }
+
+    #[test]
+    fn unknown_fields_and_surplus_bytes_are_refused() {
+        for format in Format::ALL {
+            let unknown = serde_json::json!({"Leaf": {"name": "", "colour": 1}});
+            let error = decode(format, format.encode(&unknown).unwrap()).unwrap_err();
+            assert!(error.contains("colour"), "{error}");
+
+            let mut surplus = format.encode(&tree(2, "")).unwrap();
+            surplus.push(b'1');
+            assert!(decode(format, surplus).is_err());
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The private async runtime of a server, with its listeners and its signals.
+
+use std::net::SocketAddr;
+use std::num::NonZero;
+use std::thread;
+use std::time::Duration;
+
+use axum::Router;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{self, Runtime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::api::Api;
+use crate::error::{Context, Error};
+use crate::listener::{Certificate, Listener};
+use crate::stop::Stop;
+
+/// How many clients may be connected. It leaves room beside the most watchers.
+const MAX_CONNECTIONS: u32 = 11_264;
+const MAX_MONITORING_CONNECTIONS: u32 = 64;
+
+/// The file descriptors that clients must leave to the replica and to the address for monitoring.
+const RESERVED_FILES: u32 = 512;
+
+/// How long a stopping server waits for its clients. A request waits for the cluster a little less.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(crate) struct Frontend {
+    clients: Listener,
+    monitoring: Option<Listener>,
+    terminate: Signal,
+    interrupt: Signal,
+    runtime: Runtime,
+}
+
+impl Frontend {
+    /// Takes the addresses, and from now on catches the signals.
+    pub(crate) fn bind(
+        address: SocketAddr,
+        certificate: Option<Certificate>,
+        monitoring_address: Option<SocketAddr>,
+    ) -> Result<Self, Error> {
+        // The replica and the user's code need cores too.
+        let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        let runtime = runtime::Builder::new_multi_thread()
+            .worker_threads(cores.div_ceil(2).min(8))
+            .thread_name("service-http")
+            .enable_all()
+            .build()
+            .context("cannot start the threads for HTTP")?;
+        let context = runtime.enter();
+        let mut clients = Listener::bind(address, connection_limit())?;
+        if let Some(certificate) = certificate {
+            clients.encrypt(certificate)?;
+        }
+        let monitoring = monitoring_address
+            .map(|address| Listener::bind(address, MAX_MONITORING_CONNECTIONS))
+            .transpose()?;
+        let terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
+        let interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
+        drop(context);
+        Ok(Self { clients, monitoring, terminate, interrupt, runtime })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.clients.url()
+    }
+
+    /// Serves until a signal arrives or the replica stops. Then it answers the requests that have arrived.
+    pub(crate) fn serve(mut self, api: &Api, router: Router) {
+        self.runtime.block_on(async {
+            let stop = Stop::default();
+            let mut listeners = JoinSet::new();
+            listeners.spawn(self.clients.serve(router, api.metrics().clone(), stop.clone()));
+            if let Some(monitoring) = self.monitoring {
+                tracing::info!("the probes and the metrics are also at {}", monitoring.url());
+                let router = api.monitoring_router();
+                listeners.spawn(monitoring.serve(router, api.metrics().clone(), stop.clone()));
+            }
+            tokio::select! {
+                _ = self.terminate.recv() => {}
+                _ = self.interrupt.recv() => {}
+                () = api.replica_stopped() => {}
+            }
+            api.stop();
+            stop.request();
+            if timeout(DRAIN_TIMEOUT, listeners.join_all()).await.is_err() {
+                tracing::warn!("the server closes the connections of clients that are too slow");
+            }
+        });
+        // A probe may still wait for the replica, which ends that wait when it stops.
+        self.runtime.shutdown_background();
+    }
+}
+
+/// Raises the soft limit of open files as far as needed and allowed. Returns how many connections then fit.
+fn connection_limit() -> u32 {
+    let needed = u64::from(MAX_CONNECTIONS + RESERVED_FILES);
+    let limit = getrlimit(Resource::Nofile);
+    let mut files = limit.current.unwrap_or(u64::MAX);
+    if files < needed {
+        let raised = limit.maximum.unwrap_or(u64::MAX).min(needed);
+        if setrlimit(Resource::Nofile, Rlimit { current: Some(raised), ..limit }).is_ok() {
+            files = raised;
+        }
+    }
+    let files = u32::try_from(files).unwrap_or(u32::MAX);
+    let connections = (files - RESERVED_FILES.min(files / 2)).min(MAX_CONNECTIONS);
+    if connections < MAX_CONNECTIONS {
+        tracing::warn!(
+            "the limit of {files} open files allows only {connections} clients; raise it to {needed}"
+        );
+    }
+    connections
+}

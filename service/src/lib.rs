@@ -1,0 +1,49 @@
+#![doc = include_str!("../README.md")]
+//!
+//! # The parts
+//!
+//! | your program has | it uses |
+//! |---|---|
+//! | only business logic | [`Service`] and [`run`] |
+//! | further options, threads or routes | [`Options`] and [`Server`] |
+//! | an axum application and a replica of its own | [`Api`] |
+
+#![cfg_attr(not(test), warn(
+    // A client must not be able to cause a panic. Return an error instead.
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    // Conversions that can lose data must be explicit.
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss
+))]
+
+mod api;
+mod backend;
+mod digest;
+mod error;
+mod failure;
+mod format;
+mod frontend;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod internals;
+mod listener;
+mod local;
+mod log;
+mod metrics;
+mod options;
+mod program;
+mod sample;
+mod server;
+mod service;
+mod stop;
+
+pub use api::{Access, Api, Tokens};
+pub use axum;
+pub use error::Error;
+pub use options::Options;
+pub use program::run;
+pub use raft_replica::{self, Entry, StateMachine};
+pub use server::Server;
+pub use service::Service;

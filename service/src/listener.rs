@@ -1,0 +1,129 @@
+//! Accepts connections, and bounds their number, memory and time. It works with any router.
+
+mod certificate;
+mod connection;
+mod table;
+mod tracked;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{interval, sleep};
+use tokio_rustls::TlsAcceptor;
+
+pub(crate) use self::certificate::Certificate;
+use self::connection::Protocol;
+use self::table::Table;
+use self::tracked::Tracker;
+use crate::error::{Context, Error};
+use crate::metrics::Metrics;
+use crate::stop::Stop;
+
+/// How many connections wait for `accept`. After a failover, all clients of another server arrive at once.
+const BACKLOG: u32 = 4_096;
+
+/// How often the deadlines of the connections are checked.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a failed `accept`. A lack of file descriptors would otherwise cause a busy loop.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+pub(crate) struct Listener {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    max_connections: u32,
+}
+
+/// The open connections of a listener.
+struct Connections {
+    protocol: Arc<Protocol>,
+    table: Arc<Mutex<Table>>,
+    /// A connection holds a permit until its socket is closed, which is a moment after the table has dropped it.
+    permits: Arc<Semaphore>,
+}
+
+impl Listener {
+    /// Listens for plain HTTP. This must run in the context of a runtime.
+    pub(crate) fn bind(address: SocketAddr, max_connections: u32) -> Result<Self, Error> {
+        let failed = format!("cannot listen at {address}");
+        let socket = listen(address).context(&failed)?;
+        let address = socket.local_addr().context(&failed)?;
+        Ok(Self { socket, address, tls: None, max_connections })
+    }
+
+    /// Switches to HTTPS. This must run in the context of a runtime.
+    pub(crate) fn encrypt(&mut self, certificate: Certificate) -> Result<(), Error> {
+        let certificate = Arc::new(certificate);
+        self.tls = Some(Arc::clone(&certificate).acceptor()?);
+        tokio::spawn(certificate.follow_renewals());
+        Ok(())
+    }
+
+    pub(crate) fn url(&self) -> String {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", self.address)
+    }
+
+    /// Serves until the stop. Then it answers the requests that have begun, and returns when all connections are closed.
+    pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
+        let connections = Connections {
+            protocol: Arc::new(Protocol { tls: self.tls, router, stop: stop.clone() }),
+            table: Arc::new(Mutex::new(Table::new(metrics))),
+            permits: Arc::new(Semaphore::new(self.max_connections as usize)),
+        };
+        let mut expiry = interval(EXPIRY_INTERVAL);
+        loop {
+            tokio::select! {
+                () = stop.requested() => break,
+                _ = expiry.tick() => connections.table.lock().expire(Instant::now()),
+                accepted = self.socket.accept() => match accepted {
+                    Ok((socket, _)) => connections.add(socket).await,
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                    Err(error) => {
+                        tracing::warn!("cannot accept a client: {error}");
+                        sleep(ACCEPT_BACKOFF).await;
+                    }
+                },
+            }
+        }
+        drop(self.socket);
+        // This cannot fail, since nothing closes the semaphore.
+        let _ = connections.permits.acquire_many(self.max_connections).await;
+    }
+}
+
+impl Connections {
+    async fn add(&self, socket: TcpStream) {
+        if self.permits.available_permits() == 0 {
+            self.table.lock().make_room();
+        }
+        let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
+            return;
+        };
+        let (keep_open, evicted) = oneshot::channel();
+        let tracker = Arc::new(Tracker::new(Arc::clone(&self.table), keep_open));
+        let protocol = Arc::clone(&self.protocol);
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = evicted => {}
+                () = protocol.serve(socket, tracker) => {}
+            }
+            drop(permit);
+        });
+    }
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}

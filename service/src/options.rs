@@ -1,0 +1,131 @@
+//! The command line of a server, and the settings that follow from it.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+
+use raft_replica::{Config, Pid, SecretKey};
+use serde::Deserialize;
+
+use crate::api::{Access, Tokens};
+use crate::error::{Context, Error};
+use crate::listener::Certificate;
+
+/// The options of one server. A program with further options flattens them into its own parser: see
+/// [`Server`](crate::Server).
+#[derive(Clone, Debug, clap::Args)]
+#[command(about = None, long_about = None)]
+#[non_exhaustive]
+pub struct Options {
+    /// The server to run: its `mypid` in the configuration
+    #[arg(long)]
+    pub pid: Pid,
+    /// The configuration of the cluster
+    ///
+    /// Each server needs an `info` with its address for clients and its data directory:
+    /// `{"clients": "127.0.0.1:8081", "folder": "/var/lib/bookings/data"}`. An optional `public_url` says where clients
+    /// find it. An optional `metrics` is a second address for the probes and the metrics, without TLS and tokens.
+    #[arg(long, value_name = "FILE")]
+    pub config: PathBuf,
+    /// Never help to bootstrap a cluster. Use this for a server that you add
+    #[arg(long)]
+    pub join_only: bool,
+    /// The secret key of this server, if the configuration has public keys
+    #[arg(long, value_name = "FILE")]
+    pub secret_key: Option<PathBuf>,
+    /// The certificate chain for HTTPS, in PEM. A renewed file is used without a restart
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// The private key of the certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// The bearer tokens of the clients, one per line. `TOKEN read` allows only queries
+    #[arg(long, value_name = "FILE")]
+    pub tokens: Option<PathBuf>,
+    /// Allow an address beyond loopback without TLS and tokens
+    #[arg(long)]
+    pub insecure: bool,
+}
+
+/// The `info` of a server in the configuration.
+#[derive(Deserialize)]
+struct Info {
+    clients: String,
+    folder: PathBuf,
+    metrics: Option<String>,
+}
+
+/// All that a server needs to start. The files are read, and the rules are checked.
+pub(crate) struct Settings {
+    pub replica: ReplicaSettings,
+    pub http: HttpSettings,
+}
+
+pub(crate) struct ReplicaSettings {
+    pub config: Config,
+    pub pid: Pid,
+    pub directory: PathBuf,
+    pub is_join_only: bool,
+    pub secret_key: Option<SecretKey>,
+}
+
+pub(crate) struct HttpSettings {
+    pub address: SocketAddr,
+    pub monitoring_address: Option<SocketAddr>,
+    pub certificate: Option<Certificate>,
+    pub access: Access,
+}
+
+impl Options {
+    pub(crate) fn settings(&self) -> Result<Settings, Error> {
+        let pid = self.pid;
+        let config = Config::load(&self.config).context("cannot load the configuration")?;
+        let Some(info) = config.info(pid) else {
+            let message =
+                format!("the configuration has no server {pid} with an `info`; see --help");
+            return Err(Error::new(message));
+        };
+        let info = Info::deserialize(info)
+            .context(format_args!("the `info` of server {pid} is invalid"))?;
+        let http = self.http_settings(&info)?;
+        let secret_key = self.secret_key.as_ref().map(SecretKey::load).transpose();
+        let replica = ReplicaSettings {
+            config,
+            pid,
+            directory: info.folder,
+            is_join_only: self.join_only,
+            secret_key: secret_key.context("cannot load the secret key")?,
+        };
+        Ok(Settings { replica, http })
+    }
+
+    fn http_settings(&self, info: &Info) -> Result<HttpSettings, Error> {
+        let address = resolve(&info.clients)?;
+        let certificate = match (&self.tls_cert, &self.tls_key) {
+            (Some(chain), Some(key)) => Some(Certificate::load(chain, key)?),
+            (None, None) => None,
+            _ => return Err(Error::new("--tls-cert and --tls-key need each other")),
+        };
+        let is_loopback = address.ip().to_canonical().is_loopback();
+        let is_protected = certificate.is_some() && self.tokens.is_some();
+        if !is_loopback && !is_protected && !self.insecure {
+            return Err(Error::new(format!(
+                "other machines can reach {address}, so the server needs --tls-cert, --tls-key and --tokens; \
+                 if something else protects that address, pass --insecure"
+            )));
+        }
+        let access = match &self.tokens {
+            Some(file) => Access::Tokens(Tokens::load(file)?),
+            // With TLS, a browser itself refuses a name that the certificate lacks.
+            None if is_loopback && certificate.is_none() => Access::Loopback,
+            None => Access::Anyone,
+        };
+        let monitoring_address = info.metrics.as_deref().map(resolve).transpose()?;
+        Ok(HttpSettings { address, monitoring_address, certificate, access })
+    }
+}
+
+fn resolve(address: &str) -> Result<SocketAddr, Error> {
+    let failed = format!("`{address}` is not an address such as 127.0.0.1:8081");
+    let mut addresses = address.to_socket_addrs().context(&failed)?;
+    addresses.next().ok_or_else(|| Error::new(failed))
+}

@@ -1,0 +1,62 @@
+//! The whole `main` of a service.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::error::Error;
+use crate::local;
+use crate::log::Log;
+use crate::options::Options;
+use crate::server::Server;
+use crate::service::Service;
+
+#[derive(Debug, Parser)]
+#[command(
+    about = "A replicated service with an HTTP API. Start a server with --pid and --config, or try it with --local 3.",
+    long_about = None,
+    arg_required_else_help = true,
+    after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info, or to error with --local.\n\n\
+                  Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
+)]
+struct Args {
+    #[command(flatten)]
+    server: Option<Options>,
+    /// Run N temporary servers on this machine, and print `curl` commands to try
+    #[arg(long, value_name = "N", exclusive = true, value_parser = clap::value_parser!(u16).range(1..=9))]
+    local: Option<u16>,
+}
+
+/// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM or SIGINT.
+///
+/// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
+/// The [front page](crate) has an example, and lists the options.
+///
+/// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. A wrong command line
+/// ends the process with 2.
+pub fn run<S: Service>(new_state: impl Fn() -> S) -> ExitCode {
+    match serve(Args::parse(), new_state) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            // If the output is closed, the exit code still tells.
+            let _ = writeln!(io::stderr(), "error: {error:?}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn serve<S: Service>(args: Args, new_state: impl Fn() -> S) -> Result<(), Error> {
+    match (args.server, args.local) {
+        (Some(options), _) => {
+            let _log = Log::start("info")?;
+            Server::start(&options, new_state())?.run()
+        }
+        (None, Some(count)) => {
+            // Warnings about servers that have not started yet would hide the commands.
+            let _log = Log::start("error")?;
+            local::run(count, new_state)
+        }
+        (None, None) => Err(Error::new("pass --pid and --config, or --local")),
+    }
+}

@@ -1,0 +1,139 @@
+//! Starts and stops a server.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::Router;
+use raft_replica::{Pid, Replica};
+
+use crate::api::{Api, not_found};
+use crate::error::{Context, Error};
+use crate::frontend::Frontend;
+use crate::options::{Options, ReplicaSettings, Settings};
+use crate::service::Service;
+
+/// A replica with its HTTP API, for a program that has a `main` of its own.
+///
+/// Such a program can add options, threads that work with the replica, and routes:
+///
+/// ```no_run
+/// use std::sync::Arc;
+///
+/// use clap::Parser;
+/// use raft_service::axum::{Router, routing::get};
+/// use raft_service::{Options, Server};
+///
+/// #[derive(Parser)]
+/// struct Args {
+///     #[command(flatten)]
+///     server: Options,
+///     #[arg(long)]
+///     mail_relay: String,
+/// }
+///
+/// # fn send_confirmations<T>(_: &T, _: &str) {}
+/// # fn example<Inventory: raft_service::Service + Default>() -> Result<(), raft_service::Error> {
+/// let args = Args::parse();
+/// let server = Server::start(&args.server, Inventory::default())?;
+///
+/// let replica = Arc::clone(server.replica());
+/// std::thread::spawn(move || send_confirmations(&replica, &args.mail_relay));
+///
+/// server.run_with(Router::new().route("/version", get(|| async { "1.2.0" })))
+/// # }
+/// ```
+///
+/// The server has a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
+/// installs the subscriber.
+#[must_use = "a server answers no request until `run`"]
+pub struct Server<S: Service> {
+    pid: Pid,
+    replica: Arc<Replica<S>>,
+    api: Api,
+    frontend: Frontend,
+}
+
+impl<S: Service> Server<S> {
+    /// Takes the address for clients, and starts the replica. `state` is the state before the first command.
+    ///
+    /// From now on, the process catches SIGTERM and SIGINT. This also raises its soft limit of open files, if the
+    /// connections need that.
+    ///
+    /// # Errors
+    ///
+    /// If a file or an address is unusable, if the replica cannot start, or if an address beyond loopback lacks
+    /// protection.
+    pub fn start(options: &Options, state: S) -> Result<Self, Error> {
+        Self::with_settings(options.settings()?, state)
+    }
+
+    pub(crate) fn with_settings(settings: Settings, state: S) -> Result<Self, Error> {
+        let Settings { replica: own, http } = settings;
+        let frontend = Frontend::bind(http.address, http.certificate, http.monitoring_address)?;
+        let replica = Arc::new(start_replica(&own, state)?);
+        let api = Api::new(Arc::clone(&replica), &own.config, http.access)?;
+        Ok(Self { pid: own.pid, replica, api, frontend })
+    }
+
+    /// Returns the replica. Its [`shutdown`](Replica::shutdown) also ends [`run`](Self::run).
+    pub fn replica(&self) -> &Arc<Replica<S>> {
+        &self.replica
+    }
+
+    /// Returns where the server listens for clients, such as `http://127.0.0.1:8081`.
+    pub fn url(&self) -> String {
+        self.frontend.url()
+    }
+
+    /// Serves clients until SIGTERM or SIGINT. Then it answers what has arrived, ends the watches, hands over the
+    /// leadership, and stops the replica.
+    ///
+    /// # Errors
+    ///
+    /// If the replica stops by itself. Let the process exit, and let a supervisor restart it.
+    pub fn run(self) -> Result<(), Error> {
+        self.run_with(Router::new().fallback(not_found))
+    }
+
+    /// Works like [`run`](Self::run), and serves further routes at the same address.
+    ///
+    /// These routes get TLS and the limits of connections, but no check of tokens or of the `Host`. Their handlers run on
+    /// the async runtime, and must not block. They suit plain requests: a response that streams may be cut after 60 s,
+    /// and WebSockets do not work.
+    ///
+    /// # Errors
+    ///
+    /// As for `run`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a route has a path of the [API](Api::router).
+    pub fn run_with(self, routes: Router) -> Result<(), Error> {
+        let pid = self.pid;
+        let router = self.api.router().merge(routes);
+        tracing::info!("server {pid} waits for clients at {}", self.url());
+        self.frontend.serve(&self.api, router);
+        if let Some(failure) = self.replica.shutdown().failure {
+            return Err(Error::new(format!("server {pid} has stopped: {failure}")));
+        }
+        tracing::info!("server {pid} has stopped");
+        Ok(())
+    }
+}
+
+impl<S: Service> fmt::Debug for Server<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server").field("pid", &self.pid).finish_non_exhaustive()
+    }
+}
+
+fn start_replica<S: Service>(settings: &ReplicaSettings, state: S) -> Result<Replica<S>, Error> {
+    let mut builder = Replica::builder(&settings.config, settings.pid, &settings.directory);
+    if settings.is_join_only {
+        builder = builder.join_only();
+    }
+    if let Some(key) = &settings.secret_key {
+        builder = builder.secret_key(key.clone());
+    }
+    builder.start(state).context(format_args!("cannot start server {}", settings.pid))
+}

@@ -1,0 +1,36 @@
+//! The trait that users implement.
+
+use raft_replica::StateMachine;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A state machine that other programs can call. Its commands change the state, and its queries read it.
+///
+/// Both methods run on ordinary threads, several at a time. A panic in one of them fails only its request.
+pub trait Service: StateMachine {
+    /// A question about the state, usually an enum.
+    type Query: Serialize + DeserializeOwned;
+
+    /// The result of a query.
+    ///
+    /// A watch compares digests of answers. The digest ignores the order of maps, but not that of sequences. So an
+    /// answer must not contain a `HashSet`, whose order differs between servers. Use a `BTreeSet`.
+    type Answer: Serialize + DeserializeOwned;
+
+    /// Answers a query. The result must follow from the state and the query alone, since watchers share it.
+    ///
+    /// This server applies no command meanwhile, so it should be quick.
+    fn query(&self, query: &Self::Query) -> Self::Answer;
+
+    /// Checks a client's command before it is proposed. Use it to keep out internal commands and bad values.
+    ///
+    /// Only the server that has the request calls this, so the rules may change between versions. Commands that
+    /// your program proposes through its replica are not checked.
+    ///
+    /// # Errors
+    ///
+    /// The client gets the text, with the status 400.
+    fn check(_command: &Self::Command) -> Result<(), String> {
+        Ok(())
+    }
+}
