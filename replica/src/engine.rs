@@ -2,11 +2,13 @@
 //!
 //! A *turn* begins with [`tick`](Engine::tick), continues with any number of inputs, and ends with
 //! [`poll_output`](Engine::poll_output). The engine passes each input to the part that decides about it.
+//!
+//! Each part owns its fields, and borrows from the others only what a call needs. No part appends to the log: it returns
+//! the entries, and [`Engine::append`] appends them.
 
 mod apply_queue;
 mod calls;
 mod clock;
-mod context;
 mod deadlines;
 mod divergence;
 mod faults;
@@ -17,6 +19,7 @@ pub(crate) mod output;
 pub(crate) mod packet;
 mod problems;
 mod proposals;
+mod refusal;
 mod routing;
 mod settings;
 mod snapshots;
@@ -27,6 +30,8 @@ pub(crate) mod tests;
 mod timer;
 mod violations;
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,38 +39,44 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use self::apply_queue::ApplyQueue;
+pub(crate) use self::calls::Call;
 use self::calls::Calls;
 pub use self::calls::Until;
-pub(crate) use self::calls::{Call, CallError, CallId};
 use self::clock::Clock;
-use self::context::Context;
 use self::deadlines::Deadlines;
 use self::divergence::Divergence;
 use self::faults::Faults;
 pub(crate) use self::faults::TransportFault;
 use self::inquiries::Inquiries;
-pub(crate) use self::inquiries::{Answer, Question};
+pub(crate) use self::inquiries::Question;
 use self::lifecycle::Lifecycle;
 pub(crate) use self::lifecycle::Stop;
 pub(crate) use self::membership::Link;
 use self::membership::Members;
-use self::output::{ApplyJob, LogJob, Output, Report};
-use self::packet::{Content, Eviction, Packet, PeerIdentity, Proposal, Retransmit, Versions};
+pub(crate) use self::output::{Answer, CallError, CallId};
+use self::output::{ApplyJob, LogJob, LogWrite, Output, Receipt, Report, SnapshotReport};
+use self::packet::{
+    Baseline, Chunk, ChunkResult, Content, Eviction, Goal, Packet, PeerIdentity, Proposal,
+    Retransmit, SetTarget, StatusRequest, StatusResponse, Versions,
+};
 use self::problems::Problems;
 use self::proposals::{Admission, Proposer};
-pub(crate) use self::proposals::{GateChange, Refusal};
+pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
 use self::space::Space;
+use self::status::Parts;
 use self::timer::Timer;
 use self::violations::Violations;
 use crate::backup::Excerpt;
-use crate::consensus::{Body, Log, Message, Raft, ReadNumber};
-use crate::entry::{Batch, OpenSession, Timestamp};
+use crate::consensus::{Body, Log, Message, Raft, ReadNumber, Write};
+use crate::entry::{Batch, OpenSession, Payload, Timestamp};
 use crate::event::Event;
 use crate::id::{Index, MemberId, SessionId};
-use crate::machine::{Checksum, StoredSnapshot};
+use crate::machine::{Applied, Checksum, Deadline, StoredSnapshot};
+use crate::membership::Servers;
+use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
 use crate::storage::Recovered;
 
 /// For how many election timeouts an evicted server waits until its disk has the mark.
@@ -73,8 +84,12 @@ const MAX_RETIREMENT: u32 = 20;
 
 #[derive(Debug)]
 pub(crate) struct Engine {
+    settings: Settings,
     lifecycle: Lifecycle,
-    cx: Context,
+    raft: Raft,
+    clock: Clock,
+    router: Router,
+    applying: ApplyQueue,
     members: Members,
     snapshots: Snapshots,
     space: Space,
@@ -83,13 +98,17 @@ pub(crate) struct Engine {
     calls: Calls,
     deadlines: Deadlines,
     divergence: Divergence,
+    violations: Violations,
     problems: Problems,
     faults: Faults,
     inquiries: Inquiries,
     /// The leader that the last event has named.
     reported_leader: Option<Pid>,
+    /// The output of this turn so far.
+    output: Output,
 }
 
+/// The start, and the state.
 impl Engine {
     /// Continues from the content of a data directory. The first output has the peers for the transport.
     pub(crate) fn new(
@@ -97,23 +116,29 @@ impl Engine {
         recovered: Recovered,
         snapshot: Option<StoredSnapshot>,
     ) -> Self {
-        let Recovered { member, state, entries, damage, .. } = recovered;
         setup.is_join_only |= recovered.is_join_only;
-        let (settings, mut random) = (setup.settings.clone(), Rng::with_seed(setup.seed));
-        let mut log = snapshot.as_ref().map_or_else(Log::default, StoredSnapshot::empty_log);
-        entries.into_iter().for_each(|entry| log.push(entry));
-        let mut cx = Context {
-            settings: settings.clone(),
-            violations: Violations::default(),
-            raft: Raft::new(member, settings.raft.clone(), state, log, random.u64(..)),
-            clock: Clock::new(settings.peer_timeout()),
-            router: Router::new(PeerIdentity { pid: setup.pid, member }, settings.clone()),
-            applying: ApplyQueue::default(),
-            output: Output::default(),
-        };
-        cx.router.handle_membership(cx.raft.log().membership());
-        cx.output.apply.extend(snapshot.map(|snapshot| cx.applying.restore(snapshot)));
-        cx.output.events.extend(damage.map(|damage| Event::Damaged(damage.to_string())));
+        let member = recovered.member;
+        let settings = setup.settings.clone();
+        let mut random = Rng::with_seed(setup.seed);
+
+        let mut log = Log::default();
+        let mut applying = ApplyQueue::default();
+        let mut output = Output::default();
+        if let Some(snapshot) = snapshot {
+            log = snapshot.empty_log();
+            applying.handle_snapshot(&snapshot);
+            output.apply.push(ApplyJob::LoadSnapshot(snapshot));
+        }
+        for entry in recovered.entries {
+            log.push(entry);
+        }
+        if let Some(damage) = recovered.damage {
+            output.events.push(Event::Damaged(damage.to_string()));
+        }
+
+        let raft = Raft::new(member, settings.raft.clone(), recovered.state, log, random.u64(..));
+        let mut router = Router::new(PeerIdentity { pid: setup.pid, member }, settings.clone());
+        router.handle_membership(raft.log().membership());
         let session = SessionId { member, nonce: random.u64(..) };
         let open = OpenSession {
             session,
@@ -123,29 +148,35 @@ impl Engine {
             protocol: Versions::OWN.newest,
         };
         Self {
-            lifecycle: Lifecycle::start(&setup, cx.raft.log(), cx.applying.sessions().clone()),
-            members: Members::new(&setup, &cx.raft, random),
+            lifecycle: Lifecycle::start(&setup, raft.log(), applying.sessions().clone()),
+            clock: Clock::new(settings.peer_timeout()),
+            members: Members::new(&setup, &raft, random),
             snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
             space: Space::new(settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: Admission::default(),
-            calls: Calls::default(),
-            deadlines: Deadlines::default(),
-            divergence: Divergence::new(session),
+            calls: Calls::new(settings.heartbeat_interval()),
+            deadlines: Deadlines::new(settings.heartbeat_interval()),
+            divergence: Divergence::new(session, settings.peer_timeout()),
+            violations: Violations::default(),
             problems: Problems::new(settings.clone()),
             faults: Faults::new(&settings),
-            inquiries: Inquiries::new(settings, session.nonce),
+            inquiries: Inquiries::new(settings.clone(), session.nonce),
             reported_leader: None,
-            cx,
+            settings,
+            raft,
+            router,
+            applying,
+            output,
         }
     }
 
     pub(crate) fn settings(&self) -> &Settings {
-        &self.cx.settings
+        &self.settings
     }
 
     pub(crate) fn raft(&self) -> &Raft {
-        &self.cx.raft
+        &self.raft
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -157,27 +188,83 @@ impl Engine {
         if let Lifecycle::Stopped(stop) = self.lifecycle { Some(stop) } else { None }
     }
 
+    pub(crate) fn status(&self) -> Status {
+        self.parts().status()
+    }
+
+    /// Returns the committed target.
+    pub(crate) fn target(&self) -> Servers {
+        self.raft.committed_membership().target.clone()
+    }
+
+    /// Returns the steps towards a target, without taking any.
+    pub(crate) fn plan(
+        &self,
+        servers: Servers,
+        status: &ClusterStatus,
+    ) -> Result<Plan, ReconfigureError> {
+        membership::dry_run(servers, status, &self.raft, self.applying.sessions())
+    }
+
+    /// Returns the next entries for a backup.
+    pub(crate) fn excerpt(&self, after: Index) -> Excerpt {
+        Excerpt::new(&self.raft, self.snapshots.compaction().latest_index(), after)
+    }
+
+    fn parts(&self) -> Parts<'_> {
+        Parts {
+            lifecycle: self.lifecycle,
+            raft: &self.raft,
+            clock: &self.clock,
+            router: &self.router,
+            applying: &self.applying,
+            members: &self.members,
+            snapshots: &self.snapshots,
+            space: &self.space,
+            proposer: &self.proposer,
+            divergence: &self.divergence,
+            violations: &self.violations,
+            problems: &self.problems,
+            faults: &self.faults,
+        }
+    }
+}
+
+/// The begin of a turn, and the requests of the application.
+impl Engine {
     /// Begins a turn. The wall clock may jump.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
-        let cx = &mut self.cx;
-        cx.clock.tick(elapsed, cx.raft.log().last_time());
-        cx.clock.observe(cx.raft.id(), wall_clock);
+        self.clock.tick(elapsed, self.raft.log().last_time());
+        self.clock.observe(self.raft.id(), wall_clock);
         self.calls.tick(elapsed);
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
+
         // After a pause of the process, the packets that have arrived meanwhile come before any timeout.
-        let elapsed = elapsed.min(2 * cx.settings.heartbeat_interval());
-        cx.raft.tick(elapsed);
-        cx.violations.tick(elapsed);
-        cx.router.tick(elapsed, wall_clock);
+        let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
+        self.raft.tick(elapsed);
+        self.violations.tick(elapsed);
+        self.router.tick(elapsed, wall_clock);
+        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus has no
+        // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
+        if self.raft.leader().is_none() {
+            self.router.leave_if_empty();
+        }
         self.lifecycle.tick(elapsed);
-        self.members.tick(elapsed, cx);
+        self.members.tick(elapsed);
         self.snapshots.tick(elapsed);
         self.space.tick(elapsed);
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
-        self.problems.tick(elapsed, cx, &self.snapshots, &self.space, self.proposer.pending());
+        self.problems.tick(
+            elapsed,
+            &self.raft,
+            &self.applying,
+            &self.snapshots,
+            &self.space,
+            self.proposer.pending(),
+        );
     }
 
     /// Proposes the next commands of this process.
@@ -187,119 +274,171 @@ impl Engine {
 
     /// Begins a linearizable read. Returns its number for [`Output::ready_reads`].
     pub(crate) fn read(&mut self) -> ReadNumber {
-        self.cx.raft.read_index()
+        self.raft.read_index()
     }
 
     /// Begins a call. Its result is in [`Output::replies`], unless the engine stops before.
     pub(crate) fn call(&mut self, call: Call, timeout: Duration) -> CallId {
-        self.calls.begin(call, timeout, self.cx.raft.read_index())
+        let read = self.raft.read_index();
+        self.calls.begin(call, timeout, read)
+    }
+
+    /// Begins an inquiry. Returns its id in [`Output::answers`].
+    pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> u64 {
+        self.inquiries.begin(question, timeout)
     }
 
     /// Begins a snapshot, unless nothing is committed. Returns the index that it will reach.
     pub(crate) fn snapshot(&mut self) -> Option<Index> {
-        Some(self.raft().commit())
-            .filter(|index| *index > Index::ZERO)
-            .inspect(|_| self.snapshots.request())
-    }
-
-    /// Returns the next entries for a backup.
-    pub(crate) fn excerpt(&self, after: Index) -> Excerpt {
-        Excerpt::new(self.raft(), self.snapshots.compaction().latest_index(), after)
+        let commit = self.raft.commit();
+        if commit == Index::ZERO {
+            return None;
+        }
+        self.snapshots.request();
+        Some(commit)
     }
 
     /// Stops the engine. A leader first transfers its leadership.
     pub(crate) fn shutdown(&mut self) {
-        if self.lifecycle == Lifecycle::Running {
-            self.lifecycle =
-                Lifecycle::Transferring(Timer::after(self.cx.settings.election_timeouts(1)));
-            match self.cx.raft.successor() {
-                Some(successor) => self.cx.raft.transfer_leadership(successor),
-                None => self.lifecycle.end_waiting(),
-            }
+        if self.lifecycle != Lifecycle::Running {
+            return;
+        }
+        self.lifecycle = Lifecycle::Transferring(Timer::after(self.settings.election_timeouts(1)));
+        match self.raft.successor() {
+            Some(successor) => self.raft.transfer_leadership(successor),
+            None => self.lifecycle.end_waiting(),
         }
     }
+}
 
+/// Input from the transport.
+impl Engine {
     pub(crate) fn handle_link(&mut self, pid: Pid, link: Link) {
         if link == Link::Up {
             self.space.handle_link_up();
         }
         self.faults.handle_link(pid, link);
-        self.members.handle_link(pid, link, &mut self.cx);
+        // The report may be older than the removal of the peer.
+        if self.members.addresses().keys(pid).is_none() {
+            return;
+        }
+        self.members.handle_link(pid, link);
+        match link {
+            Link::Up => self.router.handle_connected(pid),
+            Link::OneWay | Link::Down => self.handle_disconnected(pid),
+        }
+    }
+
+    /// Notes that this server and a peer no longer hear each other.
+    fn handle_disconnected(&mut self, pid: Pid) {
+        self.router.handle_disconnected(pid);
+        let has_detour = self.router.reaches(pid);
+        for member in self.router.members_at(pid) {
+            if has_detour {
+                self.raft.handle_loss(member);
+            } else {
+                self.raft.handle_peer_down(member);
+            }
+        }
     }
 
     /// Notes that the transport has dropped a packet to a peer.
     pub(crate) fn handle_undeliverable(&mut self, pid: Pid) {
-        self.cx.router.members_at(pid).for_each(|member| self.cx.raft.handle_loss(member));
+        for member in self.router.members_at(pid) {
+            self.raft.handle_loss(member);
+        }
+    }
+
+    pub(crate) fn handle_transport_fault(&mut self, fault: TransportFault) {
+        self.faults.handle_transport_fault(fault);
     }
 
     /// Handles the bytes of a packet that a peer has delivered. They may be anything.
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
-        let keys = self.members.addresses().keys(pid).filter(|_| self.lifecycle.takes_part());
-        let Some(keys) = keys else { return };
-        let Some(packet) = self.faults.decode(pid, bytes, &self.cx) else { return };
-        if let Some(packet) = self.cx.router.admit(Neighbor { pid, keys }, packet, &self.cx.raft) {
+        if !self.lifecycle.takes_part() {
+            return;
+        }
+        let Some(keys) = self.members.addresses().keys(pid) else { return };
+        self.faults.handle_versions(pid, Versions::of_sender(bytes));
+        // A malformed packet counts as lost.
+        let Ok(packet) = Packet::decode(bytes) else { return };
+        let membership = self.raft.log().membership();
+        let sessions = self.applying.sessions();
+        self.faults.handle_packet(&packet, self.router.cluster(), membership, sessions);
+        if let Some(packet) = self.router.admit(Neighbor { pid, keys }, packet, &self.raft) {
             self.dispatch(packet);
         }
     }
 
-    fn dispatch(&mut self, Packet { cluster, from, clock, applied, content, .. }: Packet) {
-        let cx = &mut self.cx;
-        if cluster == cx.router.cluster() {
-            cx.clock.observe(from.member, clock);
-            self.members.handle_applied(from.member, applied, &cx.raft);
+    fn dispatch(&mut self, packet: Packet) {
+        let Packet { cluster, from, clock, applied, content, .. } = packet;
+        if cluster == self.router.cluster() {
+            self.clock.observe(from.member, clock);
+            self.members.handle_applied(from.member, applied, &self.raft);
         }
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
-            Content::Deadline(deadline) => {
-                if self.has_room_for_commands() {
-                    self.deadlines.handle_deadline(deadline, &mut self.cx);
-                }
-            }
+            Content::Deadline(deadline) => self.handle_reminder(deadline),
             Content::Proposal(proposal) => {
                 if let Some(response) = self.handle_proposal(proposal) {
-                    self.cx.router.respond(from, Content::Retransmit(response));
+                    self.router.respond(from, Content::Retransmit(response));
                 }
             }
             Content::Retransmit(request) => self.proposer.handle_retransmit(request),
-            Content::InstallSnapshot(chunk, data) => {
-                self.snapshots.handle_chunk(from.member, chunk, data.0, cx);
-            }
+            Content::InstallSnapshot(chunk, data) => self.handle_chunk(from.member, chunk, data.0),
             Content::InstallSnapshotResponse(chunk, result) => {
-                self.snapshots.handle_response(from.member, chunk, result, &mut cx.raft);
+                self.snapshots.handle_response(from.member, chunk, result, &mut self.raft);
             }
             Content::Checksums(session, checksums) => {
                 self.handle_checksums(from.pid, session, &checksums);
             }
-            Content::SetTarget(request) => membership::handle_set_target(request, cx),
-            Content::JoinRequest(request) => {
-                self.members.handle_join_request((from, cluster), &request, cx);
-            }
+            Content::SetTarget(request) => self.handle_set_target(request),
+            Content::JoinRequest(request) => self.members.handle_join_request(
+                from,
+                cluster,
+                &request,
+                &self.raft,
+                self.applying.sessions(),
+                &mut self.router,
+            ),
             Content::JoinResponse(response) => {
-                self.members.handle_join_response(from, cluster, response, cx);
+                let answer = self.members.handle_join_response(from, cluster, response, &self.raft);
+                if let Some(answer) = answer {
+                    self.router.respond(from, Content::JoinRequest(answer));
+                }
             }
-            Content::Room(room) => self.space.handle_report(from.member, room, &cx.raft),
+            Content::Room(room) => self.space.handle_report(from.member, room, &self.raft),
             Content::Evict(eviction) => self.retire(eviction),
-            Content::StatusRequest(request) => self.handle_status_request(from, request),
+            Content::StatusRequest(request) => {
+                let response = self.handle_status_request(request);
+                self.router.respond(from, Content::StatusResponse(response.into()));
+            }
             Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
         }
     }
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
+        let compaction = self.snapshots.compaction();
         let has_room = match message.body {
-            Body::AppendEntries { .. } => {
-                self.snapshots.compaction().accepts_entries(self.raft().log())
-            }
+            Body::AppendEntries { .. } => compaction.accepts_entries(self.raft.log()),
             // A short server can lead with its reserve.
-            Body::TimeoutNow => {
-                self.space.is_short() || !self.snapshots.compaction().blocks(self.raft().log())
-            }
+            Body::TimeoutNow => self.space.is_short() || !compaction.blocks(self.raft.log()),
             _ => true,
         };
         if has_room {
-            self.cx.raft.handle_message(from, message);
+            self.raft.handle_message(from, message);
         }
     }
 
+    fn handle_reminder(&mut self, deadline: Deadline) {
+        if !self.has_room_for_commands() {
+            return;
+        }
+        let decision = self.deadlines.handle_reminder(deadline, &self.raft, &mut self.clock);
+        self.follow_deadline(decision);
+    }
+
+    /// Appends the new part of a proposal, if this server leads. Returns a response if commands are missing.
     fn handle_proposal(&mut self, proposal: Proposal) -> Option<Retransmit> {
         let is_accepted = match proposal {
             Proposal::OpenSession(_) => self.accepts_proposals(),
@@ -308,164 +447,379 @@ impl Engine {
         if !is_accepted {
             return None;
         }
-        let now = self.cx.entry_time();
-        self.admission.handle_proposal(proposal, &mut self.cx.raft, &self.cx.applying, now)
+        let admitted = self.admission.admit(proposal, &self.raft, &self.applying);
+        self.append(admitted.entries);
+        admitted.gap
+    }
+
+    fn handle_chunk(&mut self, from: MemberId, chunk: Chunk, data: Bytes) {
+        if !self.raft.needs_snapshot(chunk.snapshot.last) {
+            self.router.send(from, Content::InstallSnapshotResponse(chunk, ChunkResult::Done));
+            return;
+        }
+        // A slow state machine must not collect open snapshots.
+        if self.raft.leader() == Some(from) && !self.applying.is_loading_snapshot() {
+            self.snapshots.handle_chunk(from, chunk, data, &mut self.output);
+        }
     }
 
     fn handle_checksums(&mut self, from: Pid, session: SessionId, checksums: &[Checksum]) {
-        let sessions = self.cx.applying.sessions();
+        let sessions = self.applying.sessions();
         if let Some(different) = self.divergence.handle_checksums(session, checksums, sessions) {
             let entries = different.first.0..=different.last.0;
-            self.cx.output.events.push(Event::Divergence { server: from, entries });
+            self.output.events.push(Event::Divergence { server: from, entries });
         }
         if !self.accepts_proposals() {
             return;
         }
-        for outvoted in self.divergence.outvoted(sessions, self.cx.raft.log().membership()) {
-            let now = self.cx.entry_time();
-            self.admission.mark_diverged(outvoted, &mut self.cx.raft, &self.cx.applying, now);
+        for outvoted in self.divergence.outvoted(sessions, self.raft.log().membership()) {
+            let mark = self.admission.admit_mark(outvoted, &self.raft, &self.applying);
+            self.append(mark);
         }
     }
 
+    fn handle_set_target(&mut self, request: SetTarget) {
+        if let Some(entry) = membership::admit_target(request, &self.raft) {
+            self.append([entry]);
+        }
+    }
+
+    fn handle_status_request(&mut self, request: StatusRequest) -> StatusResponse {
+        let mut response = self.parts().response(request);
+        response.baseline = match request.goal {
+            Some(Goal::Committed) if self.raft.is_leader() && self.raft.is_caught_up() => {
+                Some(self.baseline(self.raft.commit()))
+            }
+            Some(Goal::Probe) if self.accepts_proposals() => {
+                self.append([Payload::Noop]);
+                Some(self.baseline(self.raft.log().last().index))
+            }
+            Some(Goal::Committed | Goal::Probe) | None => None,
+        };
+        response
+    }
+
+    fn baseline(&self, index: Index) -> Baseline {
+        let membership = self.raft.log().membership();
+        let voters = membership.voters().map(|id| (membership.members[&id].pid, id)).collect();
+        Baseline { term: self.raft.term(), index, voters }
+    }
+}
+
+/// Input from the workers.
+impl Engine {
     pub(crate) fn handle_report(&mut self, report: Report) {
         match report {
             Report::Written { number, .. } => {
-                self.cx.raft.handle_written(number);
+                self.raft.handle_written(number);
                 self.problems.handle_written();
             }
             Report::WriteDelayed(error) => {
-                self.cx.output.events.extend(self.problems.handle_write_error(&error));
+                if let Some(event) = self.problems.handle_write_error(&error) {
+                    self.output.events.push(event);
+                }
             }
             Report::Retired => self.lifecycle.end_waiting(),
             Report::Measured(space) => self.space.handle_measured(space),
-            Report::Applied(applied) => {
-                self.cx.applying.handle_applied(applied.index);
-                self.cx.router.handle_applied(applied.index);
-                self.members.handle_applied(self.cx.raft.id(), applied.index, &self.cx.raft);
-                self.proposer.handle_answered(applied.answered);
-                self.deadlines.handle_applied(applied.deadline);
-                self.divergence.handle_applied(applied.checksums);
-            }
-            Report::Snapshot(report) if self.lifecycle.takes_part() => {
-                self.snapshots.handle_report(report, &mut self.cx);
-            }
-            Report::Snapshot(_) => {}
+            Report::Applied(applied) => self.handle_applied(&applied),
+            Report::Snapshot(report) => self.handle_snapshot_report(report),
         }
     }
 
+    fn handle_applied(&mut self, applied: &Applied) {
+        self.applying.handle_applied(applied.index);
+        self.router.handle_applied(applied.index);
+        self.members.handle_applied(self.raft.id(), applied.index, &self.raft);
+        self.proposer.handle_answered(applied.answered);
+        self.deadlines.handle_applied(applied.deadline);
+        self.divergence.handle_applied(applied.checksums);
+    }
+
+    fn handle_snapshot_report(&mut self, report: SnapshotReport) {
+        if !self.lifecycle.takes_part() {
+            return;
+        }
+        let output = &mut self.output;
+        match report {
+            SnapshotReport::Captured(result) => self.snapshots.handle_captured(result, output),
+            SnapshotReport::Written(result) => {
+                let dispatched = self.applying.dispatched();
+                self.snapshots.handle_written(result, dispatched, &mut self.raft, output);
+            }
+            SnapshotReport::Verified { snapshot, offset, result } => {
+                self.snapshots.handle_verified(snapshot, offset, result, output);
+            }
+            SnapshotReport::Unreadable => self.snapshots.handle_unreadable(),
+            SnapshotReport::ChunkRead { to, chunk, data } => {
+                self.snapshots.handle_chunk_read(to, chunk, data, &mut self.router, output);
+            }
+            SnapshotReport::ChunkWritten { from, chunk, result } => {
+                self.handle_chunk_written(from, chunk, result);
+            }
+        }
+    }
+
+    fn handle_chunk_written(&mut self, from: MemberId, chunk: Chunk, result: io::Result<Receipt>) {
+        self.snapshots.handle_chunk_written(&result, &mut self.output);
+        let result = match result {
+            Ok(Receipt::Respond(result)) => result,
+            Ok(Receipt::Complete(snapshot)) => {
+                self.install(snapshot);
+                ChunkResult::Done
+            }
+            // The leader sends the chunk again.
+            Err(_) => return,
+        };
+        self.router.send(from, Content::InstallSnapshotResponse(chunk, result));
+    }
+
+    /// Replaces the log by a durable snapshot, unless the log has caught up meanwhile.
+    fn install(&mut self, snapshot: StoredSnapshot) {
+        let last = snapshot.id.last;
+        if !self.raft.needs_snapshot(last) {
+            return;
+        }
+        // The writes of the old log must reach the disk before the log is replaced there.
+        self.flush_raft();
+        self.raft.install_snapshot(snapshot.empty_log());
+        self.snapshots.handle_installed();
+        self.applying.handle_snapshot(&snapshot);
+        self.output.log.push(LogJob::Compact(last));
+        self.output.apply.push(ApplyJob::LoadSnapshot(snapshot));
+        self.output.events.push(Event::SnapshotReceived(last.index.0));
+    }
+}
+
+/// The end of a turn.
+impl Engine {
     /// Ends a turn.
     pub(crate) fn poll_output(&mut self) -> Output {
         if self.lifecycle.takes_part() {
-            self.apply_committed();
-            self.calls.poll(&mut self.cx);
-            self.members.poll(&mut self.cx);
-            self.space.poll(&mut self.snapshots, &mut self.cx);
-            self.cx.output.gate = self.proposer.poll_gate(self.refusal());
-            self.send_proposals();
-            self.poll_inquiries();
-            if self.has_room_for_commands() {
-                self.deadlines.poll(&mut self.cx);
-            }
-            if let Some(successor) = self.problems.poll_successor(&self.cx.raft) {
-                self.cx.raft.transfer_leadership(successor);
-            }
-            let pause = self.cx.settings.peer_timeout();
-            if let Some(successor) =
-                self.divergence.poll_successor(&self.cx.raft, self.cx.applying.sessions(), pause)
-            {
-                self.cx.raft.transfer_leadership(successor);
-            }
-            self.cx.flush_raft();
-            self.snapshots.poll(&mut self.cx);
-            self.space.handle_log_jobs(&self.cx.output.log);
-            self.send_checksums();
-            self.check_lifecycle();
+            self.poll_parts();
         }
-        let cx = &mut self.cx;
-        if std::mem::replace(&mut self.reported_leader, cx.leader()) != self.reported_leader {
-            cx.output.events.push(Event::Leader(self.reported_leader));
+        let leader = self.router.leader(&self.raft);
+        if leader != self.reported_leader {
+            self.reported_leader = leader;
+            self.output.events.push(Event::Leader(leader));
         }
         // Until a restored cluster has its voters, the other servers may run a cluster with later commands.
-        if !cx.raft.committed_membership().awaits_voters {
-            cx.output.ready_reads = cx.applying.poll_reads(cx.raft.confirmed_read());
+        if !self.raft.committed_membership().awaits_voters {
+            self.output.ready_reads = self.applying.poll_reads(self.raft.confirmed_read());
         }
-        cx.output.packets = cx.router.poll_packets();
-        std::mem::take(&mut cx.output)
+        self.output.packets = self.router.poll_packets();
+        std::mem::take(&mut self.output)
     }
 
     /// Returns the latest time for the next turn.
     pub(crate) fn poll_timeout(&self) -> Duration {
-        let longest = self.cx.settings.heartbeat_interval();
+        let longest = self.settings.heartbeat_interval();
         if !self.lifecycle.takes_part() {
             return longest;
         }
-        let deadline =
-            self.deadlines.poll_timeout(&self.cx).filter(|_| self.has_room_for_commands());
-        longest.min(self.raft().poll_timeout()).min(deadline.unwrap_or(longest))
+        let timeout = longest.min(self.raft.poll_timeout());
+        match self.deadlines.poll_timeout(&self.raft, self.clock.now()) {
+            Some(deadline) if self.has_room_for_commands() => timeout.min(deadline),
+            _ => timeout,
+        }
+    }
+
+    fn poll_parts(&mut self) {
+        self.apply_committed();
+        self.poll_calls();
+        self.poll_members();
+        self.poll_space();
+        self.output.gate = self.proposer.poll_gate(self.refusal());
+        self.send_proposals();
+        self.poll_inquiries();
+        if self.has_room_for_commands() {
+            let decision = self.deadlines.poll(&self.raft, &mut self.clock);
+            self.follow_deadline(decision);
+        }
+        if let Some(successor) = self.problems.poll_successor(&self.raft) {
+            self.raft.transfer_leadership(successor);
+        }
+        let sessions = self.applying.sessions();
+        if let Some(successor) = self.divergence.poll_successor(&self.raft, sessions) {
+            self.raft.transfer_leadership(successor);
+        }
+
+        // No later step appends, so all new entries share one write and one packet for each follower.
+        self.flush_raft();
+        let dispatched = self.applying.dispatched();
+        self.snapshots.poll(dispatched, &mut self.raft, &mut self.router, &mut self.output);
+        self.space.handle_log_jobs(&self.output.log);
+        if let Some(checksums) = self.divergence.poll_checksums() {
+            let content = Content::Checksums(self.session(), checksums);
+            self.router.send_to_members(self.raft.log().membership(), &content);
+        }
+        self.check_lifecycle();
     }
 
     fn apply_committed(&mut self) {
-        if let Some(entries) = self.cx.applying.poll_entries(&self.cx.raft) {
+        if let Some(entries) = self.applying.poll_entries(&self.raft) {
             self.snapshots.handle_committed(&entries);
-            self.cx.output.apply.push(ApplyJob::Apply(entries));
+            self.output.apply.push(ApplyJob::Apply(entries));
         }
-        self.proposer.handle_committed(self.cx.applying.sessions());
+        self.proposer.handle_committed(self.applying.sessions());
+    }
+
+    fn poll_calls(&mut self) {
+        let leader = self.router.leader(&self.raft);
+        for decision in self.calls.poll(&self.raft, self.applying.sessions(), leader) {
+            match decision {
+                calls::Decision::Reply(id, result) => self.output.replies.push((id, result)),
+                calls::Decision::TransferLeadership(to) => self.raft.transfer_leadership(to),
+                calls::Decision::SetTarget(request) => self.handle_set_target(request),
+                calls::Decision::AskLeader(leader, request) => {
+                    self.router.send(leader, Content::SetTarget(request));
+                }
+            }
+        }
+    }
+
+    fn poll_members(&mut self) {
+        if let Some(first) = self.members.poll_bootstrap(self.router.cluster()) {
+            let now = self.clock.entry_time(&first);
+            self.raft.bootstrap(first, now);
+        }
+        self.members.poll(&self.raft, &mut self.router, &mut self.output);
+        let sessions = self.applying.sessions();
+        if let Some(entry) = self.members.poll_entry(&self.raft, &self.router, sessions) {
+            self.append([entry]);
+        }
+        if let Some(change) = self.members.poll_peers(&self.raft) {
+            self.output.peers = Some(change.peers);
+            for pid in change.dropped {
+                self.handle_disconnected(pid);
+            }
+        }
+    }
+
+    fn poll_space(&mut self) {
+        self.space.update(&self.snapshots, &self.raft);
+        if self.space.wants_snapshot(&self.snapshots) {
+            self.snapshots.hurry();
+        }
+        if let Some(room) = self.space.poll_report(&self.raft) {
+            self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));
+        }
+        if let Some(successor) = self.space.poll_successor(&self.raft, self.applying.sessions()) {
+            self.raft.transfer_leadership(successor);
+        }
     }
 
     /// Returns why this server fails commands instead of proposing them.
     fn refusal(&self) -> Option<Refusal> {
-        if self.has_diverged() {
+        if self.applying.sessions().has_diverged(self.session()) {
             return Some(Refusal::Diverged);
         }
-        self.space.refuses_commands(&self.cx).then_some(Refusal::NoSpace)
-    }
-
-    fn has_diverged(&self) -> bool {
-        self.cx.applying.sessions().has_diverged(self.session())
+        self.space.refuses_commands(&self.raft, &self.router).then_some(Refusal::NoSpace)
     }
 
     fn send_proposals(&mut self) {
-        let Some(leader) = self.raft().leader() else { return };
-        while !self.raft().is_leader() || self.accepts_own_proposal() {
-            let Some(proposal) = self.proposer.poll_proposal(self.cx.raft.term()) else { return };
-            if !self.raft().is_leader() {
-                self.cx.router.send(leader, Content::Proposal(proposal));
+        let Some(leader) = self.raft.leader() else { return };
+        while !self.raft.is_leader() || self.accepts_own_proposal() {
+            let Some(proposal) = self.proposer.poll_proposal(self.raft.term()) else { return };
+            if !self.raft.is_leader() {
+                self.router.send(leader, Content::Proposal(proposal));
             } else if let Some(request) = self.handle_proposal(proposal) {
                 self.proposer.handle_retransmit(request);
             }
         }
     }
 
-    fn send_checksums(&mut self) {
-        let Some(checksums) = self.divergence.poll_checksums() else { return };
-        for &member in self.cx.raft.log().membership().members.keys() {
-            self.cx.router.send(member, Content::Checksums(self.session(), checksums.clone()));
+    fn poll_inquiries(&mut self) {
+        if self.inquiries.is_empty() {
+            return;
+        }
+        for request in self.inquiries.poll_requests() {
+            let content = Content::StatusRequest(request);
+            self.router.send_to_members(self.raft.log().membership(), &content);
+            let own = self.handle_status_request(request);
+            self.inquiries.handle_response(self.raft.id(), own);
+        }
+        self.output.answers = self.inquiries.poll_answers(
+            &self.status(),
+            self.members.addresses().file(),
+            &self.raft,
+            &self.router,
+            self.applying.sessions(),
+        );
+    }
+
+    fn follow_deadline(&mut self, decision: deadlines::Decision) {
+        match decision {
+            deadlines::Decision::Wait => {}
+            deadlines::Decision::Append => self.append([Payload::Noop]),
+            deadlines::Decision::Remind(leader, deadline) => {
+                self.router.send(leader, Content::Deadline(deadline));
+            }
+        }
+    }
+
+    /// Turns the output of the consensus into packets and a write.
+    fn flush_raft(&mut self) {
+        self.router.handle_membership(self.raft.log().membership());
+        let Some(cluster) = self.router.cluster() else { return };
+        let output = self.raft.poll_output();
+        if let Some(violation) = output.violation {
+            if let Some(event) = self.violations.handle(violation, &self.router) {
+                self.output.events.push(event);
+            }
+        }
+        for (to, message) in output.messages {
+            self.router.send(to, Content::Raft(message));
+        }
+        if let Some(Write { number, state, entries, then }) = output.write {
+            let is_awaited = self.raft.is_leader() || self.raft.is_candidate();
+            let prepare = |(to, message)| self.router.prepare(to, Content::Raft(message));
+            let then = then.into_iter().flat_map(prepare).collect();
+            let write = LogWrite { number, cluster, state, entries, then, is_awaited };
+            self.output.log.push(LogJob::Write(write));
         }
     }
 
     fn check_lifecycle(&mut self) {
-        if self.raft().committed_membership().removed.contains(&self.raft().id()) {
+        if self.raft.committed_membership().removed.contains(&self.raft.id()) {
             self.retire(Eviction::Removed);
         } else if self.proposer.has_ended() {
             // The responses would belong to the commands of the other process.
-            self.cx.output.apply.clear();
+            self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
-        } else if !self.raft().is_leader() {
+        } else if !self.raft.is_leader() {
             self.lifecycle.end_waiting();
         }
     }
 
     fn retire(&mut self, eviction: Eviction) {
-        let timer = Timer::after(self.cx.settings.election_timeouts(MAX_RETIREMENT));
+        let timer = Timer::after(self.settings.election_timeouts(MAX_RETIREMENT));
         self.lifecycle = Lifecycle::Retiring(eviction, timer);
-        self.cx.output.log.push(LogJob::Retire);
+        self.output.log.push(LogJob::Retire);
+    }
+}
+
+/// The log of a leader.
+impl Engine {
+    /// Appends entries with the current time. Only the first entry of a cluster or a term does not pass here.
+    ///
+    /// This server must lead. For a membership, it must be [able to change it](Raft::can_change_membership).
+    fn append(&mut self, entries: impl IntoIterator<Item = Payload>) {
+        let now = self.clock.entry_time(self.raft.log().membership());
+        for payload in entries {
+            if let Payload::Membership(next) = payload {
+                let index = self.raft.change_membership(Arc::unwrap_or_clone(next), now);
+                debug_assert!(index.is_some(), "the caller has checked that a change is possible");
+            } else {
+                self.raft.propose(payload, now);
+            }
+        }
     }
 
     /// Returns whether this server leads, and can append a probe or the opening of a session.
     fn accepts_proposals(&self) -> bool {
-        let raft = self.raft();
-        let has_room = self.snapshots.compaction().has_reserve(raft.log());
-        raft.accepts_proposals() && !raft.log().membership().awaits_voters && has_room
+        let log = self.raft.log();
+        let has_room = self.snapshots.compaction().has_reserve(log);
+        self.raft.accepts_proposals() && !log.membership().awaits_voters && has_room
     }
 
     fn accepts_commands(&self) -> bool {
@@ -480,9 +834,9 @@ impl Engine {
     fn has_room_for_commands(&self) -> bool {
         let compaction = self.snapshots.compaction();
         if self.space.is_short() {
-            compaction.has_reserve_for_commands(self.raft().log())
+            compaction.has_reserve_for_commands(self.raft.log())
         } else {
-            !compaction.is_log_full(self.raft().log())
+            !compaction.is_log_full(self.raft.log())
         }
     }
 }

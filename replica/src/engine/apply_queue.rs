@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use super::output::ApplyJob;
 use crate::consensus::{ConfirmedRead, Raft, ReadNumber};
 use crate::entry::LogEntry;
 use crate::id::Index;
@@ -19,7 +18,7 @@ pub(super) struct ApplyQueue {
     sessions: Sessions,
     applied: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
-    restored: Index,
+    snapshot: Index,
     /// The confirmed reads that wait for the state machine.
     reads: VecDeque<ConfirmedRead>,
     ready_reads: ReadNumber,
@@ -38,20 +37,20 @@ impl ApplyQueue {
         self.applied
     }
 
-    pub(super) fn is_restoring(&self) -> bool {
-        self.applied < self.restored
+    /// Returns whether the state machine has not yet loaded the last snapshot.
+    pub(super) fn is_loading_snapshot(&self) -> bool {
+        self.applied < self.snapshot
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
     }
 
-    /// Continues after a snapshot.
-    pub(super) fn restore(&mut self, snapshot: StoredSnapshot) -> ApplyJob {
-        self.restored = snapshot.id.last.index;
-        self.dispatched = self.restored;
+    /// Continues after a snapshot. The caller passes it to the state machine.
+    pub(super) fn handle_snapshot(&mut self, snapshot: &StoredSnapshot) {
+        self.snapshot = snapshot.id.last.index;
+        self.dispatched = self.snapshot;
         self.sessions = snapshot.header.sessions.clone();
-        ApplyJob::LoadSnapshot(snapshot)
     }
 
     /// Returns the entries that were committed since the last call.

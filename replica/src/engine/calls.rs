@@ -6,14 +6,14 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::context::Context;
-use super::membership::{handle_set_target, target};
-use super::packet::{Content, SetTarget};
+use super::membership::target;
+use super::output::{CallError, CallId};
+use super::packet::SetTarget;
 use super::timer::Timer;
-use crate::consensus::{ConfirmedRead, ReadNumber};
-use crate::id::Index;
+use crate::consensus::{Raft, ReadNumber};
+use crate::id::{Index, MemberId};
+use crate::machine::Sessions;
 use crate::membership::{Membership, Servers};
-use crate::status::ReconfigureError;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
@@ -38,16 +38,23 @@ pub enum Until {
     Complete,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CallId(u64);
-
-/// Calls other than a reconfiguration can only time out.
-pub(crate) type CallError = ReconfigureError;
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Calls {
+    /// How often a follower repeats its request to the leader.
+    retry_interval: Duration,
     last: CallId,
     open: Vec<OpenCall>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// The call has ended.
+    Reply(CallId, Result<(), CallError>),
+    TransferLeadership(MemberId),
+    /// This server leads, so it handles the request itself.
+    SetTarget(SetTarget),
+    /// Send the request to this leader.
+    AskLeader(MemberId, SetTarget),
 }
 
 #[derive(Debug)]
@@ -65,6 +72,8 @@ enum Stage {
     Reading(ReadNumber),
     /// Waits until this read index is committed.
     CatchingUp(Index),
+    /// The call sees all earlier changes, and has requested nothing yet.
+    Ready,
     /// The request to the leader is based on this membership.
     Requested(Arc<Membership>),
     /// The leader works on the call.
@@ -72,12 +81,20 @@ enum Stage {
 }
 
 impl Calls {
+    pub(super) fn new(retry_interval: Duration) -> Self {
+        Self { retry_interval, last: CallId::default(), open: Vec::new() }
+    }
+
     pub(super) fn begin(&mut self, call: Call, timeout: Duration, read: ReadNumber) -> CallId {
         self.last.0 += 1;
-        let (id, stage) = (self.last, Stage::Reading(read));
-        let (deadline, retry) = (Timer::after(timeout), Timer::default());
-        self.open.push(OpenCall { id, call, stage, deadline, retry });
-        id
+        self.open.push(OpenCall {
+            id: self.last,
+            call,
+            stage: Stage::Reading(read),
+            deadline: Timer::after(timeout),
+            retry: Timer::default(),
+        });
+        self.last
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
@@ -87,82 +104,232 @@ impl Calls {
         }
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context) {
+    /// Returns the requests that the calls make now, and the replies to those that have ended.
+    pub(super) fn poll(
+        &mut self,
+        raft: &Raft,
+        sessions: &Sessions,
+        leader: Option<Pid>,
+    ) -> Vec<Decision> {
+        let mut decisions = Vec::new();
         self.open.retain_mut(|open| {
-            let timed_out = open.deadline.has_expired().then_some(Err(CallError::TimedOut));
-            let result = open.poll(cx).or(timed_out);
-            cx.output.replies.extend(result.map(|result| (open.id, result)));
-            result.is_none()
+            open.catch_up(raft);
+            if let Some(successor) = open.poll_transfer(raft) {
+                decisions.push(Decision::TransferLeadership(successor));
+            }
+            if let Some(result) = open.poll_result(raft, sessions, leader) {
+                decisions.push(Decision::Reply(open.id, result));
+                return false;
+            }
+            if let Some(request) = open.poll_request(raft, self.retry_interval) {
+                decisions.push(request);
+            }
+            if open.deadline.has_expired() {
+                decisions.push(Decision::Reply(open.id, Err(CallError::TimedOut)));
+                return false;
+            }
+            true
         });
+        decisions
     }
 }
 
 impl OpenCall {
-    fn poll(&mut self, cx: &mut Context) -> Option<Result<(), CallError>> {
-        let ConfirmedRead { number: confirmed, index } = cx.raft.confirmed_read();
-        if matches!(self.stage, Stage::Reading(read) if read <= confirmed) {
-            self.stage = Stage::CatchingUp(index);
+    /// Follows the linearizable read with which each call begins.
+    fn catch_up(&mut self, raft: &Raft) {
+        let confirmed = raft.confirmed_read();
+        if matches!(self.stage, Stage::Reading(read) if read <= confirmed.number) {
+            self.stage = Stage::CatchingUp(confirmed.index);
         }
-        match (&self.stage, &self.call) {
-            (Stage::Reading(_), _) => None,
-            (Stage::CatchingUp(index), _) if cx.raft.commit() < *index => None,
-            (_, Call::Barrier) => Some(Ok(())),
-            (_, Call::TransferLeadership(to)) => self.transfer_leadership(*to, cx),
-            (_, Call::Reconfigure(servers)) => self.reconfigure(servers.clone(), cx),
-            (_, Call::ReconfigureFrom { base, servers, until }) => {
-                let target = &cx.raft.committed_membership().target;
+        if matches!(self.stage, Stage::CatchingUp(index) if index <= raft.commit()) {
+            self.stage = Stage::Ready;
+        }
+    }
+
+    /// Returns the member that should lead. Asks only once, since the leader accepts no commands during a transfer.
+    fn poll_transfer(&mut self, raft: &Raft) -> Option<MemberId> {
+        let Call::TransferLeadership(to) = self.call else { return None };
+        let Stage::Ready = self.stage else { return None };
+        self.stage = Stage::Accepted;
+        raft.log().membership().member_at(to)
+    }
+
+    fn poll_result(
+        &mut self,
+        raft: &Raft,
+        sessions: &Sessions,
+        leader: Option<Pid>,
+    ) -> Option<Result<(), CallError>> {
+        if let Stage::Reading(_) | Stage::CatchingUp(_) = self.stage {
+            return None;
+        }
+        match &self.call {
+            Call::Barrier => Some(Ok(())),
+            Call::TransferLeadership(to) => (leader == Some(*to)).then_some(Ok(())),
+            Call::Reconfigure(servers) => self.reconfigure(&servers.clone(), raft, sessions),
+            Call::ReconfigureFrom { base, servers, until } => {
+                let target = &raft.committed_membership().target;
                 if target == servers && *until == Until::Listed {
                     return Some(Ok(()));
                 }
                 // Only the first request needs this check. `reconfigure` gives up if the target changes after that.
-                let is_first = matches!(self.stage, Stage::CatchingUp(_));
+                let is_first = matches!(self.stage, Stage::Ready);
                 if is_first && target != base && target != servers {
                     return Some(Err(CallError::ListChanged));
                 }
-                self.reconfigure(servers.clone(), cx)
+                self.reconfigure(&servers.clone(), raft, sessions)
             }
         }
-    }
-
-    /// Asks only once, since the leader accepts no commands during a transfer.
-    fn transfer_leadership(&mut self, to: Pid, cx: &mut Context) -> Option<Result<(), CallError>> {
-        if let Stage::CatchingUp(_) = std::mem::replace(&mut self.stage, Stage::Accepted) {
-            cx.raft.transfer_leadership(cx.raft.log().membership().member_at(to)?);
-        }
-        (cx.leader() == Some(to)).then_some(Ok(()))
     }
 
     /// Sets the target by compare-and-swap on the version of the membership, and waits until it is reached.
-    fn reconfigure(&mut self, servers: Servers, cx: &mut Context) -> Option<Result<(), CallError>> {
-        let current = Arc::clone(cx.raft.committed_membership());
+    fn reconfigure(
+        &mut self,
+        servers: &Servers,
+        raft: &Raft,
+        sessions: &Sessions,
+    ) -> Option<Result<(), CallError>> {
+        let current = raft.committed_membership();
         match &self.stage {
-            Stage::Requested(base) if base.version == current.version => {}
-            Stage::Requested(_) | Stage::Accepted if current.target == servers => {
+            Stage::Requested(base) if base.version == current.version => None,
+            Stage::Requested(_) | Stage::Accepted if current.target == *servers => {
                 self.stage = Stage::Accepted;
-                // A leader that has removed itself does not see the last step.
-                let has_ended = current.leaving.is_empty() && current.former_keys.is_empty()
-                    || current.removed.contains(&cx.raft.id());
-                return (current.has_reached_target() && has_ended).then_some(Ok(()));
+                is_complete(current, raft.id()).then_some(Ok(()))
             }
             Stage::Requested(base) if base.target != current.target => {
-                return Some(Err(CallError::Superseded));
+                Some(Err(CallError::Superseded))
             }
-            Stage::Accepted => return Some(Err(CallError::Superseded)),
+            Stage::Accepted => Some(Err(CallError::Superseded)),
             // If a step of an earlier change came first, the old request can no longer succeed.
             _ => {
-                if let Err(refusal) = target::check(&current, cx.applying.sessions(), &servers) {
+                if let Err(refusal) = target::check(current, sessions, servers) {
                     return Some(Err(refusal));
                 }
-                (self.stage, self.retry) =
-                    (Stage::Requested(Arc::clone(&current)), Timer::default());
+                self.stage = Stage::Requested(Arc::clone(current));
+                self.retry = Timer::default();
+                None
             }
         }
-        let request = SetTarget { replaces: current.version, servers };
-        if cx.raft.is_leader() {
-            handle_set_target(request, cx);
-        } else if self.retry.fire(cx.settings.heartbeat_interval()) {
-            cx.router.send(cx.raft.leader()?, Content::SetTarget(request));
+    }
+
+    /// Returns the request for a new target, until the membership changes.
+    fn poll_request(&mut self, raft: &Raft, retry_interval: Duration) -> Option<Decision> {
+        let Stage::Requested(base) = &self.stage else { return None };
+        let (Call::Reconfigure(servers) | Call::ReconfigureFrom { servers, .. }) = &self.call
+        else {
+            return None;
+        };
+        let request = SetTarget { replaces: base.version, servers: servers.clone() };
+        if raft.is_leader() {
+            return Some(Decision::SetTarget(request));
         }
-        None
+        if !self.retry.fire(retry_interval) {
+            return None;
+        }
+        Some(Decision::AskLeader(raft.leader()?, request))
+    }
+}
+
+/// Returns whether a change has ended, as far as this member will ever know.
+fn is_complete(current: &Membership, own: MemberId) -> bool {
+    let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
+    // A leader that has removed itself does not see the last step.
+    let is_removed = current.removed.contains(&own);
+    current.has_reached_target() && (is_tidy || is_removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{flush, leader};
+    use crate::entry::Timestamp;
+    use crate::membership::tests::{servers, voters};
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const FIRST: CallId = CallId(1);
+
+    /// The only voter of a cluster, with one open call.
+    struct Server {
+        raft: Raft,
+        calls: Calls,
+    }
+
+    impl Server {
+        fn calling(call: Call) -> Self {
+            let mut raft = leader(voters(&[1]));
+            let mut calls = Calls::new(SECOND);
+            calls.begin(call, SECOND, raft.read_index());
+            Self { raft, calls }
+        }
+
+        fn poll(&mut self) -> Vec<Decision> {
+            self.calls.poll(&self.raft, &Sessions::default(), Some(Pid::new(1)))
+        }
+
+        fn confirm_read_and_poll(&mut self) -> Vec<Decision> {
+            flush(&mut self.raft);
+            self.poll()
+        }
+
+        fn commit_target(&mut self, pids: &[u32]) {
+            let next = target::with_target(self.raft.log().membership(), servers(pids));
+            self.raft.change_membership(next, Timestamp(0)).unwrap();
+            flush(&mut self.raft);
+        }
+    }
+
+    fn set_target(replaces: u64, pids: &[u32]) -> Decision {
+        Decision::SetTarget(SetTarget { replaces, servers: servers(pids) })
+    }
+
+    #[test]
+    fn a_call_waits_for_its_read() {
+        let mut server = Server::calling(Call::Barrier);
+        assert_eq!(server.poll(), []);
+        assert_eq!(server.confirm_read_and_poll(), [Decision::Reply(FIRST, Ok(()))]);
+        assert_eq!(server.poll(), []);
+    }
+
+    #[test]
+    fn a_call_without_a_result_times_out() {
+        let mut server = Server::calling(Call::Barrier);
+        server.calls.tick(SECOND);
+        assert_eq!(server.poll(), [Decision::Reply(FIRST, Err(CallError::TimedOut))]);
+    }
+
+    #[test]
+    fn a_target_is_requested_until_it_is_committed() {
+        let mut server = Server::calling(Call::Reconfigure(servers(&[1, 2])));
+        assert_eq!(server.confirm_read_and_poll(), [set_target(0, &[1, 2])]);
+        assert_eq!(server.poll(), [set_target(0, &[1, 2])]);
+        server.commit_target(&[1, 2]);
+        assert_eq!(server.poll(), [], "server 2 has not joined yet");
+    }
+
+    #[test]
+    fn another_target_supersedes_a_request() {
+        let mut server = Server::calling(Call::Reconfigure(servers(&[1, 2])));
+        server.confirm_read_and_poll();
+        server.commit_target(&[1, 3]);
+        assert_eq!(server.poll(), [Decision::Reply(FIRST, Err(CallError::Superseded))]);
+    }
+
+    #[test]
+    fn a_request_is_renewed_if_only_the_version_has_changed() {
+        let mut server = Server::calling(Call::Reconfigure(servers(&[1, 2])));
+        server.confirm_read_and_poll();
+        server.commit_target(&[1]);
+        assert_eq!(server.poll(), [set_target(1, &[1, 2])]);
+    }
+
+    #[test]
+    fn a_change_from_an_outdated_list_requests_nothing() {
+        let call = Call::ReconfigureFrom {
+            base: servers(&[1, 3]),
+            servers: servers(&[1, 2]),
+            until: Until::Complete,
+        };
+        let decisions = Server::calling(call).confirm_read_and_poll();
+        assert_eq!(decisions, [Decision::Reply(FIRST, Err(CallError::ListChanged))]);
     }
 }

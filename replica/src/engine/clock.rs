@@ -20,8 +20,14 @@ pub(super) struct Clock {
     /// The time of the last entry at the previous tick.
     last: Timestamp,
     /// The latest wall clock of each member, until it expires.
-    samples: BTreeMap<MemberId, (Timestamp, Timer)>,
+    samples: BTreeMap<MemberId, Sample>,
     sample_lifetime: Duration,
+}
+
+#[derive(Debug)]
+struct Sample {
+    wall_clock: Timestamp,
+    lifetime: Timer,
 }
 
 impl Clock {
@@ -32,25 +38,32 @@ impl Clock {
     /// Lets time pass. `last` is the time of the last entry before that.
     pub(super) fn tick(&mut self, elapsed: Duration, last: Timestamp) {
         // A follower may be ahead of its leader. If it kept that lead, the time would jump at its election.
-        if std::mem::replace(&mut self.last, last) != last && last != self.now() {
+        let has_new_entry = last != self.last;
+        if has_new_entry && last != self.now() {
             self.since_epoch = last.since_epoch();
         }
+        self.last = last;
         self.since_epoch = self.since_epoch.saturating_add(elapsed);
-        self.samples.retain(|_, (_, lifetime)| {
-            lifetime.tick(elapsed);
-            !lifetime.has_expired()
+        self.samples.retain(|_, sample| {
+            sample.lifetime.tick(elapsed);
+            !sample.lifetime.has_expired()
         });
     }
 
     pub(super) fn observe(&mut self, member: MemberId, wall_clock: Timestamp) {
-        self.samples.insert(member, (wall_clock, Timer::after(self.sample_lifetime)));
+        let lifetime = Timer::after(self.sample_lifetime);
+        self.samples.insert(member, Sample { wall_clock, lifetime });
     }
 
-    /// Jumps to the time that a quorum has reached. Only a leader does this: others may have outdated members.
-    pub(super) fn synchronize(&mut self, membership: &Membership) {
-        let sample = |id| self.samples.get(&id).map_or(0, |(time, _)| time.0);
-        let reached = Timestamp(membership.quorum_value(sample));
+    /// Returns the time for a new entry, after a jump to the time that a quorum has reached.
+    ///
+    /// Only a leader calls this: others may have outdated members.
+    pub(super) fn entry_time(&mut self, membership: &Membership) -> Timestamp {
+        let wall_clock =
+            |id| self.samples.get(&id).map_or(Timestamp(0), |sample| sample.wall_clock);
+        let reached = membership.quorum_value(wall_clock);
         self.since_epoch = self.since_epoch.max(reached.since_epoch());
+        self.now()
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -64,12 +77,11 @@ impl Clock {
     pub(super) fn warning(&self, raft: &Raft) -> Option<Warning> {
         let counts = |id| raft.is_leader() || id == raft.id() || Some(id) == raft.leader();
         let now = self.now();
-        let microseconds_behind = |id| match self.samples.get(&id) {
-            Some((clock, _)) if counts(id) => now.0.saturating_sub(clock.0),
-            _ => 0,
+        let behind = |id| match self.samples.get(&id) {
+            Some(sample) if counts(id) => now.ahead_of(sample.wall_clock),
+            _ => Duration::ZERO,
         };
-        let ahead =
-            Duration::from_micros(raft.log().membership().quorum_value(microseconds_behind));
+        let ahead = raft.log().membership().quorum_value(behind);
         if ahead <= MAX_TIME_AHEAD {
             return None;
         }
@@ -86,8 +98,7 @@ mod tests {
 
     fn observe(clock: &mut Clock, member: u64, time: u64) -> u64 {
         clock.observe(MemberId(member), Timestamp(time));
-        clock.synchronize(&voters(&[1, 2, 3]));
-        clock.now().0
+        clock.entry_time(&voters(&[1, 2, 3])).0
     }
 
     #[test]
@@ -111,7 +122,9 @@ mod tests {
     #[test]
     fn own_entries_do_not_round_the_time_down() {
         let mut clock = Clock::new(Duration::MAX);
-        (0..10).for_each(|_| clock.tick(Duration::from_nanos(1_500), clock.now()));
+        for _ in 0..10 {
+            clock.tick(Duration::from_nanos(1_500), clock.now());
+        }
         assert_eq!(clock.now(), Timestamp(15));
     }
 }

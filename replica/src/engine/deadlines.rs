@@ -2,21 +2,40 @@
 
 use std::time::Duration;
 
-use super::context::Context;
-use super::packet::Content;
+use super::clock::Clock;
 use super::timer::Timer;
-use crate::entry::Payload;
+use crate::consensus::Raft;
+use crate::entry::Timestamp;
+use crate::id::MemberId;
 use crate::machine::Deadline;
 
-#[derive(Debug, Default)]
+/// How many entries the deadlines may cause in one heartbeat interval.
+const ENTRIES_PER_INTERVAL: u32 = 5;
+
+#[derive(Debug)]
 pub(super) struct Deadlines {
+    heartbeat_interval: Duration,
     /// The deadline of this server's state machine.
     own: Option<Deadline>,
     /// Bounds the rate of entries and of reminders.
     pause: Timer,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(super) enum Decision {
+    Wait,
+    /// Append an empty entry. Its time makes all servers call `on_deadline`.
+    Append,
+    /// Tell the leader of an overdue deadline.
+    Remind(MemberId, Deadline),
+}
+
 impl Deadlines {
+    pub(super) fn new(heartbeat_interval: Duration) -> Self {
+        Self { heartbeat_interval, own: None, pause: Timer::default() }
+    }
+
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.pause.tick(elapsed);
     }
@@ -25,39 +44,122 @@ impl Deadlines {
         self.own = deadline;
     }
 
-    /// Appends an empty entry if this server leads, and the deadline needs one now.
-    pub(super) fn handle_deadline(&mut self, deadline: Deadline, cx: &mut Context) {
-        if needs_entry(deadline, cx) {
-            let now = cx.entry_time();
-            if now >= deadline.time && self.pause.fire(cx.settings.heartbeat_interval() / 5) {
-                cx.raft.propose(Payload::Noop, now);
-            }
+    /// Decides about a deadline of any server's state machine.
+    pub(super) fn handle_reminder(
+        &mut self,
+        deadline: Deadline,
+        raft: &Raft,
+        clock: &mut Clock,
+    ) -> Decision {
+        if !needs_entry(deadline, raft) {
+            return Decision::Wait;
         }
+        let now = clock.entry_time(raft.log().membership());
+        if now >= deadline.time && self.pause.fire(self.heartbeat_interval / ENTRIES_PER_INTERVAL) {
+            return Decision::Append;
+        }
+        Decision::Wait
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context) {
-        let Some((deadline, leader)) = self.own.zip(cx.raft.leader()) else { return };
-        let overdue_for = cx.clock.now().since_epoch().saturating_sub(deadline.time.since_epoch());
-        let interval = cx.settings.heartbeat_interval();
-        if cx.raft.is_leader() {
-            self.handle_deadline(deadline, cx);
-        } else if overdue_for > interval && self.pause.fire(interval) {
-            // The leader's state machine may hang, and then the leader does not know the deadline.
-            cx.router.send(leader, Content::Deadline(deadline));
+    /// Decides about the deadline of this server's state machine.
+    pub(super) fn poll(&mut self, raft: &Raft, clock: &mut Clock) -> Decision {
+        let Some(deadline) = self.own else { return Decision::Wait };
+        let Some(leader) = raft.leader() else { return Decision::Wait };
+        if raft.is_leader() {
+            return self.handle_reminder(deadline, raft, clock);
         }
+        // The leader's state machine may hang, and then the leader does not know the deadline.
+        let overdue_for = clock.now().ahead_of(deadline.time);
+        if overdue_for > self.heartbeat_interval && self.pause.fire(self.heartbeat_interval) {
+            return Decision::Remind(leader, deadline);
+        }
+        Decision::Wait
     }
 
     /// Returns when this leader has to append an entry.
-    pub(super) fn poll_timeout(&self, cx: &Context) -> Option<Duration> {
-        let deadline = self.own.filter(|deadline| needs_entry(*deadline, cx))?;
-        let left = deadline.time.since_epoch().saturating_sub(cx.clock.now().since_epoch());
+    pub(super) fn poll_timeout(&self, raft: &Raft, now: Timestamp) -> Option<Duration> {
+        let deadline = self.own?;
+        if !needs_entry(deadline, raft) {
+            return None;
+        }
+        let left = deadline.time.ahead_of(now);
         Some(left.max(self.pause.remaining()))
     }
 }
 
 /// Returns whether this server leads, and no entry in its log will call `on_deadline` anyway.
-fn needs_entry(deadline: Deadline, cx: &Context) -> bool {
-    let log = cx.raft.log();
-    cx.raft.accepts_proposals()
-        && (log.last_time() < deadline.time || log.last().index == deadline.after)
+fn needs_entry(deadline: Deadline, raft: &Raft) -> bool {
+    let log = raft.log();
+    let lacks_entry = log.last_time() < deadline.time || log.last().index == deadline.after;
+    raft.accepts_proposals() && lacks_entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{follower_of, leader};
+    use crate::entry::Payload;
+    use crate::id::Index;
+    use crate::membership::tests::voters;
+
+    const INTERVAL: Duration = Duration::from_millis(50);
+    const DUE: Duration = Duration::from_secs(1);
+    const MICROSECOND: Duration = Duration::from_micros(1);
+
+    fn deadline() -> Deadline {
+        Deadline { time: Timestamp::after_epoch(DUE), after: Index(1) }
+    }
+
+    fn deadlines() -> Deadlines {
+        let mut deadlines = Deadlines::new(INTERVAL);
+        deadlines.handle_applied(Some(deadline()));
+        deadlines
+    }
+
+    fn clock_at(time: Duration) -> Clock {
+        let mut clock = Clock::new(Duration::MAX);
+        clock.tick(time, Timestamp(0));
+        clock
+    }
+
+    #[test]
+    fn a_leader_appends_when_the_deadline_is_due_and_then_pauses() {
+        let raft = leader(voters(&[1]));
+        let mut deadlines = deadlines();
+        let mut early = clock_at(DUE - MICROSECOND);
+        assert_eq!(deadlines.poll(&raft, &mut early), Decision::Wait);
+        assert_eq!(deadlines.poll_timeout(&raft, early.now()), Some(MICROSECOND));
+
+        let mut due = clock_at(DUE);
+        assert_eq!(deadlines.poll(&raft, &mut due), Decision::Append);
+        assert_eq!(deadlines.poll(&raft, &mut due), Decision::Wait);
+        assert_eq!(deadlines.poll_timeout(&raft, due.now()), Some(INTERVAL / 5));
+    }
+
+    #[test]
+    fn an_entry_that_is_under_way_serves_the_deadline() {
+        let mut raft = leader(voters(&[1]));
+        let mut clock = clock_at(DUE);
+        raft.propose(Payload::Noop, clock.now());
+        assert_eq!(deadlines().poll(&raft, &mut clock), Decision::Wait);
+        assert_eq!(deadlines().poll_timeout(&raft, clock.now()), None);
+    }
+
+    #[test]
+    fn a_follower_reminds_its_leader_only_of_an_overdue_deadline() {
+        let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
+        let mut deadlines = deadlines();
+        assert_eq!(deadlines.poll(&raft, &mut clock_at(DUE + INTERVAL)), Decision::Wait);
+
+        let mut late = clock_at(DUE + INTERVAL + MICROSECOND);
+        assert_eq!(deadlines.poll(&raft, &mut late), Decision::Remind(MemberId(2), deadline()));
+        assert_eq!(deadlines.poll(&raft, &mut late), Decision::Wait);
+    }
+
+    #[test]
+    fn a_follower_appends_nothing_for_a_reminder() {
+        let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
+        let decision = deadlines().handle_reminder(deadline(), &raft, &mut clock_at(DUE));
+        assert_eq!(decision, Decision::Wait);
+    }
 }

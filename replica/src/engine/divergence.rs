@@ -25,6 +25,8 @@ pub(super) struct Divergence {
     /// The checksums of this process, and of the current session of each other member.
     histories: BTreeMap<SessionId, History>,
     next_report: Timer,
+    /// The time between two attempts to transfer the leadership.
+    transfer_pause: Duration,
     next_transfer: Timer,
 }
 
@@ -37,11 +39,12 @@ struct History {
 }
 
 impl Divergence {
-    pub(super) fn new(session: SessionId) -> Self {
+    pub(super) fn new(session: SessionId, transfer_pause: Duration) -> Self {
         Self {
             session,
             histories: BTreeMap::from([(session, History::default())]),
             next_report: Timer::default(),
+            transfer_pause,
             next_transfer: Timer::default(),
         }
     }
@@ -127,18 +130,14 @@ impl Divergence {
     }
 
     /// Returns a successor while this process leads although it has diverged. Its snapshots would spread its state.
-    pub(super) fn poll_successor(
-        &mut self,
-        raft: &Raft,
-        sessions: &Sessions,
-        pause: Duration,
-    ) -> Option<MemberId> {
+    pub(super) fn poll_successor(&mut self, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
         if !raft.is_leader() || !sessions.has_diverged(self.session) {
             return None;
         }
         let successor =
             raft.successor_among(|id| !sessions.diverged().any(|marked| marked == id))?;
-        self.next_transfer.fire(pause).then_some(successor)
+        let is_due = self.next_transfer.fire(self.transfer_pause);
+        is_due.then_some(successor)
     }
 }
 
@@ -186,7 +185,7 @@ mod tests {
 
     /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
     fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
-        let mut divergence = Divergence::new(session(1));
+        let mut divergence = Divergence::new(session(1), Duration::ZERO);
         let mut checksums = Checksums::after(Index(first - 1));
         for index in first..=last {
             checksums.add_entry(

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft_cluster::Pid;
 
-use super::context::Context;
 use super::membership::Link;
 use super::packet::{Content, Packet, Versions};
 use super::settings::Settings;
-use crate::id::MemberId;
-use crate::machine::TooOld;
+use crate::id::{ClusterId, MemberId};
+use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
 use crate::status::{Fault, PeerFault, Warning};
 
@@ -69,7 +67,9 @@ impl Faults {
 
     pub(super) fn handle_transport_fault(&mut self, fault: TransportFault) {
         match fault {
-            TransportFault::Rejected(fault) => _ = self.rejections.insert(fault, self.now),
+            TransportFault::Rejected(fault) => {
+                self.rejections.insert(fault, self.now);
+            }
             TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
                 // The failure may be older than the connection.
@@ -78,26 +78,33 @@ impl Faults {
         }
     }
 
-    /// Decodes a packet that a peer has delivered, and notes what it shows. A malformed packet counts as lost.
-    pub(super) fn decode(&mut self, pid: Pid, bytes: &Bytes, cx: &Context) -> Option<Packet> {
-        let (own, peer) = (Versions::OWN, Versions::of_sender(bytes));
-        if !own.overlaps(peer) {
-            let fault = PeerFault::ProtocolVersion {
-                own: own.newest,
-                peer: peer.newest,
-                own_oldest: own.oldest,
-                peer_oldest: peer.oldest,
-            };
-            self.peers.entry(pid).or_default().packet = Some(fault);
+    /// Notes the versions of the protocol that a packet of a peer announces.
+    pub(super) fn handle_versions(&mut self, pid: Pid, peer: Versions) {
+        let own = Versions::OWN;
+        if own.overlaps(peer) {
+            return;
         }
-        Packet::decode(bytes).ok().inspect(|packet| self.handle_packet(packet, cx))
+        let fault = PeerFault::ProtocolVersion {
+            own: own.newest,
+            peer: peer.newest,
+            own_oldest: own.oldest,
+            peer_oldest: peer.oldest,
+        };
+        self.peers.entry(pid).or_default().packet = Some(fault);
     }
 
-    fn handle_packet(&mut self, packet: &Packet, cx: &Context) {
+    /// Notes what a packet shows about its sender. `cluster` is that of this server.
+    pub(super) fn handle_packet(
+        &mut self,
+        packet: &Packet,
+        cluster: Option<ClusterId>,
+        membership: &Membership,
+        sessions: &Sessions,
+    ) {
         let Some(peer) = self.peers.get_mut(&packet.from.pid) else { return };
         peer.last_contact = Some(self.now);
         peer.member = Some(packet.from.member);
-        peer.packet = fault_of_sender(packet, cx);
+        peer.packet = fault_of_sender(packet, cluster, membership, sessions);
     }
 
     /// Returns the time since the last packet of each peer.
@@ -118,38 +125,100 @@ impl Faults {
     }
 
     /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.
-    pub(super) fn current(&self, cx: &Context) -> Vec<Fault> {
-        let membership = cx.raft.log().membership();
-        let is_listed = |pid| membership.target.is_empty() || membership.address(pid).is_some();
-        let of_peers =
-            self.peers.iter().filter(|(pid, _)| is_listed(**pid)).filter_map(|(pid, peer)| {
-                let one_way = (peer.link == Link::OneWay).then_some(PeerFault::OneWay);
-                // Followers rarely exchange packets, so only the membership shows that a peer has rejoined.
-                let is_member = membership.member_at(*pid) == peer.member;
-                let packet =
-                    peer.packet.filter(|fault| *fault != PeerFault::LostData || !is_member);
-                Some(Fault::Peer(*pid, packet.or(peer.connection).or(one_way)?))
-            });
-        let is_settled = |fault: &Fault| match *fault {
-            Fault::Peer(pid, PeerFault::NotListed) => membership.address(pid).is_some(),
-            _ => false,
-        };
-        self.rejections.keys().copied().filter(|fault| !is_settled(fault)).chain(of_peers).collect()
+    pub(super) fn current(&self, membership: &Membership) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        for &fault in self.rejections.keys() {
+            let is_settled = match fault {
+                Fault::Peer(pid, PeerFault::NotListed) => membership.address(pid).is_some(),
+                _ => false,
+            };
+            if !is_settled {
+                faults.push(fault);
+            }
+        }
+        for (&pid, peer) in &self.peers {
+            let is_listed = membership.target.is_empty() || membership.address(pid).is_some();
+            if !is_listed {
+                continue;
+            }
+            if let Some(fault) = peer.fault(membership.member_at(pid)) {
+                faults.push(Fault::Peer(pid, fault));
+            }
+        }
+        faults
+    }
+}
+
+impl Peer {
+    /// Returns the most specific fault. `member` is the one that the log has at this peer's pid.
+    fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
+        // Followers rarely exchange packets, so only the membership shows that a peer has rejoined.
+        let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;
+        if self.packet.is_some() && !has_rejoined {
+            return self.packet;
+        }
+        if self.connection.is_some() {
+            return self.connection;
+        }
+        (self.link == Link::OneWay).then_some(PeerFault::OneWay)
     }
 }
 
 /// Returns why the sender of a packet cannot take part in this cluster.
-fn fault_of_sender(packet: &Packet, cx: &Context) -> Option<PeerFault> {
-    if let (Some(own), Some(other)) = (cx.router.cluster(), packet.cluster) {
-        return (own != other).then_some(PeerFault::ForeignCluster);
+fn fault_of_sender(
+    packet: &Packet,
+    cluster: Option<ClusterId>,
+    membership: &Membership,
+    sessions: &Sessions,
+) -> Option<PeerFault> {
+    if cluster.is_some() && packet.cluster.is_some() {
+        return (cluster != packet.cluster).then_some(PeerFault::ForeignCluster);
     }
     if let Content::JoinRequest(request) = &packet.content {
-        if let Err(TooOld { cluster, program }) =
-            cx.applying.sessions().check_version(request.version)
-        {
+        if let Err(TooOld { cluster, program }) = sessions.check_version(request.version) {
             return Some(PeerFault::TooOld { cluster, program });
         }
     }
-    let member = cx.raft.log().membership().member_at(packet.from.pid)?;
+    let member = membership.member_at(packet.from.pid)?;
     (member != packet.from.member).then_some(PeerFault::LostData)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::INSTANT;
+    use crate::membership::tests::voters;
+
+    const TWO: Pid = Pid::new(2);
+    const FAILED: TransportFault = TransportFault::ConnectionFailed(TWO, PeerFault::Handshake);
+
+    #[test]
+    fn a_failed_connection_counts_only_until_the_link_is_up() {
+        let membership = voters(&[1, 2]);
+        let mut faults = Faults::new(&Settings::default());
+        faults.handle_transport_fault(FAILED);
+        assert_eq!(faults.current(&membership), [Fault::Peer(TWO, PeerFault::Handshake)]);
+        faults.handle_link(TWO, Link::Up);
+        assert_eq!(faults.current(&membership), []);
+        faults.handle_transport_fault(FAILED);
+        assert_eq!(faults.current(&membership), [], "the report is older than the connection");
+    }
+
+    #[test]
+    fn a_removed_server_has_no_fault() {
+        let mut faults = Faults::new(&Settings::default());
+        faults.handle_transport_fault(FAILED);
+        assert_eq!(faults.current(&voters(&[1, 3])), []);
+    }
+
+    #[test]
+    fn a_rejection_ends_unless_it_is_repeated() {
+        let membership = voters(&[1, 2]);
+        let mut faults = Faults::new(&Settings::default());
+        faults.handle_transport_fault(TransportFault::Rejected(Fault::UnlistedKey));
+        faults.tick(MIN_REJECTION_LIFETIME - INSTANT);
+        assert_eq!(faults.current(&membership), [Fault::UnlistedKey]);
+        faults.tick(INSTANT);
+        assert_eq!(faults.current(&membership), []);
+    }
 }

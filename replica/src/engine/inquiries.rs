@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::evidence::Evidence;
-use super::context::Context;
-use super::packet::{Content, Goal, StatusRequest, StatusResponse};
+use super::output::Answer;
+use super::packet::{Goal, PeerIdentity, StatusRequest, StatusResponse};
+use super::routing::Router;
 use super::settings::Settings;
 use super::timer::Timer;
+use crate::consensus::Raft;
 use crate::id::MemberId;
+use crate::machine::Sessions;
 use crate::membership::Servers;
-use crate::status::{CheckError, ClusterStatus, Status};
+use crate::status::Status;
 
 /// For how many election timeouts an inquiry waits for members that are silent or behind.
 const MAX_WAIT: u32 = 4;
@@ -24,13 +27,6 @@ pub(crate) enum Question {
     Status,
     Ready,
     CanStop,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    /// It is complete only for [`Question::Status`]. The other questions end at the first yes.
-    pub status: ClusterStatus,
-    pub verdict: Result<(), CheckError>,
 }
 
 #[derive(Debug)]
@@ -61,9 +57,13 @@ impl Inquiries {
 
     pub(super) fn begin(&mut self, question: Question, timeout: Duration) -> u64 {
         self.last_id = self.last_id.wrapping_add(1);
-        let timeout = timeout.min(self.settings.election_timeouts(MAX_WAIT));
-        let (retry, evidence) = Default::default();
-        let inquiry = Inquiry { question, age: Duration::ZERO, timeout, retry, evidence };
+        let inquiry = Inquiry {
+            question,
+            age: Duration::ZERO,
+            timeout: timeout.min(self.settings.election_timeouts(MAX_WAIT)),
+            retry: Timer::default(),
+            evidence: Evidence::default(),
+        };
         self.open.insert(self.last_id, inquiry);
         self.last_id
     }
@@ -81,45 +81,66 @@ impl Inquiries {
         }
     }
 
-    /// Sends the requests that are due. Returns them, since this server must respond too.
-    pub(super) fn poll_requests(&mut self, cx: &mut Context) -> Vec<StatusRequest> {
+    /// Returns the requests that are due. Each one is for all members, including this one.
+    pub(super) fn poll_requests(&mut self) -> Vec<StatusRequest> {
         let mut requests = Vec::new();
         for (&id, inquiry) in &mut self.open {
             if inquiry.retry.fire(self.settings.heartbeat_interval()) {
-                let goal = (!inquiry.evidence.has_baseline()).then_some(match inquiry.question {
-                    Question::Status | Question::Ready => Goal::Committed,
-                    Question::CanStop => Goal::Probe,
+                requests.push(StatusRequest {
+                    inquiry: id,
+                    sent: inquiry.age,
+                    goal: inquiry.goal(),
                 });
-                let request = StatusRequest { inquiry: id, sent: inquiry.age, goal };
-                for &member in cx.raft.log().membership().members.keys() {
-                    cx.router.send(member, Content::StatusRequest(request));
-                }
-                requests.push(request);
             }
         }
         requests
     }
 
-    /// Answers each inquiry that has a yes, or nothing more to wait for.
-    pub(super) fn poll_answers(&mut self, local: &Status, file: &Servers, cx: &mut Context) {
+    /// Ends each inquiry that has a yes, or nothing more to wait for. Returns their ids and answers.
+    pub(super) fn poll_answers(
+        &mut self,
+        local: &Status,
+        file: &Servers,
+        raft: &Raft,
+        router: &Router,
+        sessions: &Sessions,
+    ) -> Vec<(u64, Answer)> {
         let lifetime = self.settings.election_timeouts(MAX_WAIT);
+        let mut answers = Vec::new();
         self.open.retain(|&id, Inquiry { question, age, timeout, evidence, .. }| {
-            evidence.drop_stale(age.saturating_sub(lifetime), cx);
+            evidence.drop_stale(age.saturating_sub(lifetime), router);
             let verdict = match question {
                 Question::Status => Ok(()),
-                Question::Ready => evidence.ready(local, cx),
-                Question::CanStop => evidence.can_stop(local, cx),
+                Question::Ready => evidence.ready(local, raft),
+                Question::CanStop => evidence.can_stop(local, raft.id()),
             };
             // A member without a connection gets a moment to respond through others.
-            let may_respond =
-                |pid| cx.router.reaches(pid) || *age < self.settings.election_timeouts(1);
+            let is_young = *age < self.settings.election_timeouts(1);
+            let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
-            let has_ended = is_yes || *age >= *timeout || evidence.is_complete(may_respond, cx);
+            let is_complete = evidence.is_complete(raft.log().membership(), may_respond);
+            let has_ended = is_yes || *age >= *timeout || is_complete;
             if has_ended {
-                let status = evidence.status(local.clone(), file, cx);
-                cx.output.answers.push((id, Answer { status, verdict }));
+                let me = PeerIdentity { pid: router.pid(), member: raft.id() };
+                let membership = raft.log().membership();
+                let status = evidence.status(me, local.clone(), file, membership, sessions);
+                answers.push((id, Answer { status, verdict }));
             }
             !has_ended
         });
+        answers
+    }
+}
+
+impl Inquiry {
+    /// Returns what the leader should name as the baseline, until there is one.
+    fn goal(&self) -> Option<Goal> {
+        if self.evidence.has_baseline() {
+            return None;
+        }
+        match self.question {
+            Question::Status | Question::Ready => Some(Goal::Committed),
+            Question::CanStop => Some(Goal::Probe),
+        }
     }
 }

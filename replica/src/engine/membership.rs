@@ -15,22 +15,22 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use self::addresses::AddressBook;
 pub(crate) use self::addresses::Link;
+use self::addresses::{AddressBook, PeerChange};
 use self::applicants::Applicants;
 pub(super) use self::dry_run::dry_run;
 use self::joining::Joining;
 use self::reconfigurer::{Decision, Reconfigurer};
 use self::roll_call::RollCall;
-use super::context::Context;
-use super::output::LogJob;
+use super::output::{LogJob, Output};
 use super::packet::{Content, Eviction, JoinRequest, JoinResponse, PeerIdentity, SetTarget};
-use super::settings::Setup;
+use super::routing::Router;
+use super::settings::{Settings, Setup};
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::Payload;
 use crate::event::Event;
-use crate::id::{ClusterId, Index, MemberId};
+use crate::id::{ClusterId, Index, LogId, MemberId};
 use crate::machine::Sessions;
 use crate::membership::{Membership, listed_voters};
 use crate::status::{Problem, Waiting};
@@ -41,6 +41,7 @@ const CHALLENGE_LIFETIME: u32 = 8;
 /// Carries out the decisions of the parts in this module.
 #[derive(Debug)]
 pub(super) struct Members {
+    settings: Settings,
     /// The id of the cluster, if this server bootstraps it.
     new_cluster: ClusterId,
     addresses: AddressBook,
@@ -60,6 +61,7 @@ impl Members {
     pub(super) fn new(setup: &Setup, raft: &Raft, mut random: Rng) -> Self {
         let settings = &setup.settings;
         Self {
+            settings: settings.clone(),
             new_cluster: ClusterId(random.u64(..)),
             addresses: AddressBook::new(setup, Arc::clone(raft.log().membership())),
             joining: Joining::new(setup, PeerIdentity { pid: setup.pid, member: raft.id() }),
@@ -87,20 +89,16 @@ impl Members {
 
     /// Returns what the next step of a change waits for.
     pub(super) fn waiting(&self, raft: &Raft, sessions: &Sessions) -> Option<Waiting> {
-        let decision =
-            raft.is_leader().then(|| self.reconfigurer.decide(raft, &self.applicants, sessions));
-        match decision {
-            Some(Decision::Wait(waiting)) => Some(waiting),
-            _ => plan::waiting(raft.log().membership()).or_else(|| plan::waiting(&self.committed)),
+        if raft.is_leader() {
+            let decision = self.reconfigurer.decide(raft, &self.applicants, sessions);
+            if let Decision::Wait(waiting) = decision {
+                return Some(waiting);
+            }
         }
+        plan::waiting(raft.log().membership()).or_else(|| plan::waiting(&self.committed))
     }
 
-    pub(super) fn tick(&mut self, elapsed: Duration, cx: &mut Context) {
-        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus has no
-        // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
-        if cx.raft.leader().is_none() {
-            cx.router.leave_if_empty();
-        }
+    pub(super) fn tick(&mut self, elapsed: Duration) {
         self.addresses.tick(elapsed);
         self.joining.tick(elapsed);
         self.applicants.tick(elapsed);
@@ -115,194 +113,211 @@ impl Members {
         self.reconfigurer.handle_applied(member, index, raft);
     }
 
-    pub(super) fn handle_link(&mut self, pid: Pid, link: Link, cx: &mut Context) {
-        // The report may be older than the removal of the peer.
-        if self.addresses.keys(pid).is_none() {
-            return;
-        }
+    pub(super) fn handle_link(&mut self, pid: Pid, link: Link) {
         self.addresses.handle_link(pid, link);
-        if link == Link::Up {
-            cx.router.handle_connected(pid);
-        } else {
+        if link != Link::Up {
             self.joining.handle_disconnected(pid);
-            cx.handle_disconnected(pid);
         }
     }
 
-    /// Handles a join request. `cluster` is that of the sender.
+    /// Responds to a join request. `cluster` is that of the sender.
     pub(super) fn handle_join_request(
         &mut self,
-        (from, cluster): (PeerIdentity, Option<ClusterId>),
+        from: PeerIdentity,
+        cluster: Option<ClusterId>,
         request: &JoinRequest,
-        cx: &mut Context,
+        raft: &Raft,
+        sessions: &Sessions,
+        router: &mut Router,
     ) {
-        let membership = cx.raft.log().membership();
+        let membership = raft.log().membership();
         self.roll_call.handle_answer(from.pid, cluster, membership);
         let agrees = cluster.is_none() && self.joining.handle_request(from.pid, request);
-        let may_join = if cx.router.cluster().is_none() {
+        let may_join = if router.cluster().is_none() {
             agrees
         } else if membership.members.contains_key(&from.member) {
             false
         } else {
-            let version = cx.applying.sessions().version();
-            let response = match cx.raft.leader() {
-                _ if request.version < version => JoinResponse::TooOld(version),
+            let response = match raft.leader() {
+                _ if request.version < sessions.version() => {
+                    JoinResponse::TooOld(sessions.version())
+                }
                 None => JoinResponse::NoLeader,
                 Some(_) if membership.target.contains_key(&from.pid) => JoinResponse::Pending,
                 Some(_) => JoinResponse::NotListed,
             };
-            cx.router.respond(from, Content::JoinResponse(response));
-            cx.raft.is_leader() && response == JoinResponse::Pending
+            router.respond(from, Content::JoinResponse(response));
+            raft.is_leader() && response == JoinResponse::Pending
         };
         if !may_join {
             return;
         }
         if let Some(challenge) = self.applicants.handle_request(from, request.challenge) {
-            cx.router.respond(from, Content::JoinResponse(JoinResponse::Challenge(challenge)));
+            router.respond(from, Content::JoinResponse(JoinResponse::Challenge(challenge)));
         }
     }
 
-    /// Handles the response to a join request. `cluster` is that of the sender.
+    /// Handles the response to a join request. `cluster` is that of the sender. Returns the answer to a challenge.
     pub(super) fn handle_join_response(
         &mut self,
         from: PeerIdentity,
         cluster: Option<ClusterId>,
         response: JoinResponse,
-        cx: &mut Context,
-    ) {
-        self.roll_call.handle_answer(from.pid, cluster, cx.raft.log().membership());
+        raft: &Raft,
+    ) -> Option<JoinRequest> {
+        self.roll_call.handle_answer(from.pid, cluster, raft.log().membership());
         // A stray server rejects the packets of a working cluster too. That is no problem of its members.
-        if response == JoinResponse::ForeignCluster && cx.raft.leader().is_some() {
-            return;
+        if response == JoinResponse::ForeignCluster && raft.leader().is_some() {
+            return None;
         }
-        if let Some(answer) = self.joining.handle_response(from.pid, response) {
-            cx.router.respond(from, Content::JoinRequest(answer));
-        }
+        self.joining.handle_response(from.pid, response)
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context) {
-        self.join(cx);
-        self.call_roll(cx);
-        self.handle_committed(cx);
-        if cx.raft.is_leader() {
-            self.evict_rolled_back(cx);
-        }
-        // A new member must not replay the memberships of a backup. It would take their addresses and keys.
-        if cx.raft.can_change_membership() && !cx.raft.log().begins_before_origin() {
-            self.reconfigure(cx);
-        }
-        self.addresses.handle_membership(cx.raft.log().membership());
-        if cx.raft.is_caught_up() {
-            self.addresses.handle_caught_up();
-        }
-        if let Some((peers, dropped)) = self.addresses.poll_peers() {
-            cx.output.peers = Some(peers);
-            dropped.into_iter().for_each(|pid| cx.handle_disconnected(pid));
-        }
+    /// Returns the first membership, if this server must bootstrap the cluster now. `cluster` is that of this server.
+    pub(super) fn poll_bootstrap(&mut self, cluster: Option<ClusterId>) -> Option<Membership> {
+        self.joining.handle_cluster(cluster);
+        let members = self.joining.poll_bootstrap(&self.applicants)?;
+        Some(Membership {
+            cluster: self.new_cluster,
+            first_program_version: self.joining.lowest_version(),
+            members,
+            target: self.addresses.file().clone(),
+            ..Membership::default()
+        })
     }
 
-    fn join(&mut self, cx: &mut Context) {
-        self.joining.handle_cluster(cx.router.cluster());
-        if let Some(members) = self.joining.poll_bootstrap(&self.applicants) {
-            let first = Membership {
-                cluster: self.new_cluster,
-                first_program_version: self.joining.lowest_version(),
-                members,
-                target: self.addresses.file().clone(),
-                ..Membership::default()
-            };
-            cx.clock.synchronize(&first);
-            cx.raft.bootstrap(first, cx.clock.now());
-        }
-        if cx.raft.leader().is_some() {
+    /// Sends the packets that are due, and reports a newly committed membership.
+    pub(super) fn poll(&mut self, raft: &Raft, router: &mut Router, output: &mut Output) {
+        self.ask_to_join(raft, router);
+        self.call_roll(raft.log().membership(), router);
+        self.handle_committed(raft, router, output);
+        self.evict_rolled_back(raft, router);
+    }
+
+    fn ask_to_join(&mut self, raft: &Raft, router: &mut Router) {
+        if raft.leader().is_some() {
             self.joining.handle_leader();
         } else if let Some(request) = self.joining.poll_request() {
             for pid in self.addresses.pids() {
-                cx.router.send_to_pid(pid, Content::JoinRequest(request.clone()));
+                router.send_to_pid(pid, Content::JoinRequest(request.clone()));
             }
         }
     }
 
-    fn call_roll(&mut self, cx: &mut Context) {
-        let membership = cx.raft.log().membership();
+    fn call_roll(&mut self, membership: &Membership, router: &mut Router) {
         if !self.roll_call.poll_question(membership) {
             return;
         }
-        let own = cx.router.pid();
         // The question of a member is also its answer. So it must reach a leader that is no longer listed.
-        for (pid, _) in membership.addresses().filter(|(pid, _)| *pid != own) {
-            cx.router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
+        for (pid, _) in membership.addresses() {
+            if pid != router.pid() {
+                router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
+            }
         }
     }
 
-    fn handle_committed(&mut self, cx: &mut Context) {
-        let committed = cx.raft.committed_membership();
+    fn handle_committed(&mut self, raft: &Raft, router: &mut Router, output: &mut Output) {
+        let committed = raft.committed_membership();
         if Arc::ptr_eq(&self.committed, committed) {
             return;
         }
         let before = std::mem::replace(&mut self.committed, Arc::clone(committed));
         for &id in before.members.keys().filter(|id| committed.removed.contains(id)) {
-            cx.router.send(id, Content::Evict(Eviction::Removed));
-            self.departure = Timer::after(cx.settings.peer_timeout());
+            router.send(id, Content::Evict(Eviction::Removed));
+            self.departure = Timer::after(self.settings.peer_timeout());
         }
-        if committed.has_listed_role(cx.raft.id()) && !before.has_listed_role(cx.raft.id()) {
-            cx.output.log.push(LogJob::DeleteFormerFiles(committed.cluster));
+        if committed.has_listed_role(raft.id()) && !before.has_listed_role(raft.id()) {
+            output.log.push(LogJob::DeleteFormerFiles(committed.cluster));
         }
         if committed.voters().ne(before.voters()) {
-            cx.output.events.push(Event::Members(committed.pids(committed.voters())));
+            output.events.push(Event::Members(committed.pids(committed.voters())));
         }
     }
 
-    /// Stops members that have lost entries, without waiting for their removal. Their votes could elect a leader
+    /// Stops followers that have lost entries, without waiting for their removal. Their votes could elect a leader
     /// that lacks these entries.
-    fn evict_rolled_back(&mut self, cx: &mut Context) {
-        let mut lost = cx.raft.progress().filter(|(_, peer)| peer.has_lost_entries()).peekable();
-        if lost.peek().is_some() && self.eviction.fire(cx.settings.heartbeat_interval()) {
-            lost.for_each(|(id, _)| cx.router.send(id, Content::Evict(Eviction::LostEntries)));
+    fn evict_rolled_back(&mut self, raft: &Raft, router: &mut Router) {
+        let lost = raft.progress().filter(|(_, peer)| peer.has_lost_entries());
+        let lost: Vec<MemberId> = lost.map(|(id, _)| id).collect();
+        if lost.is_empty() || !self.eviction.fire(self.settings.heartbeat_interval()) {
+            return;
+        }
+        for id in lost {
+            router.send(id, Content::Evict(Eviction::LostEntries));
         }
     }
 
-    fn reconfigure(&mut self, cx: &mut Context) {
-        let current = cx.raft.log().membership();
-        let has_left = |pid: &Pid| self.departure.has_expired() || !cx.router.reaches(*pid);
-        let have_left = current.leaving.keys().all(has_left);
-        let addresses = target::with_revocations(current)
-            .or_else(|| target::without_departed(current).filter(|_| have_left))
-            .or_else(|| target::with_first_keys(current, self.addresses.file()));
-        if let Some(next) = addresses {
-            return append(next, cx);
+    /// Returns the next entry of a membership change, if this server leads. The caller must append it at once.
+    pub(super) fn poll_entry(
+        &mut self,
+        raft: &Raft,
+        router: &Router,
+        sessions: &Sessions,
+    ) -> Option<Payload> {
+        // A new member must not replay the memberships of a backup. It would take their addresses and keys.
+        if !raft.can_change_membership() || raft.log().begins_before_origin() {
+            return None;
         }
-        match self.reconfigurer.decide(&cx.raft, &self.applicants, cx.applying.sessions()) {
-            Decision::Done => self.reconfigurer.handle_done(),
-            Decision::Wait(_) => {}
+        let current = raft.log().membership();
+        if let Some(next) = self.next_addresses(current, router) {
+            return Some(entry_of(next));
+        }
+        let id = LogId { term: raft.term(), index: raft.log().last().index.next() };
+        match self.reconfigurer.decide(raft, &self.applicants, sessions) {
+            Decision::Done => {
+                self.reconfigurer.handle_done();
+                None
+            }
             Decision::Probe => {
-                let now = cx.entry_time();
-                cx.raft.propose(Payload::Noop, now);
-                self.reconfigurer.handle_probe(cx.raft.log().last());
+                self.reconfigurer.handle_probe(id);
+                Some(Payload::Noop)
             }
-            Decision::Step(next) if !self.roll_call.allows(current, &next) => {}
-            Decision::Step(next) => {
-                append(next, cx);
-                self.reconfigurer.handle_step(cx.raft.log().last());
+            Decision::Step(next) if self.roll_call.allows(current, &next) => {
+                self.reconfigurer.handle_step(id);
+                Some(entry_of(next))
             }
+            Decision::Step(_) | Decision::Wait(_) => None,
         }
     }
-}
 
-/// Appends a new target, if this server leads. The sender repeats its request until the membership changes.
-pub(super) fn handle_set_target(request: SetTarget, cx: &mut Context) {
-    let current = cx.raft.log().membership();
-    if cx.raft.can_change_membership()
-        && current.version == request.replaces
-        && listed_voters(&request.servers).next().is_some()
-    {
-        append(target::with_target(current, request.servers), cx);
+    /// Returns the next membership, if its addresses or keys must change. Such a step needs no probe.
+    fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
+        if let Some(next) = target::with_revocations(current) {
+            return Some(next);
+        }
+        let has_left = |pid: &Pid| self.departure.has_expired() || !router.reaches(*pid);
+        if current.leaving.keys().all(has_left) {
+            if let Some(next) = target::without_departed(current) {
+                return Some(next);
+            }
+        }
+        target::with_first_keys(current, self.addresses.file())
+    }
+
+    /// Returns the peers of the transport, if they have changed.
+    pub(super) fn poll_peers(&mut self, raft: &Raft) -> Option<PeerChange> {
+        self.addresses.handle_membership(raft.log().membership());
+        if raft.is_caught_up() {
+            self.addresses.handle_caught_up();
+        }
+        self.addresses.poll_peers()
     }
 }
 
-fn append(mut next: Membership, cx: &mut Context) {
-    next.awaits_voters &= next.lacks_listed_majority();
-    let now = cx.entry_time();
-    let index = cx.raft.change_membership(next, now);
-    debug_assert!(index.is_some(), "the caller has checked that a change is possible");
+/// Returns the entry for a new target, if this server leads. The sender repeats its request until the membership changes.
+pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
+    let current = raft.log().membership();
+    let has_voter = listed_voters(&request.servers).next().is_some();
+    if !raft.can_change_membership() || current.version != request.replaces || !has_voter {
+        return None;
+    }
+    Some(entry_of(target::with_target(current, request.servers)))
+}
+
+/// Returns the entry for a membership. A restored cluster stops waiting once a listed majority votes.
+fn entry_of(mut next: Membership) -> Payload {
+    if !next.lacks_listed_majority() {
+        next.awaits_voters = false;
+    }
+    Payload::Membership(next.into())
 }

@@ -5,10 +5,8 @@ use std::io;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use super::calls::{CallError, CallId};
-use super::inquiries::Answer;
 use super::packet::{Chunk, ChunkResult, Packet};
-use super::proposals::GateChange;
+use super::refusal::GateChange;
 use super::settings::Settings;
 use crate::consensus::{ReadNumber, WriteNumber};
 use crate::entry::{HardState, LogEntry};
@@ -16,6 +14,7 @@ use crate::event::Event;
 use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
 use crate::machine::{Applied, CapturedSnapshot, ChangedValue, StoredSnapshot};
 use crate::membership::Servers;
+use crate::status::{CheckError, ClusterStatus, ReconfigureError};
 use crate::storage::{DiskSpace, Verified};
 
 /// The result of a turn. Each list is in order.
@@ -36,6 +35,21 @@ pub(crate) struct Output {
     pub events: Vec<Event>,
     /// The queue of commands must get this before the engine gets another batch.
     pub gate: Option<GateChange>,
+}
+
+/// Counts the calls of an operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CallId(pub u64);
+
+/// Calls other than a reconfiguration can only time out.
+pub(crate) type CallError = ReconfigureError;
+
+/// The result of an inquiry.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    /// It is complete only if the question was for the status. The other questions end at the first yes.
+    pub status: ClusterStatus,
+    pub verdict: Result<(), CheckError>,
 }
 
 #[derive(Debug)]

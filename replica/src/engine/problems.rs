@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
-use super::context::Context;
+use super::apply_queue::ApplyQueue;
+use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
 use super::space::Space;
@@ -13,6 +14,7 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::event::Event;
 use crate::id::MemberId;
+use crate::membership::Membership;
 use crate::status::{Fault, PeerFault, Problem};
 
 /// For how many election timeouts a follower waits for a snapshot while the cluster works without it.
@@ -43,8 +45,11 @@ struct Stall {
 
 impl Stall {
     fn tick(&mut self, elapsed: Duration, at: Option<u64>) {
-        self.time =
-            if at.is_some() && at == self.at { self.time + elapsed } else { Duration::ZERO };
+        if at.is_some() && at == self.at {
+            self.time += elapsed;
+        } else {
+            self.time = Duration::ZERO;
+        }
         self.at = at;
     }
 }
@@ -58,20 +63,22 @@ impl Problems {
     pub(super) fn tick(
         &mut self,
         elapsed: Duration,
-        cx: &Context,
+        raft: &Raft,
+        applying: &ApplyQueue,
         snapshots: &Snapshots,
         space: &Space,
         pending: usize,
     ) {
-        let (commit, applied) = (cx.raft.commit(), cx.applying.applied());
-        let is_commit_awaited = commit < cx.raft.log().last().index || pending > 0;
+        let commit = raft.commit();
+        let applied = applying.applied();
+        let is_commit_awaited = commit < raft.log().last().index || pending > 0;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
         // A short server has a warning instead, and chooses its successor by the room of the others.
-        let awaited = if space.is_short() { None } else { snapshots.awaited(&cx.raft) };
+        let awaited = if space.is_short() { None } else { snapshots.awaited(raft) };
         self.snapshot.tick(elapsed, awaited);
         self.next_transfer.tick(elapsed);
-        let is_log_full = snapshots.compaction().is_log_full(cx.raft.log());
+        let is_log_full = snapshots.compaction().is_log_full(raft.log());
         self.snapshot_limit = if is_log_full || self.is_stalled(self.commit.time) {
             self.settings.peer_timeout()
         } else {
@@ -85,21 +92,26 @@ impl Problems {
 
     /// Returns an event for the first error in a row.
     pub(super) fn handle_write_error(&mut self, error: &io::Error) -> Option<Event> {
-        let event = match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Event::DiskFull,
-            _ => Event::WriteFailed,
-        };
-        self.write_error.replace(error.to_string()).is_none().then(|| event(error.to_string()))
+        let cause = error.to_string();
+        let is_first = self.write_error.is_none();
+        self.write_error = Some(cause.clone());
+        if !is_first {
+            return None;
+        }
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some(Event::DiskFull(cause)),
+            _ => Some(Event::WriteFailed(cause)),
+        }
     }
 
     /// Returns each follower in turn, while the snapshot of this leader is overdue. Without a leadership transfer,
     /// its state machine or its disk would stop the others.
     pub(super) fn poll_successor(&mut self, raft: &Raft) -> Option<MemberId> {
         // A leader ignores the request during another transfer, so that follower would miss its turn.
-        if !self.is_snapshot_overdue()
-            || !raft.accepts_proposals()
-            || !self.next_transfer.fire(self.settings.peer_timeout())
-        {
+        if !self.is_snapshot_overdue() || !raft.accepts_proposals() {
+            return None;
+        }
+        if !self.next_transfer.fire(self.settings.peer_timeout()) {
             return None;
         }
         // A follower that waits for the snapshot cannot take over.
@@ -111,12 +123,15 @@ impl Problems {
     }
 
     /// Returns what is wrong with this server itself.
-    pub(super) fn own_problem(&self, cx: &Context, snapshots: &Snapshots) -> Option<Problem> {
-        if let Some(violation) = cx.violations.problem() {
-            Some(violation)
-        } else if let Some(error) = &self.write_error {
+    pub(super) fn own_problem(
+        &self,
+        raft: &Raft,
+        applying: &ApplyQueue,
+        snapshots: &Snapshots,
+    ) -> Option<Problem> {
+        if let Some(error) = &self.write_error {
             Some(Problem::WriteFailed(error.clone()))
-        } else if self.is_stalled(cx.raft.disk_stalled_for()) {
+        } else if self.is_stalled(raft.disk_stalled_for()) {
             Some(Problem::DiskStalled)
         } else if let Some(cause) = snapshots.damage() {
             Some(Problem::SnapshotDamaged(cause.to_owned()))
@@ -124,7 +139,7 @@ impl Problems {
             // A failed snapshot is a warning with its own cause, since it often hits all servers.
             let is_slow = self.is_snapshot_overdue() && !snapshots.are_failing();
             is_slow.then_some(Problem::SnapshotOverdue)
-        } else if cx.applying.is_restoring() {
+        } else if applying.is_loading_snapshot() {
             Some(Problem::Restoring)
         } else {
             Some(Problem::StateMachineStalled)
@@ -132,34 +147,28 @@ impl Problems {
     }
 
     /// Returns what this member lacks from the others.
-    pub(super) fn cluster_problem(&self, cx: &Context, faults: &[Fault]) -> Option<Problem> {
-        let membership = cx.raft.log().membership();
-        let reaches = |id| cx.router.pid_of(id).is_some_and(|pid| cx.router.reaches(pid));
-        let is_lost = |id: &MemberId| {
-            faults.contains(&Fault::Peer(membership.members[id].pid, PeerFault::LostData))
+    pub(super) fn cluster_problem(
+        &self,
+        raft: &Raft,
+        router: &Router,
+        faults: &[Fault],
+    ) -> Option<Problem> {
+        let membership = raft.log().membership();
+        let Some(leader) = router.leader(raft) else {
+            return Some(without_leader(membership, router, faults));
         };
-        let lost = membership.pids(membership.voters().filter(is_lost));
-        Some(match cx.leader() {
-            None if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) => {
-                Problem::MajorityLost(lost)
-            }
-            None if membership.members.is_empty() || membership.has_quorum(reaches) => {
-                Problem::NoLeader
-            }
-            None => {
-                unreachable(membership.pids(membership.voters().filter(|id| !reaches(*id))), faults)
-            }
-            Some(_) if membership.awaits_voters => {
-                Problem::AwaitingVoters(membership.missing_voters().collect())
-            }
-            Some(_) if !self.is_stalled(self.commit.time) => return None,
-            Some(leader) if !cx.raft.is_leader() => Problem::LeaderStalled(leader),
-            Some(_) => {
-                let voters = cx.raft.progress().filter(|(id, _)| membership.is_voter(*id));
-                let behind = voters.filter(|(_, peer)| peer.matched() < cx.raft.log().last().index);
-                Problem::NoMajority(membership.pids(behind.map(|(id, _)| id)))
-            }
-        })
+        if membership.awaits_voters {
+            return Some(Problem::AwaitingVoters(membership.missing_voters().collect()));
+        }
+        if !self.is_stalled(self.commit.time) {
+            return None;
+        }
+        if !raft.is_leader() {
+            return Some(Problem::LeaderStalled(leader));
+        }
+        let voters = raft.progress().filter(|(id, _)| membership.is_voter(*id));
+        let behind = voters.filter(|(_, peer)| peer.matched() < raft.log().last().index);
+        Some(Problem::NoMajority(membership.pids(behind.map(|(id, _)| id))))
     }
 
     fn is_snapshot_overdue(&self) -> bool {
@@ -169,6 +178,22 @@ impl Problems {
     fn is_stalled(&self, time: Duration) -> bool {
         time >= self.settings.peer_timeout()
     }
+}
+
+/// Names the cause why there is no leader.
+fn without_leader(membership: &Membership, router: &Router, faults: &[Fault]) -> Problem {
+    let is_lost = |id: &MemberId| {
+        faults.contains(&Fault::Peer(membership.members[id].pid, PeerFault::LostData))
+    };
+    let lost = membership.pids(membership.voters().filter(is_lost));
+    if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) {
+        return Problem::MajorityLost(lost);
+    }
+    if membership.members.is_empty() || membership.has_quorum(|id| router.reaches_member(id)) {
+        return Problem::NoLeader;
+    }
+    let voters = membership.voters().filter(|id| !router.reaches_member(*id));
+    unreachable(membership.pids(voters), faults)
 }
 
 /// Names the cause why these voters cannot be reached.

@@ -2,8 +2,6 @@
 
 mod admission;
 mod proposer;
-mod refusal;
 
-pub(crate) use self::refusal::{GateChange, Refusal};
-pub(super) use admission::Admission;
-pub(super) use proposer::Proposer;
+pub(super) use self::admission::Admission;
+pub(super) use self::proposer::Proposer;

@@ -41,15 +41,14 @@ pub(super) struct Neighbor<'a> {
 
 impl Router {
     pub(super) fn new(me: PeerIdentity, settings: Settings) -> Self {
-        let (pids, routes) = (BTreeMap::from([(me.member, me.pid)]), Routes::new(settings));
         Self {
             me,
             cluster: None,
             has_data: false,
             wall_clock: Timestamp::default(),
             applied: Index::ZERO,
-            pids,
-            routes,
+            pids: BTreeMap::from([(me.member, me.pid)]),
+            routes: Routes::new(settings),
             outgoing: Vec::new(),
         }
     }
@@ -64,11 +63,18 @@ impl Router {
 
     /// Forgets the cluster, unless this member has any of its data.
     pub(super) fn leave_if_empty(&mut self) {
-        self.cluster.take_if(|_| !self.has_data);
+        if !self.has_data {
+            self.cluster = None;
+        }
     }
 
     pub(super) fn pid_of(&self, member: MemberId) -> Option<Pid> {
         self.pids.get(&member).copied()
+    }
+
+    /// Returns the pid of the current leader.
+    pub(super) fn leader(&self, raft: &Raft) -> Option<Pid> {
+        self.pid_of(raft.leader()?)
     }
 
     /// Returns the current and former members with this pid.
@@ -79,6 +85,11 @@ impl Router {
     /// Returns whether packets reach a server, directly or through others.
     pub(super) fn reaches(&self, pid: Pid) -> bool {
         pid == self.me.pid || self.routes.reaches(pid)
+    }
+
+    /// Returns whether packets reach the server of a member.
+    pub(super) fn reaches_member(&self, member: MemberId) -> bool {
+        self.pid_of(member).is_some_and(|pid| self.reaches(pid))
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
@@ -130,7 +141,9 @@ impl Router {
             Content::JoinRequest(_) => self.forward_to_leader(via, &packet, raft),
             _ if !is_for_me => return None,
             Content::JoinResponse(_) => {}
-            _ => _ = self.pids.entry(packet.from.member).or_insert(packet.from.pid),
+            _ => {
+                self.pids.entry(packet.from.member).or_insert(packet.from.pid);
+            }
         }
         self.has_data |= matches!(packet.content, Content::InstallSnapshot(..));
         Some(packet)
@@ -156,9 +169,10 @@ impl Router {
 
     /// Forwards a join request, since its sender may not know the leader.
     fn forward_to_leader(&mut self, via: Neighbor, packet: &Packet, raft: &Raft) {
-        let leader = raft.leader().and_then(|leader| self.pid_of(leader));
-        if let Some(to) = leader.filter(|pid| *pid != self.me.pid && via.pid == packet.from.pid) {
-            self.forward(via, Packet { to, ..packet.clone() });
+        let Some(leader) = self.leader(raft) else { return };
+        let is_direct = via.pid == packet.from.pid;
+        if leader != self.me.pid && is_direct {
+            self.forward(via, Packet { to: leader, ..packet.clone() });
         }
     }
 
@@ -172,19 +186,30 @@ impl Router {
         self.outgoing.extend(self.prepare(to, content));
     }
 
+    /// Sends to all other members.
+    pub(super) fn send_to_members(&mut self, membership: &Membership, content: &Content) {
+        for &member in membership.members.keys() {
+            self.send(member, content.clone());
+        }
+    }
+
     pub(super) fn respond(&mut self, to: PeerIdentity, content: Content) {
-        self.outgoing.extend(self.route(self.packet(to.pid, Some(to.member), content)));
+        let packet = self.packet(to.pid, Some(to.member), content);
+        self.outgoing.extend(self.route(packet));
     }
 
     /// Sends to any member that runs as this pid.
     pub(super) fn send_to_pid(&mut self, to: Pid, content: Content) {
-        self.outgoing.extend(self.route(self.packet(to, None, content)));
+        let packet = self.packet(to, None, content);
+        self.outgoing.extend(self.route(packet));
     }
 
     /// Returns the packets that [`send`](Self::send) would send.
     pub(super) fn prepare(&self, to: MemberId, content: Content) -> Vec<(Pid, Packet)> {
-        let pid = self.pid_of(to).filter(|pid| *pid != self.me.pid);
-        pid.map_or_else(Vec::new, |pid| self.route(self.packet(pid, Some(to), content)))
+        match self.pid_of(to) {
+            Some(pid) if pid != self.me.pid => self.route(self.packet(pid, Some(to), content)),
+            _ => Vec::new(),
+        }
     }
 
     pub(super) fn poll_packets(&mut self) -> Vec<(Pid, Packet)> {
@@ -328,7 +353,9 @@ mod tests {
         let packet = packet(CLUSTER, 2, Content::InstallSnapshot(chunk, Slice(vec![0].into())));
         let via = Neighbor { pid: Pid::new(2), keys: &[] };
         routers[2].admit(via, packet, &follower(Log::default())).unwrap();
-        routers.iter_mut().for_each(Router::leave_if_empty);
+        for router in &mut routers {
+            router.leave_if_empty();
+        }
         assert_eq!(routers.map(|router| router.cluster()), [None, CLUSTER, CLUSTER]);
     }
 }

@@ -14,17 +14,18 @@ pub(super) use self::compaction::Compaction;
 use self::receiver::SnapshotReceiver;
 use self::scrub::Scrub;
 use self::sender::{SnapshotSender, Transferred};
-use super::context::Context;
-use super::output::{ApplyJob, LogJob, Receipt, SnapshotJob, SnapshotReport, WrittenSnapshot};
+use super::output::{ApplyJob, LogJob, Output, Receipt, SnapshotJob, WrittenSnapshot};
 use super::packet::{Chunk, ChunkResult, Content};
+use super::routing::Router;
 use super::settings::Settings;
 use crate::consensus::{Progress, Raft};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::event::Event;
-use crate::id::{MemberId, SnapshotId};
-use crate::machine::StoredSnapshot;
+use crate::id::{Index, MemberId, SnapshotId};
+use crate::machine::CapturedSnapshot;
 use crate::status::Warning;
+use crate::storage::Verified;
 
 /// For how many election timeouts the leader keeps its log for a silent follower.
 const MAX_ABSENCE: u32 = 60;
@@ -118,20 +119,41 @@ impl Snapshots {
         self.compaction.handle_committed(entries.iter().map(LogEntry::size).sum());
     }
 
+    /// Passes a chunk of the leader to the disk, unless too many wait there.
     pub(super) fn handle_chunk(
         &mut self,
         from: MemberId,
         chunk: Chunk,
         data: Bytes,
-        cx: &mut Context,
+        output: &mut Output,
     ) {
-        // A slow state machine must not collect open snapshots.
-        let is_wanted = cx.raft.leader() == Some(from) && !cx.applying.is_restoring();
-        if !cx.raft.needs_snapshot(chunk.snapshot.last) {
-            cx.router.send(from, Content::InstallSnapshotResponse(chunk, ChunkResult::Done));
-        } else if is_wanted && self.receiver.admit() {
-            cx.output.snapshots.push(SnapshotJob::WriteChunk { from, chunk, data });
+        if self.receiver.admit() {
+            output.snapshots.push(SnapshotJob::WriteChunk { from, chunk, data });
         }
+    }
+
+    pub(super) fn handle_chunk_written(
+        &mut self,
+        result: &io::Result<Receipt>,
+        output: &mut Output,
+    ) {
+        self.receiver.handle_written();
+        match result {
+            Ok(Receipt::Respond(_)) => {}
+            Ok(Receipt::Complete(snapshot)) => {
+                self.compaction.handle_stored(snapshot.id);
+                self.restart_scrub(snapshot.id);
+            }
+            Err(error) => {
+                self.receiver.pause(self.settings.peer_timeout());
+                output.events.push(Event::SnapshotFailed(error.to_string()));
+            }
+        }
+    }
+
+    /// Notes that a received snapshot has replaced the log.
+    pub(super) fn handle_installed(&mut self) {
+        self.compaction.handle_installed();
     }
 
     pub(super) fn handle_response(
@@ -148,49 +170,13 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn handle_report(&mut self, report: SnapshotReport, cx: &mut Context) {
-        match report {
-            SnapshotReport::Captured(Ok(snapshot)) => {
-                cx.output.snapshots.push(SnapshotJob::Write(snapshot));
-            }
-            SnapshotReport::Written(Ok(written)) => {
-                self.written = Some(written);
-                self.failure = None;
-                self.compact(written.id, cx);
-            }
-            SnapshotReport::Captured(Err(error)) | SnapshotReport::Written(Err(error)) => {
-                self.compaction.handle_failed();
-                self.failure = Some(error.to_string());
-                report_error(&error, cx);
-            }
-            SnapshotReport::Verified { snapshot, offset, result } => {
-                let was_damaged = self.damage().is_some();
-                self.scrub.handle_verified(snapshot, offset, result, self.compaction.latest());
-                if let (Some(cause), false) = (self.damage(), was_damaged) {
-                    cx.output.events.push(Event::SnapshotDamaged(cause.to_owned()));
-                }
-            }
-            SnapshotReport::Unreadable => self.scrub.suspect(),
-            SnapshotReport::ChunkRead { to, chunk, data } => self.send_chunk(to, chunk, data, cx),
-            SnapshotReport::ChunkWritten { from, chunk, result } => {
-                self.receiver.handle_written();
-                match result {
-                    Ok(receipt) => self.handle_receipt(from, chunk, receipt, cx),
-                    Err(error) => {
-                        self.receiver.pause(self.settings.peer_timeout());
-                        report_error(&error, cx);
-                    }
-                }
-            }
-        }
-    }
-
-    fn send_chunk(
+    pub(super) fn handle_chunk_read(
         &mut self,
         to: MemberId,
         chunk: Chunk,
         data: io::Result<Bytes>,
-        cx: &mut Context,
+        router: &mut Router,
+        output: &mut Output,
     ) {
         self.sender.handle_read();
         // A newer snapshot may have replaced the file.
@@ -198,50 +184,80 @@ impl Snapshots {
             return;
         }
         match data {
-            Ok(data) => cx.router.send(to, Content::InstallSnapshot(chunk, Slice(data))),
+            Ok(data) => router.send(to, Content::InstallSnapshot(chunk, Slice(data))),
             Err(error) => {
-                self.handle_response(to, chunk, ChunkResult::Damaged, &mut cx.raft);
-                report_error(&error, cx);
+                let ended = self.sender.handle_response(to, chunk, ChunkResult::Damaged);
+                if ended.is_some() {
+                    self.scrub.suspect();
+                }
+                output.events.push(Event::SnapshotFailed(error.to_string()));
             }
         }
     }
 
-    /// Drops the entries that a new snapshot of this server includes.
-    fn compact(&mut self, snapshot: SnapshotId, cx: &mut Context) {
-        let later = cx.raft.log().entries_from(snapshot.last.index.next());
-        let committed = later.take_while(|entry| entry.id.index <= cx.applying.dispatched());
-        self.compaction.handle_written(snapshot, committed.map(LogEntry::size).sum());
-        self.restart_scrub(snapshot);
-        cx.raft.compact(snapshot.last.index, self.settings.trailing_bytes);
-        cx.output.log.push(LogJob::Compact(snapshot.last));
-        cx.output.events.push(Event::Snapshot(snapshot.last.index.0));
+    pub(super) fn handle_captured(
+        &mut self,
+        result: io::Result<CapturedSnapshot>,
+        output: &mut Output,
+    ) {
+        match result {
+            Ok(snapshot) => output.snapshots.push(SnapshotJob::Write(snapshot)),
+            Err(error) => self.handle_failure(&error, output),
+        }
     }
 
-    fn handle_receipt(&mut self, from: MemberId, chunk: Chunk, receipt: Receipt, cx: &mut Context) {
-        let result = match receipt {
-            Receipt::Respond(result) => result,
-            Receipt::Complete(snapshot) => {
-                self.install(snapshot, cx);
-                ChunkResult::Done
-            }
+    /// Drops the entries that a new snapshot of this server includes. The state machine has got the entries up to
+    /// `dispatched`.
+    pub(super) fn handle_written(
+        &mut self,
+        result: io::Result<WrittenSnapshot>,
+        dispatched: Index,
+        raft: &mut Raft,
+        output: &mut Output,
+    ) {
+        let written = match result {
+            Ok(written) => written,
+            Err(error) => return self.handle_failure(&error, output),
         };
-        cx.router.send(from, Content::InstallSnapshotResponse(chunk, result));
+        self.written = Some(written);
+        self.failure = None;
+
+        let last = written.id.last;
+        let later = raft.log().entries_from(last.index.next());
+        let committed = later.take_while(|entry| entry.id.index <= dispatched);
+        self.compaction.handle_written(written.id, committed.map(LogEntry::size).sum());
+        self.restart_scrub(written.id);
+        raft.compact(last.index, self.settings.trailing_bytes);
+        output.log.push(LogJob::Compact(last));
+        output.events.push(Event::Snapshot(last.index.0));
     }
 
-    /// Replaces the log by a durable snapshot, unless the log has caught up meanwhile.
-    fn install(&mut self, snapshot: StoredSnapshot, cx: &mut Context) {
-        let last = snapshot.id.last;
-        self.compaction.handle_stored(snapshot.id);
-        self.restart_scrub(snapshot.id);
-        if cx.raft.needs_snapshot(last) {
-            // The writes of the old log must reach the disk before the log is replaced there.
-            cx.flush_raft();
-            cx.raft.install_snapshot(snapshot.empty_log());
-            self.compaction.handle_installed();
-            cx.output.log.push(LogJob::Compact(last));
-            cx.output.apply.push(cx.applying.restore(snapshot));
-            cx.output.events.push(Event::SnapshotReceived(last.index.0));
+    fn handle_failure(&mut self, error: &io::Error, output: &mut Output) {
+        self.compaction.handle_failed();
+        self.failure = Some(error.to_string());
+        output.events.push(Event::SnapshotFailed(error.to_string()));
+    }
+
+    pub(super) fn handle_verified(
+        &mut self,
+        snapshot: SnapshotId,
+        offset: u64,
+        result: Verified,
+        output: &mut Output,
+    ) {
+        let was_damaged = self.damage().is_some();
+        self.scrub.handle_verified(snapshot, offset, result, self.compaction.latest());
+        if was_damaged {
+            return;
         }
+        if let Some(cause) = self.damage() {
+            output.events.push(Event::SnapshotDamaged(cause.to_owned()));
+        }
+    }
+
+    /// Notes that a backup could not read the latest snapshot.
+    pub(super) fn handle_unreadable(&mut self) {
+        self.scrub.suspect();
     }
 
     /// Notes a new file, unless a later snapshot has overtaken it.
@@ -251,40 +267,54 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context) {
-        cx.output.snapshots.extend(self.scrub.poll(self.compaction.latest()));
+    /// Begins the jobs that are due. The state machine has got the entries up to `dispatched`.
+    pub(super) fn poll(
+        &mut self,
+        dispatched: Index,
+        raft: &mut Raft,
+        router: &mut Router,
+        output: &mut Output,
+    ) {
+        if let Some(job) = self.scrub.poll(self.compaction.latest()) {
+            output.snapshots.push(job);
+        }
         // Only a snapshot that is at least as new replaces the damaged one.
-        let can_replace = cx.applying.dispatched() >= self.compaction.latest_index();
+        let can_replace = dispatched >= self.compaction.latest_index();
         if self.damage().is_some() && can_replace && !self.compaction.is_writing() {
             self.compaction.request();
         }
-        if cx.raft.log().begins_before_origin() {
-            self.compact_backup(cx);
+        if raft.log().begins_before_origin() {
+            self.compact_backup(dispatched, raft);
         }
-        let matched = self.followers(&cx.raft).map(Progress::matched).min();
-        if self.compaction.poll_capture(matched.map_or(0, |index| cx.raft.log().size_after(index)))
-        {
-            cx.output.apply.push(ApplyJob::Capture);
+        let slowest = self.followers(raft).map(Progress::matched).min();
+        let lag_bytes = slowest.map_or(0, |index| raft.log().size_after(index));
+        if self.compaction.poll_capture(lag_bytes) {
+            output.apply.push(ApplyJob::Capture);
         }
-        let behind = cx.raft.progress().filter(|(_, progress)| progress.needs_snapshot());
+        self.send(raft, router, output);
+    }
+
+    /// Replaces the entries of a restored backup by a snapshot of the new cluster.
+    fn compact_backup(&mut self, dispatched: Index, raft: &mut Raft) {
+        let origin = raft.log().membership().origin.index;
+        if self.compaction.latest_index() >= origin {
+            raft.compact(origin, 0);
+        } else if dispatched >= origin && !self.compaction.is_writing() {
+            self.compaction.request();
+        }
+    }
+
+    /// Continues the transfers to the followers that need a snapshot.
+    fn send(&mut self, raft: &Raft, router: &mut Router, output: &mut Output) {
+        let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
         self.sender.retain(&behind, self.compaction.latest());
         if let Some(snapshot) = self.sendable() {
             self.sender.begin(&behind, snapshot);
         }
-        cx.output.snapshots.extend(self.sender.poll_reads());
+        output.snapshots.extend(self.sender.poll_reads());
         for (to, chunk) in self.sender.poll_probes() {
-            cx.router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
-        }
-    }
-
-    /// Replaces the entries of a restored backup by a snapshot of the new cluster.
-    fn compact_backup(&mut self, cx: &mut Context) {
-        let origin = cx.raft.log().membership().origin.index;
-        if self.compaction.latest_index() >= origin {
-            cx.raft.compact(origin, 0);
-        } else if cx.applying.dispatched() >= origin && !self.compaction.is_writing() {
-            self.compaction.request();
+            router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
         }
     }
 
@@ -298,8 +328,4 @@ impl Snapshots {
         let all = raft.progress().map(|(_, progress)| progress);
         all.filter(move |progress| progress.since_last_contact() < limit)
     }
-}
-
-fn report_error(error: &io::Error, cx: &mut Context) {
-    cx.output.events.push(Event::SnapshotFailed(error.to_string()));
 }

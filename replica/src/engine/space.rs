@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::disk::{Disk, Level, Needs};
-use super::context::Context;
 use super::output::LogJob;
-use super::packet::{Content, Room};
+use super::packet::Room;
+use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::{Compaction, Snapshots};
 use super::timer::Timer;
@@ -74,23 +74,23 @@ impl Space {
     }
 
     /// Returns whether a voter is short, and the answering voters with room are no quorum.
-    pub(super) fn refuses_commands(&self, cx: &Context) -> bool {
-        if !self.knows_of_shortage() || self.short_voters(&cx.raft).next().is_none() {
+    pub(super) fn refuses_commands(&self, raft: &Raft, router: &Router) -> bool {
+        if !self.knows_of_shortage() || self.short_voters(raft).next().is_none() {
             return false;
         }
-        let has_room = |id| match self.room_of(id, &cx.raft) {
+        let has_room = |id| match self.room_of(id, raft) {
             Some(room) => room == Room::Enough,
             // A voter with room reports only after it has heard of the shortage.
-            None => cx.router.pid_of(id).is_some_and(|pid| cx.router.reaches(pid)),
+            None => router.reaches_member(id),
         };
-        !cx.raft.log().membership().has_quorum(has_room)
+        !raft.log().membership().has_quorum(has_room)
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes()
     }
 
-    pub(super) fn warnings(&self, cx: &Context) -> Vec<Warning> {
+    pub(super) fn warnings(&self, raft: &Raft, router: &Router) -> Vec<Warning> {
         let mut warnings = Vec::new();
         match self.disk.level() {
             Level::Ample => {}
@@ -100,9 +100,9 @@ impl Space {
         if self.is_log_short() {
             warnings.push(Warning::LogFull);
         }
-        if self.refuses_commands(cx) {
-            let membership = cx.raft.log().membership();
-            warnings.push(Warning::NoSpace(membership.pids(self.short_voters(&cx.raft))));
+        if self.refuses_commands(raft, router) {
+            let membership = raft.log().membership();
+            warnings.push(Warning::NoSpace(membership.pids(self.short_voters(raft))));
         }
         warnings
     }
@@ -146,19 +146,10 @@ impl Space {
         self.next_report = Timer::default();
     }
 
-    pub(super) fn poll(&mut self, snapshots: &mut Snapshots, cx: &mut Context) {
-        self.check_log(snapshots, &cx.raft);
-        self.check_disk(snapshots.compaction(), &cx.raft);
-        if self.wants_snapshot(snapshots) {
-            snapshots.hurry();
-        }
-        self.send_reports(cx);
-        if !self.is_short() {
-            // The others often become short at the same time, and then a transfer is useless.
-            self.next_transfer = Timer::after(2 * self.settings.heartbeat_interval());
-        } else if cx.raft.accepts_proposals() {
-            self.transfer_leadership(&mut cx.raft, cx.applying.sessions());
-        }
+    /// Decides whether this server is short.
+    pub(super) fn update(&mut self, snapshots: &Snapshots, raft: &Raft) {
+        self.check_log(snapshots, raft);
+        self.check_disk(snapshots.compaction(), raft);
     }
 
     fn check_log(&mut self, snapshots: &Snapshots, raft: &Raft) {
@@ -185,7 +176,7 @@ impl Space {
     }
 
     /// A snapshot on a low disk deletes entries while it still fits, and shows how large the state has become.
-    fn wants_snapshot(&self, snapshots: &Snapshots) -> bool {
+    pub(super) fn wants_snapshot(&self, snapshots: &Snapshots) -> bool {
         if self.is_short() {
             // In the pause between two attempts, the log can take the space that a failed one has given back.
             return self.compacting.has_expired();
@@ -195,35 +186,37 @@ impl Space {
         self.disk.level() == Level::Low && is_worthwhile && !snapshots.are_failing()
     }
 
-    /// Tells all members about the room of this voter. Without a shortage, there is no traffic.
-    fn send_reports(&mut self, cx: &mut Context) {
+    /// Returns the room of this voter, if all members should hear of it now. Without a shortage, there is no traffic.
+    pub(super) fn poll_report(&mut self, raft: &Raft) -> Option<Room> {
         let room = self.own_room();
         let is_due = self.knows_of_shortage() && self.next_report.has_expired();
         if room == self.reported && !is_due {
-            return;
+            return None;
         }
         self.reported = room;
         self.next_report = Timer::after(self.settings.heartbeat_interval());
-        let membership = cx.raft.log().membership();
-        if membership.is_voter(cx.raft.id()) {
-            for &member in membership.members.keys() {
-                cx.router.send(member, Content::Room(room));
-            }
-        }
+        raft.log().membership().is_voter(raft.id()).then_some(room)
     }
 
-    /// Lets a voter with room lead. Otherwise the others would use up the reserve of this leader, and then stall.
-    fn transfer_leadership(&mut self, raft: &mut Raft, sessions: &Sessions) {
-        let successor = raft.progress().find(|(id, progress)| {
+    /// Returns a voter with room, while this server leads and is short. Otherwise the others would use up the reserve
+    /// of this leader, and then stall.
+    pub(super) fn poll_successor(&mut self, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
+        if !self.is_short() {
+            // The others often become short at the same time, and then a transfer is useless.
+            self.next_transfer = Timer::after(2 * self.settings.heartbeat_interval());
+            return None;
+        }
+        if !raft.accepts_proposals() {
+            return None;
+        }
+        let (successor, _) = raft.progress().find(|(id, progress)| {
             // A diverged server would hand the leadership back.
             let has_diverged = sessions.diverged().any(|marked| marked == *id);
             let has_room = self.room_of(*id, raft) == Some(Room::Enough);
             has_room && !has_diverged && progress.matched() >= raft.commit()
-        });
-        let Some((successor, _)) = successor else { return };
-        if self.next_transfer.fire(self.settings.election_timeouts(TRANSFER_PAUSE)) {
-            raft.transfer_leadership(successor);
-        }
+        })?;
+        let is_due = self.next_transfer.fire(self.settings.election_timeouts(TRANSFER_PAUSE));
+        is_due.then_some(successor)
     }
 
     fn knows_of_shortage(&self) -> bool {
@@ -244,5 +237,68 @@ impl Space {
 
     fn own_room(&self) -> Room {
         if self.is_short() { Room::Short } else { Room::Enough }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_cluster::Pid;
+
+    use super::*;
+    use crate::engine::tests::{follower_of, peer};
+    use crate::membership::tests::voters;
+
+    /// A follower with room, which is connected to the voters 2 and 3.
+    struct Server {
+        raft: Raft,
+        router: Router,
+        space: Space,
+    }
+
+    impl Server {
+        fn new() -> Self {
+            let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
+            let mut router = Router::new(peer(1, 1), Settings::default());
+            router.handle_membership(raft.log().membership());
+            router.handle_connected(Pid::new(2));
+            router.handle_connected(Pid::new(3));
+            Self { raft, router, space: Space::new(Settings::default()) }
+        }
+
+        fn hear_of_shortage(&mut self, member: u64) {
+            self.space.handle_report(MemberId(member), Room::Short, &self.raft);
+        }
+
+        fn refuses_commands(&self) -> bool {
+            self.space.refuses_commands(&self.raft, &self.router)
+        }
+    }
+
+    #[test]
+    fn commands_are_refused_only_without_a_quorum_that_has_room() {
+        let mut server = Server::new();
+        server.hear_of_shortage(2);
+        assert!(!server.refuses_commands());
+        server.hear_of_shortage(3);
+        assert!(server.refuses_commands());
+    }
+
+    #[test]
+    fn a_disconnected_voter_counts_as_having_no_room_only_during_a_shortage() {
+        let mut server = Server::new();
+        server.router.handle_disconnected(Pid::new(3));
+        server.hear_of_shortage(2);
+        assert!(server.refuses_commands());
+        server.space.tick(Settings::default().peer_timeout());
+        assert!(!server.refuses_commands(), "the report has expired");
+    }
+
+    #[test]
+    fn a_voter_with_room_reports_only_while_another_is_short() {
+        let mut server = Server::new();
+        assert_eq!(server.space.poll_report(&server.raft), None);
+        server.hear_of_shortage(2);
+        assert_eq!(server.space.poll_report(&server.raft), Some(Room::Enough));
+        assert_eq!(server.space.poll_report(&server.raft), None);
     }
 }

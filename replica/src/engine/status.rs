@@ -1,136 +1,163 @@
 //! Describes the engine to its operator, and to the other members.
 
-use std::time::Duration;
-
 use raft_cluster::Pid;
 
+use super::apply_queue::ApplyQueue;
+use super::clock::Clock;
+use super::divergence::Divergence;
+use super::faults::Faults;
 use super::lifecycle::Lifecycle;
-use super::membership::dry_run;
-use super::packet::{Baseline, Content, Goal, PeerIdentity, StatusRequest, StatusResponse};
-use super::{Engine, Question, TransportFault};
-use crate::entry::Payload;
-use crate::membership::Servers;
+use super::membership::Members;
+use super::packet::{StatusRequest, StatusResponse};
+use super::problems::Problems;
+use super::proposals::Proposer;
+use super::routing::Router;
+use super::snapshots::Snapshots;
+use super::space::Space;
+use super::violations::Violations;
+use crate::consensus::Raft;
+use crate::membership::Suffrage;
 use crate::status::{
-    ClusterStatus, Plan, Problem, ReconfigureError, ServerReport, Status, Warning,
+    Fault, MemberStatus, PeerStatus, Problem, Role, ServerReport, Status, Warning,
 };
 
-impl Engine {
-    pub(crate) fn status(&self) -> Status {
-        let Self { cx, members, problems, .. } = self;
-        let membership = cx.raft.log().membership();
-        let diverged = self.has_diverged().then_some(Problem::Diverged);
-        let problem = diverged
-            .or_else(|| problems.own_problem(cx, &self.snapshots))
-            .or_else(|| members.problem(&cx.raft));
-        let faults = self.faults.current(cx);
+/// The parts that a status describes. It only reads them, so asking for a status changes nothing.
+pub(super) struct Parts<'a> {
+    pub lifecycle: Lifecycle,
+    pub raft: &'a Raft,
+    pub clock: &'a Clock,
+    pub router: &'a Router,
+    pub applying: &'a ApplyQueue,
+    pub members: &'a Members,
+    pub snapshots: &'a Snapshots,
+    pub space: &'a Space,
+    pub proposer: &'a Proposer,
+    pub divergence: &'a Divergence,
+    pub violations: &'a Violations,
+    pub problems: &'a Problems,
+    pub faults: &'a Faults,
+}
+
+impl Parts<'_> {
+    pub(super) fn status(&self) -> Status {
+        let membership = self.raft.log().membership();
+        let sessions = self.applying.sessions();
+        let faults = self.faults.current(membership);
         Status {
+            leader: self.router.leader(self.raft),
+            term: self.raft.term().0,
+            committed: self.raft.commit().0,
+            applied: self.applying.applied().0,
             snapshot: self.snapshots.compaction().latest_index().0,
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
-            waiting: members.waiting(&cx.raft, cx.applying.sessions()),
-            config_mismatches: members.addresses().mismatches(),
-            diverged: membership.pids(cx.applying.sessions().diverged()),
-            problem: problem.or_else(|| problems.cluster_problem(cx, &faults)),
+            members: self.members(),
+            target: self.raft.committed_membership().target.keys().copied().collect(),
+            peers: self.peers(),
+            waiting: self.members.waiting(self.raft, sessions),
+            config_mismatches: self.members.addresses().mismatches(),
+            diverged: membership.pids(sessions.diverged()),
+            problem: self.problem(&faults),
             warnings: self.warnings(),
             faults,
-            ..cx.status()
+            ..Status::new(self.role())
         }
+    }
+
+    /// Returns the response to a member's inquiry, without a baseline.
+    pub(super) fn response(&self, request: StatusRequest) -> StatusResponse {
+        let status = self.status();
+        let has_session = self.applying.sessions().get(self.proposer.session()).is_some();
+        StatusResponse {
+            request,
+            baseline: None,
+            version: self.proposer.version(),
+            is_serving: has_session && self.lifecycle == Lifecycle::Running,
+            contacts: self.faults.contacts(),
+            report: ServerReport {
+                role: status.role,
+                term: status.term,
+                committed: status.committed,
+                durable: self.raft.durable().0,
+                applied: status.applied,
+                problem: status.problem.as_ref().map(ToString::to_string),
+                warnings: status.warnings.iter().map(ToString::to_string).collect(),
+                waiting: status.waiting.as_ref().map(ToString::to_string),
+                faults: status.faults.iter().map(ToString::to_string).collect(),
+            },
+        }
+    }
+
+    fn role(&self) -> Role {
+        if self.router.cluster().is_none() {
+            Role::Joining
+        } else if self.raft.is_leader() {
+            Role::Leader
+        } else if self.raft.is_candidate() {
+            Role::Candidate
+        } else if self.raft.log().membership().is_voter(self.raft.id()) {
+            Role::Follower
+        } else {
+            Role::Learner
+        }
+    }
+
+    fn members(&self) -> Vec<MemberStatus> {
+        let mut members = Vec::new();
+        for member in self.raft.committed_membership().members.values() {
+            let voter = member.suffrage == Suffrage::Voter;
+            members.push(MemberStatus { pid: member.pid, voter });
+        }
+        members.sort_by_key(|member| member.pid);
+        members
+    }
+
+    fn peers(&self) -> Vec<PeerStatus> {
+        let mut peers = Vec::new();
+        for (id, progress) in self.raft.progress() {
+            let Some(pid) = self.router.pid_of(id) else { continue };
+            peers.push(PeerStatus {
+                pid,
+                durable: progress.matched().0,
+                since_last_contact: progress.since_last_contact(),
+                needs_snapshot: progress.needs_snapshot(),
+            });
+        }
+        peers.sort_by_key(|peer| peer.pid);
+        peers
+    }
+
+    /// Returns the first problem. Those of this server come before those of the cluster, which they may cause.
+    fn problem(&self, faults: &[Fault]) -> Option<Problem> {
+        if self.applying.sessions().has_diverged(self.proposer.session()) {
+            return Some(Problem::Diverged);
+        }
+        self.violations
+            .problem()
+            .or_else(|| self.problems.own_problem(self.raft, self.applying, self.snapshots))
+            .or_else(|| self.members.problem(self.raft))
+            .or_else(|| self.problems.cluster_problem(self.raft, self.router, faults))
     }
 
     fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
-        let committed = self.raft().committed_membership();
+        let committed = self.raft.committed_membership();
         let missing: Vec<Pid> = committed.missing_voters().collect();
         if !missing.is_empty() && !committed.awaits_voters {
             warnings.push(Warning::FewerVoters(missing));
         }
         warnings.extend(self.snapshots.warnings());
-        warnings.extend(self.space.warnings(&self.cx));
-        warnings.extend(self.cx.clock.warning(self.raft()));
-        warnings.extend(self.faults.survivor(committed));
-        let different = self.divergence.unexplained(self.cx.applying.sessions());
+        warnings.extend(self.space.warnings(self.raft, self.router));
+        if let Some(warning) = self.clock.warning(self.raft) {
+            warnings.push(warning);
+        }
+        if let Some(warning) = self.faults.survivor(committed) {
+            warnings.push(warning);
+        }
+        let different = self.divergence.unexplained(self.applying.sessions());
         if !different.is_empty() {
             warnings.push(Warning::DifferentResponses(committed.pids(different)));
         }
         warnings
-    }
-
-    /// Begins an inquiry. Returns its id in the answers of the output.
-    pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> u64 {
-        self.inquiries.begin(question, timeout)
-    }
-
-    /// Returns the committed target.
-    pub(crate) fn target(&self) -> Servers {
-        self.raft().committed_membership().target.clone()
-    }
-
-    /// Returns the steps towards a target, without taking any.
-    pub(crate) fn plan(
-        &self,
-        servers: Servers,
-        status: &ClusterStatus,
-    ) -> Result<Plan, ReconfigureError> {
-        dry_run(servers, status, &self.cx)
-    }
-
-    pub(crate) fn handle_transport_fault(&mut self, fault: TransportFault) {
-        self.faults.handle_transport_fault(fault);
-    }
-
-    pub(super) fn handle_status_request(&mut self, from: PeerIdentity, request: StatusRequest) {
-        let response = self.status_response(request);
-        self.cx.router.respond(from, Content::StatusResponse(response.into()));
-    }
-
-    pub(super) fn poll_inquiries(&mut self) {
-        if self.inquiries.is_empty() {
-            return;
-        }
-        for request in self.inquiries.poll_requests(&mut self.cx) {
-            let response = self.status_response(request);
-            self.inquiries.handle_response(self.cx.raft.id(), response);
-        }
-        self.inquiries.poll_answers(&self.status(), self.members.addresses().file(), &mut self.cx);
-    }
-
-    fn status_response(&mut self, request: StatusRequest) -> StatusResponse {
-        let Status { role, term, problem, warnings, waiting, faults, .. } = self.status();
-        let has_session = self.cx.applying.sessions().get(self.session()).is_some();
-        StatusResponse {
-            request,
-            baseline: request.goal.and_then(|goal| self.baseline(goal)),
-            version: self.proposer.version(),
-            is_serving: has_session && self.lifecycle == Lifecycle::Running,
-            contacts: self.faults.contacts(),
-            report: ServerReport {
-                role,
-                term,
-                committed: self.raft().commit().0,
-                durable: self.raft().durable().0,
-                applied: self.cx.applying.applied().0,
-                problem: problem.map(|problem| problem.to_string()),
-                warnings: warnings.iter().map(ToString::to_string).collect(),
-                waiting: waiting.map(|waiting| waiting.to_string()),
-                faults: faults.iter().map(ToString::to_string).collect(),
-            },
-        }
-    }
-
-    /// Returns a baseline if this server leads.
-    fn baseline(&mut self, goal: Goal) -> Option<Baseline> {
-        let index = match goal {
-            Goal::Committed if self.raft().is_leader() && self.raft().is_caught_up() => {
-                self.raft().commit()
-            }
-            Goal::Probe if self.accepts_proposals() => {
-                let now = self.cx.entry_time();
-                self.cx.raft.propose(Payload::Noop, now)
-            }
-            Goal::Committed | Goal::Probe => return None,
-        };
-        let membership = self.raft().log().membership();
-        let voters = membership.voters().map(|id| (membership.members[&id].pid, id)).collect();
-        Some(Baseline { term: self.raft().term(), index, voters })
     }
 }

@@ -8,9 +8,9 @@ use raft_cluster::Pid;
 
 use super::packet::PeerIdentity;
 use super::{Settings, Setup};
-use crate::consensus::{Config, Log, Raft};
-use crate::entry::{HardState, Timestamp};
-use crate::id::MemberId;
+use crate::consensus::{Attempt, Body, Config, Log, Message, Raft};
+use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::tests::voters;
 use crate::membership::{Address, Key, Membership, Servers};
 
@@ -29,7 +29,8 @@ pub(super) fn peer(pid: u32, member: u64) -> PeerIdentity {
 }
 
 pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
-    let (pid, settings) = (Pid::new(pid), Settings::default());
+    let pid = Pid::new(pid);
+    let settings = Settings::default();
     Setup { pid, key: None, version: 0, listed, is_join_only: false, settings, seed: 0 }
 }
 
@@ -63,6 +64,21 @@ pub(super) fn reached(target: Servers) -> Membership {
 /// Returns member 1 with this log.
 pub(super) fn follower(log: Log) -> Raft {
     Raft::new(MemberId(1), Config::default(), HardState::default(), log, 0)
+}
+
+/// Returns member 1 after it has committed the first entry of another leader.
+pub(super) fn follower_of(leader: MemberId, membership: Membership) -> Raft {
+    let id = LogId { term: Term(1), index: Index(1) };
+    let payload = Payload::Membership(membership.into());
+    let body = Body::AppendEntries {
+        attempt: Attempt(0),
+        previous: LogId::default(),
+        entries: vec![LogEntry { id, time: Timestamp(0), payload }],
+        commit: id.index,
+    };
+    let mut raft = follower(Log::default());
+    raft.handle_message(leader, Message { term: id.term, body });
+    raft
 }
 
 /// Returns member 1 after it has bootstrapped a cluster.

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
-use crate::engine::context::Context;
-use crate::engine::packet::{Baseline, StatusResponse};
+use crate::consensus::Raft;
+use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
+use crate::engine::routing::Router;
 use crate::id::{Index, MemberId, Term};
-use crate::membership::{Address, Servers};
+use crate::machine::Sessions;
+use crate::membership::{Address, Membership, Servers};
 use crate::status::{Capability, CheckError, ClusterStatus, ServerStatus, Status};
 
 #[derive(Debug, Default)]
@@ -20,20 +22,20 @@ pub(super) struct Evidence {
 
 impl Evidence {
     pub(super) fn add(&mut self, from: MemberId, mut response: StatusResponse) {
-        self.baseline.take_if(|baseline| baseline.term < Term(response.report.term));
-        self.baseline = self.baseline.take().or(response.baseline.take());
-        if self.responses.get(&from).is_none_or(|known| known.request.sent <= response.request.sent)
-        {
+        let term = Term(response.report.term);
+        if self.baseline.as_ref().is_none_or(|baseline| baseline.term < term) {
+            self.baseline = response.baseline.take();
+        }
+        let known = self.responses.get(&from);
+        if known.is_none_or(|known| known.request.sent <= response.request.sent) {
             self.responses.insert(from, response);
         }
     }
 
     /// Drops the responses of disconnected members, and those to requests before `oldest`: this process may have paused.
-    pub(super) fn drop_stale(&mut self, oldest: Duration, cx: &Context) {
-        self.responses.retain(|&id, response| {
-            response.request.sent >= oldest
-                && cx.router.pid_of(id).is_some_and(|pid| cx.router.reaches(pid))
-        });
+    pub(super) fn drop_stale(&mut self, oldest: Duration, router: &Router) {
+        self.responses
+            .retain(|&id, response| response.request.sent >= oldest && router.reaches_member(id));
     }
 
     pub(super) fn has_baseline(&self) -> bool {
@@ -41,31 +43,35 @@ impl Evidence {
     }
 
     /// Returns whether each member is healthy, has named its problem, or will not respond.
-    pub(super) fn is_complete(&self, may_respond: impl Fn(Pid) -> bool, cx: &Context) -> bool {
-        cx.raft.log().membership().members.iter().all(|(&id, member)| {
-            match self.responses.get(&id) {
-                Some(response) => response.report.problem.is_some() || self.is_healthy(id),
-                None => !may_respond(member.pid),
-            }
+    pub(super) fn is_complete(
+        &self,
+        membership: &Membership,
+        may_respond: impl Fn(Pid) -> bool,
+    ) -> bool {
+        membership.members.iter().all(|(&id, member)| match self.responses.get(&id) {
+            Some(response) => response.report.problem.is_some() || self.is_healthy(id),
+            None => !may_respond(member.pid),
         })
     }
 
-    pub(super) fn ready(&self, local: &Status, cx: &Context) -> Result<(), CheckError> {
+    pub(super) fn ready(&self, local: &Status, raft: &Raft) -> Result<(), CheckError> {
         if local.problem.is_some() || self.confirmed().is_none() {
             Err(unconfirmed(local))
-        } else if !self.is_healthy(cx.raft.id()) {
+        } else if !self.is_healthy(raft.id()) {
             Err(CheckError::Behind)
-        } else if !cx.raft.committed_membership().has_listed_role(cx.raft.id()) {
+        } else if !raft.committed_membership().has_listed_role(raft.id()) {
             Err(CheckError::OtherRole)
         } else {
             Ok(())
         }
     }
 
-    pub(super) fn can_stop(&self, local: &Status, cx: &Context) -> Result<(), CheckError> {
+    pub(super) fn can_stop(&self, local: &Status, own: MemberId) -> Result<(), CheckError> {
         let baseline = self.confirmed().ok_or_else(|| unconfirmed(local))?;
-        let is_other = |id| id != cx.raft.id();
-        surplus(baseline, is_other).ok_or(CheckError::TooFewVoters)?;
+        let is_other = |id| id != own;
+        if surplus(baseline, is_other).is_none() {
+            return Err(CheckError::TooFewVoters);
+        }
         if surplus(baseline, |id| is_other(id) && self.is_healthy(id)).is_some() {
             return Ok(());
         }
@@ -75,30 +81,43 @@ impl Evidence {
     }
 
     /// Describes the latest membership in the log. After a restart, only a leader can say whether it is committed.
-    pub(super) fn status(&self, local: Status, file: &Servers, cx: &Context) -> ClusterStatus {
-        let (pid, membership) = (cx.router.pid(), cx.raft.log().membership());
+    pub(super) fn status(
+        &self,
+        me: PeerIdentity,
+        local: Status,
+        file: &Servers,
+        membership: &Membership,
+        sessions: &Sessions,
+    ) -> ClusterStatus {
         let from_file =
-            file.iter().filter(|(other, _)| membership.target.is_empty() || **other == pid);
+            file.iter().filter(|(pid, _)| membership.target.is_empty() || **pid == me.pid);
         let leaving =
             membership.leaving.iter().filter(|(pid, _)| membership.member_at(**pid).is_some());
         let listed: BTreeMap<_, _> = from_file.chain(leaving).chain(&membership.target).collect();
-        let servers =
-            listed.into_iter().map(|(pid, address)| self.server(*pid, address, cx)).collect();
+        let mut servers = Vec::new();
+        for (&pid, address) in listed {
+            let id = if pid == me.pid { Some(me.member) } else { membership.member_at(pid) };
+            servers.push(self.server(pid, id, address, membership, sessions));
+        }
         let failure_tolerance =
             self.confirmed().and_then(|baseline| surplus(baseline, |id| self.is_healthy(id)));
-        ClusterStatus { pid, local, servers, failure_tolerance }
+        ClusterStatus { pid: me.pid, local, servers, failure_tolerance }
     }
 
-    fn server(&self, pid: Pid, address: &Address, cx: &Context) -> ServerStatus {
-        let membership = cx.raft.log().membership();
-        let id =
-            if pid == cx.router.pid() { Some(cx.raft.id()) } else { membership.member_at(pid) };
+    fn server(
+        &self,
+        pid: Pid,
+        id: Option<MemberId>,
+        address: &Address,
+        membership: &Membership,
+        sessions: &Sessions,
+    ) -> ServerStatus {
         let response = id.and_then(|id| self.responses.get(&id));
         let committed =
             self.responses.values().map(|other| other.report.committed).max().unwrap_or(0);
         let contacts =
             self.responses.values().filter_map(|other| other.contacts.get(&pid).copied());
-        let logged_version = || Some(cx.applying.sessions().of(id?)?.version);
+        let logged_version = || Some(sessions.of(id?)?.version);
         ServerStatus {
             pid,
             url: address.url.clone(),
@@ -154,4 +173,67 @@ fn surplus(baseline: &Baseline, condition: impl Fn(MemberId) -> bool) -> Option<
 
 fn unconfirmed(local: &Status) -> CheckError {
     local.problem.clone().map_or(CheckError::Unconfirmed, CheckError::Problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::packet::StatusRequest;
+    use crate::status::{Role, ServerReport};
+
+    const RECENT: u64 = 7;
+
+    /// Returns the response of a member that has written and applied the log up to an index.
+    fn response(term: u64, applied: u64) -> StatusResponse {
+        StatusResponse {
+            request: StatusRequest { inquiry: 0, sent: Duration::ZERO, goal: None },
+            baseline: None,
+            version: 0,
+            is_serving: true,
+            contacts: BTreeMap::new(),
+            report: ServerReport {
+                role: Role::Follower,
+                term,
+                committed: applied,
+                durable: applied,
+                applied,
+                problem: None,
+                warnings: Vec::new(),
+                waiting: None,
+                faults: Vec::new(),
+            },
+        }
+    }
+
+    /// Asks whether member 1 can stop. It leads term 2, and the members 2 and 3 respond like this.
+    fn can_stop(others: [StatusResponse; 2]) -> Result<(), CheckError> {
+        let voters = [1, 2, 3].map(|pid| (Pid::new(pid), MemberId(pid.into())));
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters: voters.into() };
+        let mut evidence = Evidence::default();
+        evidence
+            .add(MemberId(1), StatusResponse { baseline: Some(baseline), ..response(2, RECENT) });
+        for (member, response) in (2..).zip(others) {
+            evidence.add(MemberId(member), response);
+        }
+        evidence.can_stop(&Status::new(Role::Leader), MemberId(1))
+    }
+
+    #[test]
+    fn a_server_can_stop_only_if_a_quorum_of_the_others_has_the_baseline() {
+        assert_eq!(can_stop([response(2, RECENT), response(2, RECENT)]), Ok(()));
+        let verdict = can_stop([response(2, RECENT), response(2, RECENT - 1)]);
+        assert_eq!(verdict, Err(CheckError::Unhealthy(vec![Pid::new(3)])));
+    }
+
+    #[test]
+    fn the_same_index_in_an_earlier_term_is_no_evidence() {
+        let verdict = can_stop([response(2, RECENT), response(1, RECENT)]);
+        assert_eq!(verdict, Err(CheckError::Unhealthy(vec![Pid::new(3)])));
+    }
+
+    #[test]
+    fn a_later_term_voids_the_baseline() {
+        let verdict = can_stop([response(2, RECENT), response(3, RECENT)]);
+        assert_eq!(verdict, Err(CheckError::Unconfirmed));
+    }
 }

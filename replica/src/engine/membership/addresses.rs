@@ -46,6 +46,14 @@ pub(in crate::engine) struct AddressBook {
     published: Option<Servers>,
 }
 
+/// A new list of peers for the transport.
+#[derive(Debug)]
+pub(in crate::engine) struct PeerChange {
+    pub peers: Servers,
+    /// The servers that are no longer peers.
+    pub dropped: Vec<Pid>,
+}
+
 #[derive(Debug, Default)]
 struct Peer {
     candidates: Vec<String>,
@@ -94,7 +102,8 @@ impl AddressBook {
 
     /// Returns the servers that the file describes differently than the log.
     pub(in crate::engine) fn mismatches(&self) -> Vec<Pid> {
-        let (file, target) = (&self.file, &self.log.target);
+        let file = &self.file;
+        let target = &self.log.target;
         let pids: BTreeSet<Pid> = file.keys().chain(target.keys()).copied().collect();
         let differs = |pid: &Pid| !target.is_empty() && file.get(pid) != target.get(pid);
         pids.into_iter().filter(differs).collect()
@@ -111,11 +120,13 @@ impl AddressBook {
 
     pub(super) fn handle_link(&mut self, pid: Pid, link: Link) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        if std::mem::replace(&mut peer.link, link) != Link::Down && link == Link::Down {
+        if peer.link != Link::Down && link == Link::Down {
             peer.tried_for = Duration::ZERO;
         }
+        peer.link = link;
         if link == Link::Up {
-            (peer.one_way_for, peer.backoff) = (Duration::ZERO, 0);
+            peer.one_way_for = Duration::ZERO;
+            peer.backoff = 0;
         }
     }
 
@@ -128,25 +139,26 @@ impl AddressBook {
     }
 
     pub(super) fn handle_caught_up(&mut self) {
-        if !std::mem::replace(&mut self.has_caught_up, true) {
+        if !self.has_caught_up {
+            self.has_caught_up = true;
             self.update_peers();
         }
     }
 
-    /// Returns the peers if they have changed, and the servers that are no longer among them.
-    pub(super) fn poll_peers(&mut self) -> Option<(Servers, Vec<Pid>)> {
+    /// Returns the peers if they have changed.
+    pub(super) fn poll_peers(&mut self) -> Option<PeerChange> {
         self.try_other_urls();
         if self.published.as_ref().is_some_and(|published| self.matches(published)) {
             return None;
         }
-        let address = |(pid, url, keys): (Pid, &String, &[Key])| {
-            let (url, keys) = (url.clone(), keys.iter().cloned().collect());
-            (pid, Address { url, keys, ..Address::default() })
-        };
-        let peers: Servers = self.listed().map(address).collect();
-        let before = self.published.replace(peers.clone()).into_iter().flat_map(Servers::into_keys);
-        let dropped = before.filter(|pid| !peers.contains_key(pid)).collect();
-        Some((peers, dropped))
+        let mut peers = Servers::new();
+        for (pid, url, keys) in self.listed() {
+            let keys = keys.iter().cloned().collect();
+            peers.insert(pid, Address { url: url.clone(), keys, ..Address::default() });
+        }
+        let before = self.published.replace(peers.clone()).unwrap_or_default();
+        let dropped = before.into_keys().filter(|pid| !peers.contains_key(pid)).collect();
+        Some(PeerChange { peers, dropped })
     }
 
     fn listed(&self) -> impl Iterator<Item = (Pid, &String, &[Key])> {
@@ -164,7 +176,8 @@ impl AddressBook {
         let mut before = std::mem::take(&mut self.peers);
         let in_log = self.log.addresses().map(|(pid, _)| pid);
         for pid in self.file.keys().copied().chain(in_log).collect::<BTreeSet<Pid>>() {
-            let (candidates, keys) = (self.urls_of(pid, own), self.keys_of(pid, own));
+            let candidates = self.urls_of(pid, own);
+            let keys = self.keys_of(pid, own);
             if pid != self.me && !candidates.is_empty() && keys.is_empty() == own.keys.is_empty() {
                 let peer = Peer { candidates, keys, ..before.remove(&pid).unwrap_or_default() };
                 self.peers.insert(pid, peer);
@@ -214,14 +227,17 @@ impl AddressBook {
             let Some(url) = self.next_url(&self.peers[&pid]).cloned() else { continue };
             for (other, peer) in &mut self.peers {
                 if *other == pid {
-                    (peer.url, peer.tried_for) = (Some(url.clone()), Duration::ZERO);
-                    if !std::mem::take(&mut peer.one_way_for).is_zero() {
+                    peer.url = Some(url.clone());
+                    peer.tried_for = Duration::ZERO;
+                    if !peer.one_way_for.is_zero() {
                         peer.backoff = MAX_BACKOFF.min(peer.backoff + 1);
                     }
+                    peer.one_way_for = Duration::ZERO;
                     // The other candidate comes first next time.
                     peer.candidates.sort_by_key(|candidate| *candidate == url);
                 } else if peer.url.as_ref() == Some(&url) {
-                    (peer.url, peer.link) = (None, Link::Down);
+                    peer.url = None;
+                    peer.link = Link::Down;
                 }
             }
         }
@@ -265,8 +281,8 @@ mod tests {
     /// Lets time pass. Returns the pids and urls of the peers, or nothing if they have not changed.
     fn change_after(book: &mut AddressBook, time: Duration) -> String {
         book.tick(time);
-        let peers = book.poll_peers().into_iter().flat_map(|(peers, _)| peers);
-        peers.map(|(pid, address)| pid.to_string() + &address.url).collect()
+        let Some(change) = book.poll_peers() else { return String::new() };
+        change.peers.into_iter().map(|(pid, address)| pid.to_string() + &address.url).collect()
     }
 
     #[test]
@@ -313,7 +329,8 @@ mod tests {
 
     #[test]
     fn peers_take_turns_with_a_shared_url_and_never_get_the_own_one() {
-        let (mut book, trial) = (book(at("ab"), at("xab")), election_timeouts(SILENT_TRIAL));
+        let mut book = book(at("ab"), at("xab"));
+        let trial = election_timeouts(SILENT_TRIAL);
         for next in ["3b", "2b", "3b"] {
             assert_eq!(change_after(&mut book, trial), next);
         }
@@ -326,7 +343,7 @@ mod tests {
     fn a_former_server_gives_its_url_to_a_member_once_the_log_is_current() {
         let mut book = book(at("abcd"), at("ac"));
         book.handle_caught_up();
-        assert_eq!(book.poll_peers().unwrap().1, [THREE]);
+        assert_eq!(book.poll_peers().unwrap().dropped, [THREE]);
     }
 
     #[test]
@@ -342,7 +359,7 @@ mod tests {
         let mut book = book(keyed(&["a", "f"]), keyed(&["a", "lm"]));
         assert_eq!(book.keys(TWO).unwrap(), keys::<Vec<_>>("fl"));
         book.handle_caught_up();
-        assert_eq!(book.poll_peers().unwrap().0[&TWO].keys, keys("lm"));
+        assert_eq!(book.poll_peers().unwrap().peers[&TWO].keys, keys("lm"));
     }
 
     #[test]

@@ -57,7 +57,9 @@ impl Applicants {
         match (known, answer) {
             (Some(known), None) => known.challenge,
             (Some(known), Some(answer)) => {
-                known.challenge.take_if(|challenge| *challenge == answer);
+                if known.challenge == Some(answer) {
+                    known.challenge = None;
+                }
                 None
             }
             (None, Some(_)) => None,

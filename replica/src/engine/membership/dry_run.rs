@@ -6,8 +6,9 @@ use raft_cluster::Pid;
 
 use super::plan::{Survey, next_step};
 use super::target;
-use crate::engine::context::Context;
+use crate::consensus::Raft;
 use crate::id::MemberId;
+use crate::machine::Sessions;
 use crate::membership::{Membership, Servers, listed_voters};
 use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 
@@ -15,19 +16,22 @@ use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 pub(in crate::engine) fn dry_run(
     servers: Servers,
     status: &ClusterStatus,
-    cx: &Context,
+    raft: &Raft,
+    sessions: &Sessions,
 ) -> Result<Plan, ReconfigureError> {
-    let committed = cx.raft.committed_membership();
-    target::check(committed, cx.applying.sessions(), &servers)?;
+    let committed = raft.committed_membership();
+    target::check(committed, sessions, &servers)?;
     let mut steps = address_steps(committed, &servers);
     let dropped_voters = dropped_voters(committed, &servers);
     let mut current = target::with_target(committed, servers);
-    let mut survey = survey(&current, status, cx.raft.leader().unwrap_or(cx.raft.id()));
-    survey.distrust(cx.applying.sessions().diverged());
+    let mut survey = survey(&current, status, raft.leader().unwrap_or(raft.id()));
+    survey.distrust(sessions.diverged());
     loop {
         match next_step(&current, &survey) {
             Ok(Some(next)) => {
-                steps.extend(member_step(&current, &next));
+                if let Some(step) = member_step(&current, &next) {
+                    steps.push(step);
+                }
                 current = next;
             }
             end => return Ok(Plan { steps, waiting: end.err(), dropped_voters }),
@@ -70,7 +74,9 @@ fn address_steps(current: &Membership, servers: &Servers) -> Vec<Step> {
     let mut steps = Vec::new();
     for (&pid, new) in servers {
         let Some(old) = current.address(pid) else { continue };
-        steps.extend((old.url != new.url).then(|| Step::SetUrl(pid, new.url.clone())));
+        if old.url != new.url {
+            steps.push(Step::SetUrl(pid, new.url.clone()));
+        }
         steps.extend(new.keys.difference(&old.keys).map(|key| Step::AddKey(pid, key.0.clone())));
         steps.extend(old.keys.difference(&new.keys).map(|key| Step::RevokeKey(pid, key.0.clone())));
     }

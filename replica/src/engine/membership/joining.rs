@@ -96,7 +96,9 @@ impl Joining {
         };
         self.hear(from, heard);
         let agrees = self.leads_bootstrap() && self.heard.get(&from) == Some(&Heard::SameList);
-        self.versions.extend(agrees.then_some((from, request.version)));
+        if agrees {
+            self.versions.insert(from, request.version);
+        }
         agrees
     }
 
@@ -119,7 +121,8 @@ impl Joining {
             State::Joined => self.settings.election_timeouts(1),
             State::MayBootstrap | State::JoinOnly => self.settings.heartbeat_interval(),
         };
-        self.timer.fire(interval).then(|| self.request(None))
+        let is_due = self.timer.fire(interval);
+        is_due.then(|| self.request(None))
     }
 
     /// Returns the first members, if this server must bootstrap the cluster now.
@@ -159,15 +162,22 @@ impl Joining {
                 return Some(Problem::TooOld { cluster, program: self.version });
             }
         }
-        let waits_for_cluster =
-            self.state == State::JoinOnly || said(Some(Heard::JoinOnly)).is_some();
-        (member_said(JoinResponse::Pending).map(|_| Problem::Joining))
-            .or_else(|| member_said(JoinResponse::NoLeader).map(|_| Problem::NoLeaderToJoin))
-            .or_else(|| member_said(JoinResponse::NotListed).map(|_| Problem::NotListed))
-            .or_else(|| said(None).map(Problem::Missing))
-            .or_else(|| waits_for_cluster.then_some(Problem::NoClusterToJoin))
-            .or_else(|| said(Some(Heard::OtherList)).map(Problem::OtherConfiguration))
-            .or(Some(Problem::Joining))
+        let problem = if member_said(JoinResponse::Pending).is_some() {
+            Problem::Joining
+        } else if member_said(JoinResponse::NoLeader).is_some() {
+            Problem::NoLeaderToJoin
+        } else if member_said(JoinResponse::NotListed).is_some() {
+            Problem::NotListed
+        } else if let Some(silent) = said(None) {
+            Problem::Missing(silent)
+        } else if self.state == State::JoinOnly || said(Some(Heard::JoinOnly)).is_some() {
+            Problem::NoClusterToJoin
+        } else if let Some(others) = said(Some(Heard::OtherList)) {
+            Problem::OtherConfiguration(others)
+        } else {
+            Problem::Joining
+        };
+        Some(problem)
     }
 
     fn leads_bootstrap(&self) -> bool {

@@ -63,8 +63,8 @@ impl Reconfigurer {
 
     /// Notes a new probe. It lives twice as long as an expired one, so slow servers pass in the end.
     pub(super) fn handle_probe(&mut self, entry: LogId) {
-        let [min, max] =
-            [MIN_LIFETIME, MAX_LIFETIME].map(|count| self.settings.election_timeouts(count));
+        let min = self.settings.election_timeouts(MIN_LIFETIME);
+        let max = self.settings.election_timeouts(MAX_LIFETIME);
         let expired = self.probe.filter(|probe| probe.age >= probe.lifetime && probe.age < max);
         let lifetime = expired.map_or(min, |probe| max.min(2 * probe.lifetime));
         self.probe = Some(Probe { entry, age: Duration::ZERO, lifetime });
@@ -212,7 +212,9 @@ mod tests {
                 self.raft.tick(election_timeouts(1));
                 self.reconfigurer.tick(election_timeouts(1));
                 self.applicants.tick(election_timeouts(1));
-                answering.iter().for_each(|&id| self.acknowledge(id, LogId::default()));
+                for &id in answering {
+                    self.acknowledge(id, LogId::default());
+                }
             }
         }
 
@@ -224,8 +226,8 @@ mod tests {
 
     #[test]
     fn a_step_waits_until_the_next_quorum_has_written_a_probe_and_still_answers() {
-        let (mut leader, waits) =
-            (Leader::towards(&[1, 2]), Decision::Wait(Waiting::ForQuorum(pids(&[2]))));
+        let mut leader = Leader::towards(&[1, 2]);
+        let waits = Decision::Wait(Waiting::ForQuorum(pids(&[2])));
         leader.replicate_to(2);
         leader.probe();
         leader.replicate_to(3);

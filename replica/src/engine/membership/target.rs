@@ -18,12 +18,15 @@ pub(in crate::engine) fn check(
     if !current.members.values().any(|member| servers.contains_key(&member.pid)) {
         return Err(ReconfigureError::NoMemberStays);
     }
-    listed_voters(servers).next().ok_or(ReconfigureError::NoVoters)?;
+    if listed_voters(servers).next().is_none() {
+        return Err(ReconfigureError::NoVoters);
+    }
     for (&pid, address) in servers {
         if !address.keys.iter().all(|key| is_usable(current, pid, key)) {
             return Err(ReconfigureError::KeyReused(pid));
         }
-        let Some((id, before)) = current.member_at(pid).zip(current.address(pid)) else { continue };
+        let Some(id) = current.member_at(pid) else { continue };
+        let Some(before) = current.address(pid) else { continue };
         let keeps_key = match sessions.of(id).and_then(|session| session.key.as_ref()) {
             Some(key) if before.keys.contains(key) => address.keys.contains(key),
             _ => address.keys.is_superset(&before.keys),
@@ -74,14 +77,20 @@ pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
 
 /// Returns the membership with keys from a file for the servers that have none, if there are any.
 pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Membership> {
-    let first_keys = |(&pid, address): (&Pid, &Address)| {
-        let keys = &file.get(&pid).filter(|_| address.keys.is_empty())?.keys;
-        let are_usable = !keys.is_empty() && keys.iter().all(|key| is_usable(current, pid, key));
-        are_usable.then(|| (pid, Address { keys: keys.clone(), ..address.clone() }))
-    };
-    let changed: Vec<(Pid, Address)> = current.target.iter().filter_map(first_keys).collect();
-    (!changed.is_empty())
-        .then(|| with_target(current, current.target.clone().into_iter().chain(changed).collect()))
+    let mut changed = Servers::new();
+    for (&pid, address) in &current.target {
+        let Some(Address { keys, .. }) = file.get(&pid) else { continue };
+        let lacks_keys = address.keys.is_empty() && !keys.is_empty();
+        if lacks_keys && keys.iter().all(|key| is_usable(current, pid, key)) {
+            changed.insert(pid, Address { keys: keys.clone(), ..address.clone() });
+        }
+    }
+    if changed.is_empty() {
+        return None;
+    }
+    let mut target = current.target.clone();
+    target.extend(changed);
+    Some(with_target(current, target))
 }
 
 /// Returns the next version of a committed membership. It revokes the keys that this one has dropped.
@@ -156,14 +165,18 @@ mod tests {
     #[test]
     fn a_key_is_revoked_one_step_after_its_drop_or_after_the_removal_of_its_server() {
         let dropping = with_target(&reached(keyed(&["ab", "c"])), keyed(&["b"]));
-        assert_eq!((dropping.version, &dropping.revoked), (1, &keys("")));
+        assert_eq!(dropping.version, 1);
+        assert_eq!(dropping.revoked, keys(""));
         let mut revoking = with_revocations(&dropping).unwrap();
-        assert_eq!((revoking.version, &revoking.revoked), (2, &keys("a")));
+        assert_eq!(revoking.version, 2);
+        assert_eq!(revoking.revoked, keys("a"));
         assert_eq!(with_revocations(&revoking), None);
         assert_eq!(without_departed(&revoking), None);
         revoking.members.remove(&MemberId(2));
         let last = without_departed(&revoking).unwrap();
-        assert_eq!((last.version, last.revoked, last.leaving), (3, keys("ac"), Servers::new()));
+        assert_eq!(last.version, 3);
+        assert_eq!(last.revoked, keys("ac"));
+        assert_eq!(last.leaving, Servers::new());
     }
 
     #[test]

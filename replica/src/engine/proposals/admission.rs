@@ -3,11 +3,11 @@
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
 use crate::engine::packet::{Commands, Proposal, Retransmit};
-use crate::entry::{Command, Payload, Timestamp};
+use crate::entry::{Command, Payload};
 use crate::id::{Index, SessionId, Term};
 use crate::machine::Sessions;
 
-/// Appends only entries that will take effect. So copies never fill the log, and proposers can repeat freely.
+/// Admits only entries that will take effect. So copies never fill the log, and proposers can repeat freely.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Admission {
     /// The term that this server leads.
@@ -17,47 +17,69 @@ pub(in crate::engine) struct Admission {
     sessions: Sessions,
 }
 
+/// The leader's decision about a proposal.
+#[derive(Debug, Default)]
+#[must_use]
+pub(in crate::engine) struct Admitted {
+    /// The new part of the proposal.
+    pub entries: Vec<Payload>,
+    /// The response, if earlier commands are missing.
+    pub gap: Option<Retransmit>,
+}
+
 impl Admission {
-    /// Appends the new part of a proposal to the log of a leader. Returns a response if commands are missing.
-    pub(in crate::engine) fn handle_proposal(
+    /// Decides about a proposal to this leader. The caller must append the entries before anything else.
+    pub(in crate::engine) fn admit(
         &mut self,
         proposal: Proposal,
-        raft: &mut Raft,
+        raft: &Raft,
         committed: &ApplyQueue,
-        now: Timestamp,
-    ) -> Option<Retransmit> {
+    ) -> Admitted {
         self.catch_up(raft, committed);
-        match proposal {
-            Proposal::OpenSession(open) => {
-                self.append(Payload::OpenSession(open.into()), raft, now);
-            }
+        let payload = match proposal {
+            Proposal::OpenSession(open) => Payload::OpenSession(open.into()),
             Proposal::Acknowledge { session, sequence } => {
-                self.append(Payload::Acknowledge { session, sequence }, raft, now);
+                Payload::Acknowledge { session, sequence }
             }
-            Proposal::Commands(Commands { session, attempt, previous, acknowledged, commands }) => {
-                let last = self.sessions.get(session)?.last;
-                if previous > last {
-                    return Some(Retransmit { session, attempt, last });
-                }
-                for (sequence, body) in (previous + 1..).zip(commands) {
-                    let command = Command { session, sequence, acknowledged, body };
-                    self.append(Payload::Command(command), raft, now);
-                }
-            }
+            Proposal::Commands(commands) => return self.admit_commands(commands),
+        };
+        let mut admitted = Admitted::default();
+        if self.include(&payload) {
+            admitted.entries.push(payload);
         }
-        None
+        admitted
     }
 
-    /// Appends the mark of a diverged session to the log of a leader, if it will take effect.
-    pub(in crate::engine) fn mark_diverged(
+    fn admit_commands(&mut self, commands: Commands) -> Admitted {
+        let Commands { session, attempt, previous, acknowledged, commands } = commands;
+        let mut admitted = Admitted::default();
+        let Some(last) = self.sessions.get(session).map(|session| session.last) else {
+            return admitted;
+        };
+        if previous > last {
+            admitted.gap = Some(Retransmit { session, attempt, last });
+            return admitted;
+        }
+        for (sequence, body) in (previous + 1..).zip(commands) {
+            let payload = Payload::Command(Command { session, sequence, acknowledged, body });
+            if self.include(&payload) {
+                admitted.entries.push(payload);
+            }
+        }
+        admitted
+    }
+
+    /// Returns the mark of a diverged session, if it will take effect. The caller must append it before anything else.
+    pub(in crate::engine) fn admit_mark(
         &mut self,
         session: SessionId,
-        raft: &mut Raft,
+        raft: &Raft,
         committed: &ApplyQueue,
-        now: Timestamp,
-    ) {
+    ) -> Option<Payload> {
         self.catch_up(raft, committed);
-        self.append(Payload::MarkDiverged(session), raft, now);
+        let mark = Payload::MarkDiverged(session);
+        let takes_effect = self.include(&mark);
+        takes_effect.then_some(mark)
     }
 
     /// Computes the sessions at the end of the log.
@@ -70,12 +92,16 @@ impl Admission {
             self.sessions.apply(&entry.payload);
             self.index = entry.id.index;
         }
+        assert_eq!(self.index, raft.log().last().index, "the log has all admitted entries");
     }
 
-    fn append(&mut self, payload: Payload, raft: &mut Raft, now: Timestamp) {
-        if self.sessions.apply(&payload) {
-            self.index = raft.propose(payload, now);
+    /// Applies the next entry to the sessions. Returns `false` if it has no effect, and must not be appended.
+    fn include(&mut self, payload: &Payload) -> bool {
+        let takes_effect = self.sessions.apply(payload);
+        if takes_effect {
+            self.index = self.index + payload.width();
         }
+        takes_effect
     }
 }
 
@@ -83,7 +109,7 @@ impl Admission {
 mod tests {
     use super::*;
     use crate::engine::tests::{flush, leader};
-    use crate::entry::OpenSession;
+    use crate::entry::{OpenSession, Timestamp};
     use crate::id::MemberId;
     use crate::membership::Suffrage;
     use crate::membership::tests::voters;
@@ -95,13 +121,21 @@ mod tests {
     }
 
     fn commands(previous: u64, count: usize) -> Proposal {
-        let (session, commands) = (SESSION, vec!["".into(); count]);
+        let session = SESSION;
+        let commands = vec!["".into(); count];
         Proposal::Commands(Commands { session, attempt: 5, previous, acknowledged: 0, commands })
     }
 
+    fn append(admitted: Admitted, raft: &mut Raft) {
+        for payload in admitted.entries {
+            raft.propose(payload, Timestamp(0));
+        }
+    }
+
     #[test]
-    fn only_the_new_part_of_a_proposal_is_appended_and_a_gap_is_reported() {
-        let (mut admission, mut raft) = (Admission::default(), leader(voters(&[1])));
+    fn only_the_new_part_of_a_proposal_is_admitted_and_a_gap_is_reported() {
+        let mut admission = Admission::default();
+        let mut raft = leader(voters(&[1]));
         let committed = ApplyQueue::default();
         let acknowledge = Proposal::Acknowledge { session: SESSION, sequence: 3 };
         let gap = Some(Retransmit { session: SESSION, attempt: 5, last: 3 });
@@ -116,24 +150,27 @@ mod tests {
             (acknowledge.clone(), 1, None),
             (acknowledge, 0, None),
         ] {
-            let before = raft.log().last().index;
-            let result = admission.handle_proposal(proposal, &mut raft, &committed, Timestamp(0));
-            assert_eq!((raft.log().last().index.ahead_of(before), result), (entries, response));
+            let admitted = admission.admit(proposal, &raft, &committed);
+            assert_eq!(admitted.entries.len(), entries);
+            assert_eq!(admitted.gap, response);
+            append(admitted, &mut raft);
         }
     }
 
     #[test]
     fn a_membership_counts_although_it_was_compacted_between_two_proposals() {
-        let (mut admission, mut raft) = (Admission::default(), leader(voters(&[1])));
-        let (mut committed, mut next) = (ApplyQueue::default(), voters(&[1, 2]));
-        admission.handle_proposal(open(SESSION), &mut raft, &committed, Timestamp(0));
+        let mut admission = Admission::default();
+        let mut raft = leader(voters(&[1]));
+        let mut committed = ApplyQueue::default();
+        append(admission.admit(open(SESSION), &raft, &committed), &mut raft);
+        let mut next = voters(&[1, 2]);
         next.members.get_mut(&MemberId(2)).unwrap().suffrage = Suffrage::Learner;
         let index = raft.change_membership(next, Timestamp(0)).unwrap();
         flush(&mut raft);
         committed.poll_entries(&raft);
         raft.compact(index, 0);
         let session = SessionId { member: MemberId(2), nonce: 7 };
-        admission.handle_proposal(open(session), &mut raft, &committed, Timestamp(0));
-        assert_eq!((raft.log().start().index, raft.log().last().index), (index, index.next()));
+        assert_eq!(raft.log().start().index, index);
+        assert_eq!(admission.admit(open(session), &raft, &committed).entries.len(), 1);
     }
 }

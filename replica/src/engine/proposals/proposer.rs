@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::refusal::{GateChange, Refusal};
 use crate::engine::packet::{Commands, Proposal, Retransmit};
+use crate::engine::refusal::{GateChange, Refusal};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::entry::{Batch, OpenSession};
@@ -129,11 +129,14 @@ impl Proposer {
         match (sessions.get(self.session), &mut self.state) {
             (Some(session), State::Opening(_) | State::Open { .. }) if session.last <= proposed => {
                 self.state = State::Open { acknowledged: session.acknowledged };
-                (self.committed..session.last).for_each(|_| self.commit_next());
+                while self.committed < session.last {
+                    self.commit_next();
+                }
             }
             (None, State::Opening(open)) => {
                 let current = sessions.of(self.session.member).map(|session| session.id);
-                if std::mem::replace(&mut open.replaces, current) != current {
+                if open.replaces != current {
+                    open.replaces = current;
                     self.timer = Timer::default();
                 }
             }
@@ -158,7 +161,7 @@ impl Proposer {
     }
 
     pub(in crate::engine) fn handle_retransmit(&mut self, request: Retransmit) {
-        if (request.session, request.attempt) != (self.session, self.attempt) {
+        if request.session != self.session || request.attempt != self.attempt {
             return;
         }
         let arrived = usize::try_from(request.last.saturating_sub(self.committed));
@@ -169,7 +172,8 @@ impl Proposer {
 
     /// Returns the next proposal for the leader of a term.
     pub(in crate::engine) fn poll_proposal(&mut self, term: Term) -> Option<Proposal> {
-        let is_due = std::mem::replace(&mut self.term, term) != term || self.timer.has_expired();
+        let is_due = self.term != term || self.timer.has_expired();
+        self.term = term;
         let proposal = match &self.state {
             State::Opening(open) if is_due => Proposal::OpenSession(open.clone()),
             &State::Open { acknowledged } => {
@@ -191,7 +195,8 @@ impl Proposer {
     /// Takes the unsent batches that fit into one packet and into the window. A larger batch travels alone.
     fn next_commands(&mut self) -> Commands {
         let previous = self.committed + self.sent as u64;
-        let (mut commands, mut packet_bytes) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut packet_bytes = 0;
         for batch in self.pending.range(self.sent..) {
             let fits = |used, limit| used == 0 || used + batch.size() <= limit;
             if !fits(packet_bytes, self.settings.raft.max_append_bytes)
@@ -238,7 +243,9 @@ mod tests {
         settings.raft.max_append_bytes = 2 * (INDEX_OVERHEAD + 50);
         settings.raft.max_inflight_bytes = 3 * (INDEX_OVERHEAD + 50);
         let mut proposer = Proposer::new(OpenSession::of(OWN, None), settings);
-        (0..commands).for_each(|_| proposer.push(vec![0; 50].into()));
+        for _ in 0..commands {
+            proposer.push(vec![0; 50].into());
+        }
         proposer.handle_committed(&committed(OWN, 0));
         proposer
     }

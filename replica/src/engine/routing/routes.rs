@@ -46,7 +46,9 @@ impl Routes {
     }
 
     pub(super) fn disconnect(&mut self, pid: Pid) {
-        self.connected.entry(pid).and_modify(|is_connected| *is_connected = false);
+        if let Some(is_connected) = self.connected.get_mut(&pid) {
+            *is_connected = false;
+        }
         let recent = self.settings.heartbeat_interval() * 3 / 2;
         self.detours.retain(|to, detour| {
             (*to != pid || detour.since_last_packet < recent) && detour.neighbor != pid
@@ -72,7 +74,8 @@ impl Routes {
 
     /// Learns from a packet how to reach its sender. The shortest detour counts.
     pub(super) fn learn(&mut self, packet: &Packet, neighbor: Pid) {
-        let (origin, length) = (packet.from.pid, packet.relays.len());
+        let origin = packet.from.pid;
+        let length = packet.relays.len();
         let is_useful = length > 0 && self.is_connected(neighbor) && !self.is_connected(origin);
         if is_useful && self.detours.get(&origin).is_none_or(|detour| length <= detour.length) {
             let left = self.settings.peer_timeout();
@@ -94,7 +97,10 @@ impl Routes {
         let detour = self.detours.get(&to).map(|detour| detour.neighbor);
         if self.is_connected(to) {
             let is_own = packet.relays.is_empty();
-            return [to].into_iter().chain(detour.filter(|_| is_own)).collect();
+            return match detour {
+                Some(neighbor) if is_own => vec![to, neighbor],
+                _ => vec![to],
+            };
         }
         let is_new = |pid: &Pid| *pid != packet.from.pid && !packet.relays.contains(pid);
         if let Some(neighbor) = detour.filter(is_new) {
@@ -126,7 +132,9 @@ mod tests {
 
     fn connected(peers: &[u32]) -> Routes {
         let mut routes = Routes::new(Settings::default());
-        pids(peers).into_iter().for_each(|pid| routes.connect(pid));
+        for pid in pids(peers) {
+            routes.connect(pid);
+        }
         routes
     }
 

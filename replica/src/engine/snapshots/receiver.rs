@@ -21,7 +21,9 @@ impl SnapshotReceiver {
     /// Returns whether another chunk may be written. If so, [`handle_written`](Self::handle_written) must follow.
     pub(super) fn admit(&mut self) -> bool {
         let has_room = self.queued < MAX_QUEUED_CHUNKS && self.pause.has_expired();
-        self.queued += usize::from(has_room);
+        if has_room {
+            self.queued += 1;
+        }
         has_room
     }
 

@@ -114,7 +114,8 @@ impl SnapshotSender {
 
     /// Returns the chunks to read and send.
     pub(super) fn poll_reads(&mut self) -> Vec<SnapshotJob> {
-        let (mut jobs, chunk_bytes) = (Vec::new(), self.settings.chunk_bytes);
+        let chunk_bytes = self.settings.chunk_bytes;
+        let mut jobs = Vec::new();
         for (&to, Transfer { next, received, probe, .. }) in &mut self.transfers {
             let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
@@ -129,12 +130,16 @@ impl SnapshotSender {
     }
 
     /// Returns the empty chunks to send. They must not overtake chunks that are being read.
-    pub(super) fn poll_probes(&mut self) -> impl Iterator<Item = (MemberId, Chunk)> {
-        let (interval, is_reading) = (self.settings.heartbeat_interval(), self.is_reading());
-        self.transfers.iter_mut().filter_map(move |(to, transfer)| {
+    pub(super) fn poll_probes(&mut self) -> Vec<(MemberId, Chunk)> {
+        let is_reading = self.is_reading();
+        let mut probes = Vec::new();
+        for (&to, transfer) in &mut self.transfers {
             let may_overtake = is_reading && transfer.received.is_some();
-            (!may_overtake && transfer.probe.fire(interval)).then_some((*to, transfer.next))
-        })
+            if !may_overtake && transfer.probe.fire(self.settings.heartbeat_interval()) {
+                probes.push((to, transfer.next));
+            }
+        }
+        probes
     }
 }
 
@@ -166,7 +171,8 @@ mod tests {
     fn sender() -> SnapshotSender {
         let mut sender = SnapshotSender::new(Settings { chunk_bytes: 10, ..Settings::default() });
         sender.begin(&[FOLLOWER], SNAPSHOT);
-        assert!(sender.poll_reads().is_empty() && sender.poll_probes().eq([(FOLLOWER, FIRST)]));
+        assert!(sender.poll_reads().is_empty());
+        assert_eq!(sender.poll_probes(), [(FOLLOWER, FIRST)]);
         sender
     }
 
@@ -205,15 +211,18 @@ mod tests {
         let mut sender = sender();
         let window = respond(&mut sender, 0, 0);
         sender.tick(Duration::MAX);
-        assert!(sender.poll_reads().is_empty() && sender.poll_probes().eq([]));
-        window.iter().for_each(|_| sender.handle_read());
-        assert!(sender.poll_probes().eq([(FOLLOWER, Chunk { offset: 40, ..FIRST })]));
+        assert!(sender.poll_reads().is_empty());
+        assert_eq!(sender.poll_probes(), []);
+        for _ in window {
+            sender.handle_read();
+        }
+        assert_eq!(sender.poll_probes(), [(FOLLOWER, Chunk { offset: 40, ..FIRST })]);
     }
 
     #[test]
     fn only_a_response_about_its_snapshot_ends_a_transfer() {
-        let (mut sender, other) =
-            (sender(), Chunk { snapshot: SnapshotId { size: 1, ..SNAPSHOT }, ..FIRST });
+        let mut sender = sender();
+        let other = Chunk { snapshot: SnapshotId { size: 1, ..SNAPSHOT }, ..FIRST };
         let ends = [other, FIRST, FIRST]
             .map(|chunk| sender.handle_response(FOLLOWER, chunk, ChunkResult::Done));
         assert_eq!(ends, [None, Some(Transferred::Intact), None]);

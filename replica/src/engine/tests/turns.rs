@@ -45,7 +45,7 @@ fn commit(engine: &mut Engine, payload: Payload) {
 fn receive_snapshot(engine: &mut Engine, index: u64) -> Report {
     let snapshot = StoredSnapshot::of(LogId { term: Term(1), index: Index(index) }, io::empty());
     let chunk = Chunk { snapshot: snapshot.id, attempt: 0, offset: 0 };
-    engine.snapshots.handle_chunk(LEADER, chunk, Bytes::new(), &mut engine.cx);
+    engine.handle_chunk(LEADER, chunk, Bytes::new());
     assert_eq!(engine.poll_output().snapshots.len(), 1);
     let result = Ok(Receipt::Complete(snapshot));
     Report::Snapshot(SnapshotReport::ChunkWritten { from: LEADER, chunk, result })
@@ -65,7 +65,8 @@ fn entries_are_written_before_a_snapshot_replaces_their_log() {
 fn a_snapshot_that_the_log_has_overtaken_does_not_roll_the_state_back() {
     let mut engine = engine();
     let written = receive_snapshot(&mut engine, 2);
-    (0..2).for_each(|_| commit(&mut engine, Payload::Noop));
+    commit(&mut engine, Payload::Noop);
+    commit(&mut engine, Payload::Noop);
     engine.poll_output();
     engine.handle_report(written);
     assert!(engine.poll_output().apply.is_empty());
