@@ -181,9 +181,9 @@ pub struct Rejections {
     pub impostor: u64,
     /// Connections on which only one of the two servers uses keys.
     pub other_security: u64,
-    /// Connections that expect a different public key of this server.
+    /// Connections to a peer that has proved its identity, and then rejected the key of this server.
     pub wrong_server_key: u64,
-    /// Connections that failed the handshake of TLS or libzmq.
+    /// Connections that failed the handshake of TLS or libzmq, or found no place for one.
     pub handshake: u64,
 }
 
@@ -250,7 +250,7 @@ impl ConnectionFailures {
             ConnectionFailure::Refused => &mut self.refused,
             ConnectionFailure::Unanswered => &mut self.unanswered,
             ConnectionFailure::Unreachable => &mut self.unreachable,
-            ConnectionFailure::Handshake => &mut self.handshake,
+            ConnectionFailure::Handshake | ConnectionFailure::OwnKeyRejected => &mut self.handshake,
             ConnectionFailure::Silent => &mut self.silent,
         };
         *counter += 1;
@@ -306,13 +306,15 @@ pub(crate) enum ConnectionFailure {
     Unanswered,
     Unreachable,
     Handshake,
+    /// The peer has proved its identity, and then rejected the key of this server.
+    OwnKeyRejected,
     Silent,
 }
 
 impl ConnectionFailure {
     /// Returns whether no server listens at the peer's address.
     pub(crate) fn is_refusal(self) -> bool {
-        matches!(self, Self::Refused | Self::Handshake)
+        matches!(self, Self::Refused | Self::Handshake | Self::OwnKeyRejected)
     }
 }
 
@@ -324,6 +326,7 @@ impl fmt::Display for ConnectionFailure {
             Self::Unanswered => "there is no answer",
             Self::Unreachable => "its address cannot be reached",
             Self::Handshake => "another program listens there, or the keys do not match",
+            Self::OwnKeyRejected => "it does not list the key of this server",
             Self::Silent => {
                 "it accepts connections and confirms nothing; the network may lose large packets"
             }

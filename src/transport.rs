@@ -1,11 +1,12 @@
 //! The interface between the threads and the network.
 //!
-//! The two threads of a server do not use libzmq directly. The output thread sends through an
+//! The two threads of a server do not use sockets directly. The output thread sends through an
 //! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
 //! wakes the input thread through a [`Waker`].
 //!
-//! [`zmq`] carries frames between machines. [`memory`] carries frames between servers of one
-//! process, and simulates the faults of a network.
+//! Between machines, [`zmq`] carries the frames of a cluster without keys, and `sockets` those of a
+//! cluster with keys. [`memory`] carries frames between servers of one process, and simulates the
+//! faults of a network.
 //!
 //! A transport may lose, duplicate and reorder frames, and the link corrects that. Only
 //! [`Inlet::wait`] may block.
@@ -13,6 +14,9 @@
 mod connector;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod memory;
+mod net;
+#[cfg(feature = "tls")]
+pub(crate) mod sockets;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod zmq;
@@ -119,9 +123,11 @@ pub(crate) trait Inlet: Send {
     /// another key.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Call this instead of [`wait`](Self::wait) if the thread does not wait. Otherwise it misses
-    /// rejected connections.
-    fn rearm(&mut self) {}
+    /// Call this instead of [`wait`](Self::wait) after a turn if the thread does not wait. Otherwise
+    /// the inlet misses the events of its sockets.
+    fn rearm(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Ends the [wait](Inlet::wait) of an inlet from another thread.

@@ -406,7 +406,9 @@ pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
 pub use event::Event;
 pub use machine::{Entry, Snapshot, State, StateMachine};
-pub use raft_cluster::{Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry};
+pub use raft_cluster::{
+    Config, ConfigError, Idle, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
+};
 pub use replica::{
     Builder, Pending, ProposeError, ReadError, Replica, Report, StartError, TransferError, admin,
 };

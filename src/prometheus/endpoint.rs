@@ -1,30 +1,37 @@
 //! A small HTTP server for `/metrics`.
 //!
-//! One thread answers one request at a time, and limits the size and the duration of each. So a client
-//! that sends nothing, or too much, costs little memory and delays the next client by two seconds at most.
+//! One thread serves all connections, and never blocks on one of them. Their number, and the size and the
+//! duration of each request are limited. So slow and idle clients cost little, and delay no other client.
 
-use std::fmt;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+mod connection;
+mod response;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use prometheus_client::encoding::prometheus_text::{self, CONTENT_TYPE};
 use prometheus_client::registry::Registry;
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
+use socket2::SockRef;
 
+use self::connection::Connection;
 use super::Collector;
+use crate::open_files;
 use crate::server::Monitor;
+use crate::trace::log;
 
-/// How long one request may take, including its response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many connections may be open. They take a sixteenth of the file descriptors at most.
+const MAX_CONNECTIONS: usize = 64;
 
-/// The size limit of a request, in bytes.
-const MAX_REQUEST: usize = 8 << 10;
-const MAX_HEADERS: usize = 64;
+/// How many connections may wait to be accepted.
+const LISTEN_BACKLOG: i32 = 1_024;
 
-/// How long to wait after a connection could not be accepted, such as for want of file descriptors.
+/// How long to wait after an error of the system, such as for want of file descriptors.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Serves the statistics of a server to Prometheus, at `http://ADDRESS/metrics`, until the returned
@@ -32,6 +39,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// A thread of its own answers the requests, also after the server has ended. With port 0 the system
 /// picks a free port, which [`Endpoint::address`] returns.
+///
+/// Slow and idle clients do not delay a scrape. A connection lasts ten seconds at most. If more than 64 are
+/// open, the endpoint closes the oldest one of the address that has the most.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
@@ -63,16 +73,18 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     let listener = TcpListener::bind(address)?;
     // A client may have gone between `poll` and `accept`, which must not block then.
     listener.set_nonblocking(true)?;
+    SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     let address = listener.local_addr()?;
     let (stop, stopped) = UnixStream::pair()?;
-    let run = move || accept_until(&stopped, &listener, &registry);
-    let thread = thread::Builder::new().name("metrics".into()).spawn(run)?;
+    let max_connections = (open_files::limit() / 16).clamp(1, MAX_CONNECTIONS);
+    let service = Service { stopped, listener, registry, connections: Vec::new(), max_connections };
+    let thread = thread::Builder::new().name("metrics".into()).spawn(move || service.run())?;
     Ok(Endpoint { address, stop: Some(stop), thread: Some(thread) })
 }
 
 /// Serves `/metrics` for as long as it exists. [`serve`] returns it.
 ///
-/// Dropping it closes the port. If a request is in progress, this takes two seconds at most.
+/// Dropping it closes the port and all connections.
 #[derive(Debug)]
 #[must_use = "dropping it ends the service"]
 pub struct Endpoint {
@@ -99,119 +111,113 @@ impl Drop for Endpoint {
     }
 }
 
-/// Answers requests until the other end of `stopped` is closed.
-fn accept_until(stopped: &UnixStream, listener: &TcpListener, registry: &Registry) {
-    loop {
-        let mut events =
-            [PollFd::new(stopped, PollFlags::IN), PollFd::new(listener, PollFlags::IN)];
-        // If a signal interrupts it, there are no events, and `accept` finds no connection.
-        let _ = poll(&mut events, None);
-        if !events[0].revents().is_empty() {
-            return;
-        }
-        match listener.accept() {
-            // The client sees an error itself.
-            Ok((connection, _)) => drop(answer(connection, registry)),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => thread::sleep(RETRY_INTERVAL),
-        }
-    }
+/// The state of the thread.
+struct Service {
+    /// The thread ends when the other end is closed.
+    stopped: UnixStream,
+    listener: TcpListener,
+    registry: Registry,
+    /// The oldest comes first.
+    connections: Vec<Connection>,
+    max_connections: usize,
 }
 
-/// Reads one request and responds to it.
-fn answer(mut connection: TcpStream, registry: &Registry) -> io::Result<()> {
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
-    // On some systems it inherits the mode of the listener.
-    connection.set_nonblocking(false)?;
-    let text = handle_request(&mut connection, registry, deadline)?.to_string();
-    let mut rest = text.as_bytes();
-    while !rest.is_empty() {
-        connection.set_write_timeout(Some(time_until(deadline)?))?;
-        let written = connection.write(rest)?;
-        rest = &rest[written..];
-    }
-    Ok(())
+/// The sockets that were ready after a wait.
+struct Ready {
+    is_stopped: bool,
+    has_new_connection: bool,
+    /// Whether each connection is ready, in their order.
+    connections: Vec<bool>,
 }
 
-/// Reads up to the end of the headers, and returns the response.
-fn handle_request(
-    connection: &mut TcpStream,
-    registry: &Registry,
-    deadline: Instant,
-) -> io::Result<Response> {
-    let mut buffer = vec![0; MAX_REQUEST];
-    let mut length = 0;
-    while length < MAX_REQUEST {
-        connection.set_read_timeout(Some(time_until(deadline)?))?;
-        let received = connection.read(&mut buffer[length..])?;
-        length += received;
-        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut request = httparse::Request::new(&mut headers);
-        match request.parse(&buffer[..length]) {
-            Ok(httparse::Status::Complete(_)) => return Ok(Response::to(&request, registry)),
-            Ok(httparse::Status::Partial) if received > 0 => {}
-            _ => return Ok(Response::status("400 Bad Request")),
-        }
-    }
-    Ok(Response::status("431 Request Header Fields Too Large"))
-}
-
-fn time_until(deadline: Instant) -> io::Result<Duration> {
-    let time = deadline.saturating_duration_since(Instant::now());
-    if time.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(time) }
-}
-
-/// The response to the only request of a connection.
-struct Response {
-    status: &'static str,
-    content_type: &'static str,
-    /// The length of the body, which a response to `HEAD` leaves out.
-    length: usize,
-    body: String,
-}
-
-impl Response {
-    fn to(request: &httparse::Request<'_, '_>, registry: &Registry) -> Self {
-        let path = request.path.map(|target| target.split('?').next().unwrap_or(target));
-        match (request.method, path) {
-            (Some("GET"), Some("/metrics")) => Self::metrics(registry),
-            (Some("HEAD"), Some("/metrics")) => {
-                Self { body: String::new(), ..Self::metrics(registry) }
+impl Service {
+    fn run(mut self) {
+        loop {
+            let served = match self.wait() {
+                Ok(ready) if ready.is_stopped => return,
+                Ok(ready) => self.serve(ready),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = served {
+                log!(debug, "server", "the metrics endpoint cannot accept", cause = %error);
+                thread::sleep(RETRY_INTERVAL);
             }
-            (_, Some("/metrics")) => Self::status("405 Method Not Allowed"),
-            _ => Self::status("404 Not Found"),
         }
     }
 
-    fn metrics(registry: &Registry) -> Self {
-        let mut body = String::new();
-        match prometheus_text::encode(&mut body, registry) {
-            Ok(()) => {
-                Self { status: "200 OK", content_type: CONTENT_TYPE, length: body.len(), body }
+    /// Blocks until a socket is ready, or the oldest connection times out.
+    fn wait(&self) -> io::Result<Ready> {
+        let mut sockets = vec![
+            PollFd::new(&self.stopped, PollFlags::IN),
+            PollFd::new(&self.listener, PollFlags::IN),
+        ];
+        sockets.extend(self.connections.iter().map(Connection::poll_item));
+        let mut timeout = None;
+        if let Some(oldest) = self.connections.first() {
+            let left = oldest.deadline().saturating_duration_since(Instant::now());
+            timeout = Some(Timespec::try_from(left).map_err(io::Error::other)?);
+        }
+        retry_on_intr(|| poll(&mut sockets, timeout.as_ref()))?;
+        let is_ready = |socket: &PollFd<'_>| !socket.revents().is_empty();
+        Ok(Ready {
+            is_stopped: is_ready(&sockets[0]),
+            has_new_connection: is_ready(&sockets[1]),
+            connections: sockets[2..].iter().map(is_ready).collect(),
+        })
+    }
+
+    /// Serves the ready connections, and then accepts only one. So a connection has many chances to be
+    /// served before a flood displaces it.
+    fn serve(&mut self, ready: Ready) -> io::Result<()> {
+        let now = Instant::now();
+        let connections = std::mem::take(&mut self.connections);
+        for (mut connection, is_ready) in connections.into_iter().zip(ready.connections) {
+            if is_ready {
+                connection.advance(&self.registry);
             }
-            Err(fmt::Error) => Self::status("500 Internal Server Error"),
+            if !connection.is_over(now) {
+                self.connections.push(connection);
+            }
         }
+        if ready.has_new_connection {
+            self.accept(now)?;
+        }
+        Ok(())
     }
 
-    fn status(status: &'static str) -> Self {
-        let body = format!("{status}\n");
-        Self { status, content_type: "text/plain", length: body.len(), body }
+    fn accept(&mut self, now: Instant) -> io::Result<()> {
+        use io::ErrorKind::{ConnectionAborted, WouldBlock};
+        let (socket, address) = match self.listener.accept() {
+            Err(error) if matches!(error.kind(), ConnectionAborted | WouldBlock) => return Ok(()),
+            accepted => accepted?,
+        };
+        self.connections.push(Connection::new(socket, address.ip(), now)?);
+        if self.connections.len() > self.max_connections {
+            let addresses: Vec<IpAddr> = self.connections.iter().map(Connection::address).collect();
+            self.connections.remove(surplus(&addresses));
+        }
+        Ok(())
     }
 }
 
-impl fmt::Display for Response {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { status, content_type, length, body } = self;
-        write!(
-            f,
-            "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n\
-             Allow: GET, HEAD\r\nConnection: close\r\n\r\n{body}"
-        )
+/// Returns the first position of the most frequent address.
+fn surplus(addresses: &[IpAddr]) -> usize {
+    let mut counts = BTreeMap::<IpAddr, usize>::new();
+    for address in addresses {
+        *counts.entry(*address).or_default() += 1;
     }
+    let rank = |position: &usize| Reverse(counts[&addresses[*position]]);
+    (0..addresses.len()).min_by_key(rank).unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+
+    use prometheus_client::metrics::counter::Counter;
+
+    use super::connection::MAX_REQUEST;
     use super::*;
     use crate::{Config, Pid, Server};
 
@@ -235,8 +241,6 @@ mod tests {
     #[test]
     fn only_a_request_for_the_metrics_gets_them() {
         let endpoint = endpoint();
-        // A client that sends nothing does not block the others for good.
-        let _silent = TcpStream::connect(endpoint.address()).unwrap();
         let response = respond(endpoint.address(), "GET /metrics?a=b HTTP/1.1\r\nHost: x\r\n\r\n");
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(
@@ -257,6 +261,43 @@ mod tests {
             let response = respond(endpoint.address(), request);
             assert!(response.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{response}");
         }
+    }
+
+    #[test]
+    fn a_scrape_is_served_while_earlier_clients_are_still_waiting() {
+        let endpoint = endpoint();
+        let connect = |_| TcpStream::connect(endpoint.address()).unwrap();
+        let mut idle: Vec<_> = (0..MAX_CONNECTIONS + 10).map(connect).collect();
+        let mut slow = idle.pop().unwrap();
+        slow.write_all(b"GET /met").unwrap();
+        let response = respond(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
+        assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
+
+        idle[0].set_nonblocking(true).unwrap();
+        assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest connection is closed");
+        slow.write_all(b"rics HTTP/1.1\r\n\r\n").unwrap();
+        assert!(io::read_to_string(slow).unwrap().starts_with("HTTP/1.1 200 OK"));
+    }
+
+    #[test]
+    fn a_client_that_does_not_read_delays_no_other() {
+        let mut registry = Registry::default();
+        // The buffers of a socket have no room for this response.
+        let help = "x".repeat(12 << 20);
+        registry.register("large", help, Counter::<u64>::default());
+        let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();
+        let mut slow = TcpStream::connect(endpoint.address()).unwrap();
+        slow.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+        slow.read_exact(&mut [0]).unwrap();
+        assert!(respond(endpoint.address(), "GET / HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404"));
+        assert!(io::read_to_string(slow).unwrap().ends_with("large_total 0\n"));
+    }
+
+    #[test]
+    fn a_flood_displaces_its_own_oldest_connection() {
+        let addresses = [1, 2, 3, 2, 3, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        assert_eq!(surplus(&addresses), 2);
+        assert_eq!(surplus(&addresses[..3]), 0);
     }
 
     #[test]

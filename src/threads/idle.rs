@@ -2,12 +2,14 @@
 
 mod back_off;
 mod moderation;
+mod polling;
 
 use std::thread;
 use std::time::Duration;
 
 pub(crate) use self::back_off::back_off;
 use self::moderation::Moderation;
+pub(crate) use self::polling::InputPolling;
 
 /// How the threads of a server wait for work. Less latency costs more CPU time. See
 /// [`Builder::idle`](crate::Builder::idle).
@@ -19,8 +21,10 @@ pub enum Idle {
     /// in up to 10,000 turns per second.
     #[default]
     Adaptive,
-    /// The threads never sleep. Each of the two keeps a core busy, even without messages.
-    Spin,
+    /// Like `Adaptive`, but the input thread polls too: for 500 µs after each envelope, while envelopes
+    /// arrive less than 1 ms apart. That can keep a core busy. On a busy machine, the thread sleeps
+    /// instead.
+    Poll,
     /// The threads sleep as soon as there is no work. If messages are frequent, the output thread
     /// takes several at a time, in up to 5,000 turns per second.
     Sleep,
@@ -36,18 +40,17 @@ const SLOW_YIELD: Duration = Duration::from_micros(150);
 /// How long a thread does not poll after it has found the machine busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
-/// The average time between frequent turns, for [`Idle::Adaptive`].
+/// The average time between frequent turns, for [`Idle::Adaptive`] and [`Idle::Poll`].
 const GAP: Duration = Duration::from_micros(100);
 /// The average time between frequent turns, for [`Idle::Sleep`].
 const LONG_GAP: Duration = Duration::from_micros(200);
 
-/// Decides when a thread without work goes to sleep, and when it pauses so that more work
+/// Decides when the output thread goes to sleep, and when it pauses so that more work
 /// accumulates. A thread that stays awake yields to all others.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleStrategy {
     idle: Idle,
-    /// `None` if the thread never pauses.
-    moderation: Option<Moderation>,
+    moderation: Moderation,
     /// Since when the thread has had no work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
@@ -58,19 +61,17 @@ pub(crate) struct IdleStrategy {
 
 impl IdleStrategy {
     pub(crate) fn new(idle: Idle) -> Self {
-        let moderation = match idle {
-            Idle::Adaptive => Some(Moderation::new(GAP)),
-            Idle::Sleep => Some(Moderation::new(LONG_GAP)),
-            Idle::Spin => None,
+        let gap = match idle {
+            Idle::Adaptive | Idle::Poll => GAP,
+            Idle::Sleep => LONG_GAP,
         };
-        let cooldown_until = Duration::ZERO;
         Self {
             idle,
-            moderation,
+            moderation: Moderation::new(gap),
             since: None,
             yielded_at: None,
             is_worthwhile: false,
-            cooldown_until,
+            cooldown_until: Duration::ZERO,
         }
     }
 
@@ -85,8 +86,7 @@ impl IdleStrategy {
     /// Notes that there is no work. Yields and returns `true` if the thread should stay awake.
     pub(crate) fn stays_awake(&mut self, now: Duration) -> bool {
         let awake = match self.idle {
-            Idle::Adaptive => self.should_poll(now),
-            Idle::Spin => true,
+            Idle::Adaptive | Idle::Poll => self.should_poll(now),
             Idle::Sleep => false,
         };
         if awake {
@@ -107,10 +107,7 @@ impl IdleStrategy {
 
     /// Returns how long to pause after a turn that took this many envelopes.
     pub(crate) fn pause(&mut self, envelopes: usize, now: Duration) -> Duration {
-        match &mut self.moderation {
-            Some(moderation) => moderation.pause(envelopes, now),
-            None => Duration::ZERO,
-        }
+        self.moderation.pause(envelopes, now)
     }
 }
 
@@ -168,13 +165,11 @@ mod tests {
     }
 
     #[test]
-    fn spin_never_sleeps_and_sleep_never_polls() {
-        let mut spinning = IdleStrategy::new(Idle::Spin);
+    fn sleep_never_polls_and_pauses_between_frequent_turns() {
         let mut sleeping = IdleStrategy::new(Idle::Sleep);
         for now in (0..1_000).map(micros) {
             sleeping.on_work(now);
-            assert!(spinning.stays_awake(now) && !sleeping.stays_awake(now));
-            assert_eq!(spinning.pause(1, now), Duration::ZERO);
+            assert!(!sleeping.stays_awake(now));
         }
         let mut pauses = 0;
         for now in (1_000..1_100).map(micros) {

@@ -6,15 +6,18 @@
 //! 3. The client sends [frames](framing). The acceptor sends nothing more.
 
 mod acceptor;
+mod admission;
 mod client;
 mod config;
 pub(crate) mod framing;
 mod handshake;
+mod peer_addresses;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use acceptor::{Acceptor, Action};
 pub(crate) use client::Client;
+pub(crate) use peer_addresses::PeerAddresses;
 
 use std::io::{self, BufRead};
 

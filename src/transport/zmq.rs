@@ -1,27 +1,21 @@
-//! The transport over libzmq. No other module uses the crate `zmq`.
+//! The transport of a cluster without keys, over libzmq. No other module uses the crate `zmq`.
 //!
-//! A server has one inlet, which is bound to its url, and one [`ZmqOutlet`] for each peer. Each
-//! connection carries frames in one direction only. Without keys, both ends are DEALER sockets. With
-//! keys, they are STREAM sockets that carry TLS: the inlet is the server, and the outlets are clients.
+//! A server has one inlet, which is bound to its url, and one outlet for each peer. Each connection
+//! carries frames in one direction only. Both ends are DEALER sockets.
 
 mod allocator;
-mod attempt;
 mod connection;
 #[cfg_attr(not(target_os = "linux"), path = "zmq/descriptors/elsewhere.rs")]
 mod descriptors;
-mod held;
 mod inlet;
 mod listener;
 mod monitor;
-mod outlet;
-mod path_lock;
 mod shared;
 mod socket;
-#[cfg(feature = "tls")]
-mod stream;
 mod version;
 mod waker;
 
+pub(crate) use allocator::keep_freed_memory;
 pub use version::{Libzmq, libzmq};
 
 use std::io;
@@ -29,38 +23,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Sender, bounded};
 
-use self::attempt::Attempt;
+use self::connection::ZmqOpener;
 use self::inlet::ZmqInlet;
-use self::outlet::ZmqOutlet;
 use self::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
-use crate::transport::{Binding, Dialer, Inlet, Outlet};
+use crate::transport::net::{Attempt, NetOutlet};
+use crate::transport::{Binding, Dialer, Outlet};
 
 /// How many peers share one context of libzmq. A context has room for 1,023 sockets, and the crate
 /// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
 /// replaced.
 const PEERS_PER_CONTEXT: usize = 256;
 
-/// Listens on `endpoint`. If there are `keys`, the inlet accepts only connections with one of them.
-pub(crate) fn listen(
-    endpoint: &str,
-    keys: Option<&Arc<Keyring>>,
-    limits: Limits,
-) -> io::Result<Binding> {
-    allocator::keep_freed_memory();
+/// Listens on `endpoint`.
+pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
     let (notify, notified) = bounded(1);
     let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: limits.max_held() };
     let context = dialer.context();
     let waker = ZmqWaker::new()?;
-    let max_body = limits.frames.max;
-    let inlet: Box<dyn Inlet> = match keys {
-        #[cfg(feature = "tls")]
-        Some(keys) => Box::new(stream::TlsInlet::bind(context, endpoint, &waker, max_body, keys)?),
-        _ => Box::new(ZmqInlet::bind(context, endpoint, &waker, max_body)?),
-    };
-    Ok(Binding { dialer: Box::new(dialer), inlet, waker: Box::new(waker), notified })
+    let inlet = ZmqInlet::bind(context, endpoint, &waker, limits.frames.max)?;
+    Ok(Binding {
+        dialer: Box::new(dialer),
+        inlet: Box::new(inlet),
+        waker: Box::new(waker),
+        notified,
+    })
 }
 
 struct ZmqDialer {
@@ -85,8 +74,77 @@ impl ZmqDialer {
 }
 
 impl Dialer for ZmqDialer {
-    fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
-        let attempt = Attempt::new(peer, self.context(), url, keys.cloned(), self.max_held);
-        Box::new(ZmqOutlet::new(attempt, self.notify.clone()))
+    fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+        let opener = ZmqOpener { context: self.context(), max_held: self.max_held };
+        let attempt = Attempt::new(peer, url, Arc::new(opener), None);
+        Box::new(NetOutlet::new(attempt, self.notify.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::time::{Duration, Instant};
+
+    use crossbeam_channel::Receiver;
+
+    use super::*;
+    use crate::stats::ConnectionFailure;
+    use crate::transport::ConnectionEvent;
+
+    /// The longest wait for an event.
+    const BOUND: Duration = Duration::from_secs(60);
+
+    /// Connects to this url. The receiver gets a signal when the attempt has ended.
+    fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
+        let (notify, notified) = bounded(1);
+        let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: 1_000 };
+        let mut outlet = dialer.outlet(Pid::new(2), url, None);
+        outlet.connect();
+        (outlet, notified)
+    }
+
+    /// Returns the result of an attempt to connect to this url.
+    fn result(url: &str) -> Option<ConnectionEvent> {
+        let (mut outlet, notified) = connect(url);
+        notified.recv_timeout(BOUND).unwrap();
+        outlet.poll(Duration::ZERO)
+    }
+
+    #[test]
+    fn a_lost_connection_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("ipc://{}/peer", folder.path().display());
+        let inlet = ZmqInlet::bind(Arc::default(), &url, &ZmqWaker::new().unwrap(), 1_000).unwrap();
+        let (mut outlet, notified) = connect(&url);
+        notified.recv_timeout(BOUND).unwrap();
+        assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));
+        assert_eq!(outlet.poll(Duration::ZERO), None);
+        drop(inlet);
+        let started = Instant::now();
+        while outlet.poll(started.elapsed()) != Some(ConnectionEvent::Lost) {
+            assert!(started.elapsed() < BOUND, "the connection is lost");
+        }
+    }
+
+    #[test]
+    fn failed_attempts_have_a_cause() {
+        let failed = |cause| Some(ConnectionEvent::Failed(cause));
+        // A label has at most 63 letters, so this lookup fails without a query.
+        let name = format!("tcp://{}.invalid:80", "a".repeat(64));
+        assert_eq!(result(&name), failed(ConnectionFailure::Name));
+        // The port of a closed listener would not do: another test may start a program that has a copy.
+        assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
+        assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("tcp://{}", listener.local_addr().unwrap());
+        // The first connection only checks that a process listens.
+        let closes = std::thread::spawn(move || {
+            for _ in 0..2 {
+                drop(listener.accept());
+            }
+        });
+        assert_eq!(result(&url), failed(ConnectionFailure::Handshake));
+        closes.join().unwrap();
     }
 }

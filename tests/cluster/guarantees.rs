@@ -56,14 +56,15 @@ fn messages_arrive_in_the_order_they_were_sent() {
 
 #[test]
 fn messages_arrive_with_every_idle_strategy() {
-    for idle in [Idle::Adaptive, Idle::Sleep, Idle::Spin] {
-        let cluster = Cluster::new(2);
-        let [(one, _server_one), (two, _server_two)] =
-            cluster.start_all_with(|builder| builder.idle(idle));
-        for id in 0..10 {
-            one.outbox.send(Envelope::to(TWO, "ping").with_id(id)).unwrap();
-            two.outbox.send(receive(&two).reply("pong")).unwrap();
-            assert_eq!(receive(&one).msg_id, id);
+    for idle in [Idle::Adaptive, Idle::Sleep, Idle::Poll] {
+        for cluster in [Cluster::new(2), Cluster::new(2).with_keys()] {
+            let [(one, _server_one), (two, _server_two)] =
+                cluster.start_all_with(|builder| builder.idle(idle));
+            for id in 0..10 {
+                one.outbox.send(Envelope::to(TWO, "ping").with_id(id)).unwrap();
+                two.outbox.send(receive(&two).reply("pong")).unwrap();
+                assert_eq!(receive(&one).msg_id, id);
+            }
         }
     }
 }

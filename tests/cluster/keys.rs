@@ -1,6 +1,7 @@
 //! Servers with keys. Only listed servers can send and read messages, and none can use another's pid.
 
 use std::thread;
+use std::time::Duration;
 
 use raft_cluster::{
     Config, Envelope, Event, Mailbox, Pid, ReconfigureError, Rejection, SecretKey, Server,
@@ -8,7 +9,7 @@ use raft_cluster::{
 };
 
 use crate::support::{
-    self, Cluster, ONE, Proxy, THREE, TWO, await_connection, await_event, await_rejection,
+    self, Cluster, DAY, ONE, Proxy, THREE, TWO, await_connection, await_event, await_rejection,
     await_stats, builder, config, join, receive,
 };
 
@@ -85,6 +86,33 @@ fn messages_of_all_sizes_arrive() {
         for report in [server_one, server_two].map(join) {
             assert!(report.all_acknowledged() && report.stats.rejected == 0, "{report:?}");
         }
+    }
+}
+
+/// No timer is due within the bound, so only the events of the socket can move the messages.
+#[test]
+fn a_full_socket_continues_when_it_has_room() {
+    let cluster = Cluster::new(2).with_keys();
+    let [(one, server_one), (two, _server_two)] =
+        cluster.start_all_with(|builder| builder.heartbeat(DAY / 3));
+    for _ in 0..5 {
+        one.outbox.send(Envelope::to(TWO, vec![7; 1 << 20])).unwrap();
+        assert_eq!(receive(&two).msg.len(), 1 << 20);
+    }
+    assert_eq!(server_one.stats_of(TWO).unwrap().resent, 0);
+}
+
+#[test]
+fn a_crash_is_noticed_on_an_idle_connection() {
+    for cluster in [Cluster::new(2).with_keys(), Cluster::over_tcp(2).with_keys()] {
+        let [(one, server_one), (two, server_two)] = cluster
+            .start_all_with(|builder| builder.heartbeat(DAY / 3).reconnect_grace(Duration::ZERO));
+        await_connection(&server_one, (&one, &two));
+        server_two.abort();
+        await_event(&server_one, |event| *event == Event::Down(TWO));
+
+        let (two, _server_two) = cluster.start(TWO);
+        assert_delivers(&two, &one);
     }
 }
 

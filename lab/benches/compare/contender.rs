@@ -26,7 +26,7 @@ pub enum Contender {
     Library,
     WithKeys,
     Sleep,
-    Spin,
+    Poll,
     /// A DEALER socket for each peer, and a loop that sends.
     Libzmq,
     /// Outboxes and inboxes without a network: the cost of the API itself.
@@ -61,7 +61,7 @@ impl Contender {
             Self::Library => "raft-cluster",
             Self::WithKeys => "with keys",
             Self::Sleep => "`Idle::Sleep`",
-            Self::Spin => "`Idle::Spin`",
+            Self::Poll => "`Idle::Poll`",
             Self::Libzmq => "raw libzmq",
             Self::Channels => "channels alone",
         }
@@ -73,7 +73,7 @@ impl Contender {
             Self::Library => library(layout, &servers, Idle::default()),
             Self::WithKeys => library(layout, &servers.with_keys(), Idle::default()),
             Self::Sleep => library(layout, &servers, Idle::Sleep),
-            Self::Spin => library(layout, &servers, Idle::Spin),
+            Self::Poll => library(layout, &servers, Idle::Poll),
             Self::Libzmq => (0..layout.servers).map(|at| libzmq(layout, &servers, at)).collect(),
             Self::Channels => Ok(channels(layout)),
         }

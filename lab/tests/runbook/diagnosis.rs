@@ -38,7 +38,7 @@ fn status_names_a_rejected_key() {
             copy_config
             ssh kv-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
         );
-        await_diagnosis(site, "the key of a peer is rejected");
+        await_diagnosis(site, "their key is not listed");
     });
 }
 

@@ -126,16 +126,28 @@ impl Faults {
 
     /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.
     pub(super) fn current(&self, membership: &Membership) -> Vec<Fault> {
+        let of_peers = self.of_peers(membership);
+        // The transport does not connect to a peer that has left, so no handshake with it fails.
+        let may_have_other_keys =
+            |fault: &Fault| matches!(fault, Fault::Peer(_, PeerFault::Handshake | PeerFault::Left));
         let mut faults = Vec::new();
         for &fault in self.rejections.keys() {
-            let is_settled = match fault {
-                Fault::Peer(pid, PeerFault::NotListed) => membership.address(pid).is_some(),
-                _ => false,
+            let is_relevant = match fault {
+                Fault::Peer(pid, PeerFault::NotListed) => membership.address(pid).is_none(),
+                // Anyone can cause these, so they only help to explain the fault of a peer.
+                Fault::UnlistedKey | Fault::MissingKey => of_peers.iter().any(may_have_other_keys),
+                _ => true,
             };
-            if !is_settled {
+            if is_relevant {
                 faults.push(fault);
             }
         }
+        faults.extend(of_peers);
+        faults
+    }
+
+    fn of_peers(&self, membership: &Membership) -> Vec<Fault> {
+        let mut faults = Vec::new();
         for (&pid, peer) in &self.peers {
             let is_listed = membership.target.is_empty() || membership.address(pid).is_some();
             if !is_listed {

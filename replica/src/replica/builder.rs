@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_cluster::{Config, Mailbox, Pid, SecretKey, Server};
+use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
 
 use crate::engine::{Settings, Setup};
 use crate::event::Event;
@@ -59,6 +59,7 @@ pub struct Builder<M> {
     directory: PathBuf,
     secret_key: Option<SecretKey>,
     listen: Option<String>,
+    idle: Idle,
     is_join_only: bool,
     settings: Settings,
     snapshot_check: CheckPolicy,
@@ -74,6 +75,7 @@ impl<M: StateMachine> Builder<M> {
             directory: directory.to_owned(),
             secret_key: None,
             listen: None,
+            idle: Idle::default(),
             is_join_only: false,
             settings: Settings::default(),
             snapshot_check: CheckPolicy::IfItFits(memory::has_room_to_decode),
@@ -139,6 +141,14 @@ impl<M: StateMachine> Builder<M> {
     /// configuration.
     pub fn listen(mut self, address: &str) -> Self {
         self.listen = Some(address.to_owned());
+        self
+    }
+
+    /// Sets how the two network threads wait for packets. The default is [`Idle::Adaptive`].
+    ///
+    /// [`Idle::Poll`] shortens reads and writes while they follow each other closely, and can keep one more core busy.
+    pub fn idle(mut self, idle: Idle) -> Self {
+        self.idle = idle;
         self
     }
 
@@ -219,6 +229,7 @@ impl<M: StateMachine> Builder<M> {
             .reconnect_grace(peer_timeout / 5)
             .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
             .min_window(2 * self.settings.raft.max_inflight_bytes)
+            .idle(self.idle)
             .idle_timeout(None);
         if let Some(key) = &self.secret_key {
             builder = builder.secret_key(key.clone());

@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 pub enum Fault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// The server rejects connections with a key that it does not list.
+    /// The server rejects connections with a key that it does not list. Anyone can cause that, so it is reported only
+    /// while a peer fails the handshake or has left.
     UnlistedKey,
-    /// A peer rejects the key of the server.
+    /// A peer has proved its identity, and rejects the key of the server.
     OwnKeyRejected,
-    /// The server rejects connections without keys.
+    /// The server rejects connections without keys. It is reported like [`UnlistedKey`](Self::UnlistedKey).
     MissingKey,
     /// The server rejects a peer whose configuration has another cluster name.
     ClusterName,
@@ -82,12 +83,12 @@ impl fmt::Display for Fault {
                 );
             }
             Self::UnlistedKey => {
-                "the key of a peer is rejected, since it is not listed or was revoked"
+                "unauthenticated connections are rejected, since their key is not listed or was revoked"
             }
             Self::OwnKeyRejected => {
                 "this server's key is rejected by a peer that lists another one for it"
             }
-            Self::MissingKey => "a peer is rejected, since its configuration has no keys",
+            Self::MissingKey => "unauthenticated connections are rejected, since they use no keys",
             Self::ClusterName => {
                 "a peer is rejected, since its configuration has another cluster name"
             }

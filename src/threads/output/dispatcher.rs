@@ -154,7 +154,7 @@ impl Dispatcher {
     /// Connects to the peers that are due, sends their frames, and reports the events that are due.
     pub(super) fn serve(&mut self, now: Duration, on_refusal: impl Fn(Refusal)) {
         self.peers.serve(now, |peer| {
-            if let Some(refuses_for) = peer.connect(now) {
+            if let Some(refuses_for) = peer.connect(now, &mut self.rejections) {
                 on_refusal(Refusal { peer: peer.pid(), refuses_for });
             }
             peer.transmit(now);

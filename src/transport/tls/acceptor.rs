@@ -1,6 +1,5 @@
 //! The receiving ends of all TLS connections of a server, and their limits.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,32 +7,45 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConnection;
 
+use super::admission::{Admission, Origin, Source, Turn};
 use super::decrypt;
 use super::framing::Deframer;
 use super::handshake::{Handshake, PeerIdentity};
+use super::peer_addresses::PeerAddresses;
 use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::wire;
 use crate::transport::{Received, Rejected};
 
-/// The longest time for a handshake.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How many handshakes may be in progress, beside one for each peer.
-pub(super) const SPARE_HANDSHAKES: usize = 256;
+/// How long a server that starts without peers waits for them before it begins handshakes. It would
+/// reject every key meanwhile, also those that its application is about to list.
+pub(super) const START_GRACE: Duration = Duration::from_secs(1);
 
 /// How many connections a peer may have. It uses one, but the loss of earlier ones can go unnoticed.
 pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 
 /// Authenticates incoming connections, and decrypts their frames. An `Id` names a connection.
 ///
+/// The acceptor decides which connection the caller reads next: see [`poll_readable`](Self::poll_readable)
+/// and [`poll_handshake`](Self::poll_handshake).
+///
 /// After each input, the caller takes all [actions](Self::poll_action) and [frames](Self::poll_frame).
 pub(crate) struct Acceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
-    pending: BTreeMap<Id, Box<Pending>>,
+    /// How many handshakes of each origin may be in progress, beside one for each peer.
+    spare_places: usize,
+    addresses: PeerAddresses,
+    /// All unauthenticated connections.
+    admission: Admission<Id>,
+    /// Those of them that have had a turn.
+    handshakes: BTreeMap<Id, Box<Handshake>>,
+    /// No handshake has a turn before this time.
+    opens_at: Instant,
     established: BTreeMap<Id, Established>,
+    /// The established connections that have bytes, in the order of their turns.
+    readable: VecDeque<Id>,
     actions: VecDeque<Action<Id>>,
     frames: VecDeque<Decrypted>,
 }
@@ -54,13 +66,6 @@ pub(crate) enum Action<Id> {
     Report(Rejected),
 }
 
-/// An unauthenticated connection.
-struct Pending {
-    handshake: Handshake,
-    address: Option<IpAddr>,
-    deadline: Instant,
-}
-
 /// An authenticated connection.
 struct Established {
     tls: ServerConnection,
@@ -68,39 +73,85 @@ struct Established {
     peer: PeerIdentity,
     address: Option<IpAddr>,
     heard_at: Instant,
+    /// Whether it is in the queue of readable connections.
+    is_readable: bool,
 }
 
 impl<Id: Copy + Ord> Acceptor<Id> {
     /// Accepts frames whose bodies have up to `max_body` bytes.
-    pub(crate) fn new(keys: Arc<Keyring>, max_body: usize) -> Self {
+    pub(crate) fn new(
+        keys: Arc<Keyring>,
+        addresses: PeerAddresses,
+        max_body: usize,
+        spare_places: usize,
+        now: Instant,
+    ) -> Self {
+        let opens_at = if keys.peers.is_empty() { now + START_GRACE } else { now };
         Self {
             keys,
             max_body,
-            pending: BTreeMap::new(),
+            spare_places,
+            addresses,
+            admission: Admission::new(now),
+            handshakes: BTreeMap::new(),
+            opens_at,
             established: BTreeMap::new(),
+            readable: VecDeque::new(),
             actions: VecDeque::new(),
             frames: VecDeque::new(),
         }
     }
 
-    /// Returns whether this connection is open.
-    pub(crate) fn contains(&self, id: Id) -> bool {
-        self.pending.contains_key(&id) || self.established.contains_key(&id)
+    /// Gives a new connection a place. If there is none, this closes another one.
+    pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
+        let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
+        let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
+        self.admission.insert(id, Source { origin, address }, now);
+        let places = self.spare_places + self.keys.peers.len();
+        while let Some(surplus) = self.admission.surplus(origin, places) {
+            self.reject(surplus, Rejection::Handshake);
+        }
     }
 
-    pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
-        let Ok(handshake) = Handshake::new(&self.keys) else {
-            self.reject(id, Rejection::Handshake, address);
+    /// Notes that a connection has bytes, or has ended.
+    pub(crate) fn handle_readable(&mut self, id: Id) {
+        let Some(connection) = self.established.get_mut(&id) else {
+            self.admission.handle_readable(id);
             return;
         };
-        let deadline = now + HANDSHAKE_TIMEOUT;
-        self.pending.insert(id, Box::new(Pending { handshake, address, deadline }));
-        self.limit_handshakes();
+        if !connection.is_readable {
+            connection.is_readable = true;
+            self.readable.push_back(id);
+        }
+    }
+
+    /// Returns the established connection that the caller reads next.
+    pub(crate) fn poll_readable(&mut self) -> Option<Id> {
+        let id = self.readable.pop_front()?;
+        self.established.get_mut(&id)?.is_readable = false;
+        Some(id)
+    }
+
+    /// Returns the unauthenticated connection that the caller reads next, unless handshakes have used up
+    /// their time. The caller then calls [`end_turn`](Self::end_turn).
+    pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<Turn<Id>> {
+        if now < self.opens_at {
+            return None;
+        }
+        self.admission.poll_turn(now)
+    }
+
+    /// Counts the time that a turn has taken.
+    pub(crate) fn end_turn(&mut self, turn: Turn<Id>, now: Instant) {
+        self.admission.end_turn(turn, now);
     }
 
     pub(crate) fn handle_lost(&mut self, id: Id) {
-        self.pending.remove(&id);
-        self.established.remove(&id);
+        self.admission.remove(id);
+        self.handshakes.remove(&id);
+        if self.established.remove(&id).is_some() {
+            self.readable.retain(|readable| *readable != id);
+        }
     }
 
     /// Handles the next bytes of a connection. Ignores them if the connection is closed.
@@ -118,33 +169,41 @@ impl<Id: Copy + Ord> Acceptor<Id> {
             })
         });
         if decrypted.is_err() {
-            self.reject(id, Rejection::Malformed, address);
+            self.reject(id, Rejection::Malformed);
         }
     }
 
     /// Uses these keys from now on. Closes the connections of revoked keys, and drops their frames.
-    pub(crate) fn handle_keys(&mut self, keys: Arc<Keyring>) {
+    pub(crate) fn handle_keys(&mut self, keys: Arc<Keyring>, now: Instant) {
         self.frames.retain(|frame| frame.peer.is_listed(&keys));
         let revoked = self.established.iter().filter(|(_, it)| !it.peer.is_listed(&keys));
-        let revoked: Vec<_> = revoked.map(|(id, it)| (*id, it.address)).collect();
-        for (id, address) in revoked {
-            self.reject(id, Rejection::UnlistedKey, address);
+        let revoked: Vec<Id> = revoked.map(|(id, _)| *id).collect();
+        for id in revoked {
+            self.reject(id, Rejection::UnlistedKey);
+        }
+        if !keys.peers.is_empty() {
+            self.opens_at = now;
         }
         self.keys = keys;
     }
 
     /// Closes the connections whose handshake has timed out.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        let expired = self.pending.iter().filter(|(_, it)| now >= it.deadline);
-        let expired: Vec<_> = expired.map(|(id, it)| (*id, it.address)).collect();
-        for (id, address) in expired {
-            self.reject(id, Rejection::Handshake, address);
+        while let Some(id) = self.admission.expired(now) {
+            self.reject(id, Rejection::Handshake);
         }
     }
 
-    /// Returns when to call [`handle_timeout`](Self::handle_timeout).
+    /// Returns whether there are frames, or established connections with bytes.
+    pub(crate) fn has_input(&self) -> bool {
+        !self.frames.is_empty() || !self.readable.is_empty()
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) and
+    /// [`poll_handshake`](Self::poll_handshake).
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.pending.values().map(|pending| pending.deadline).min()
+        let due = self.admission.poll_timeout()?;
+        Some(due.max(self.opens_at))
     }
 
     pub(crate) fn poll_action(&mut self) -> Option<Action<Id>> {
@@ -158,41 +217,38 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     }
 
     fn continue_handshake(&mut self, id: Id, bytes: &mut &[u8], now: Instant) {
-        let Some(mut pending) = self.pending.remove(&id) else { return };
-        let address = pending.address;
+        let Some(source) = self.admission.source(id) else { return };
+        let mut handshake = match self.handshakes.remove(&id) {
+            Some(begun) => begun,
+            None => match Handshake::new(&self.keys) {
+                Ok(handshake) => Box::new(handshake),
+                Err(_) => return self.reject(id, Rejection::Handshake),
+            },
+        };
         let mut reply = Vec::new();
-        let peer = pending.handshake.handle_bytes(bytes, &self.keys, &mut reply);
+        let peer = handshake.handle_bytes(bytes, &self.keys, &mut reply);
         if !reply.is_empty() {
             self.actions.push_back(Action::Send(id, reply));
         }
         match peer {
             Ok(None) => {
-                self.pending.insert(id, pending);
+                self.handshakes.insert(id, handshake);
             }
             Ok(Some(peer)) => {
+                self.admission.remove(id);
+                self.addresses.set_authenticated(peer.pid, source.address);
                 self.make_room_for(peer.pid);
-                let tls = pending.handshake.into_connection();
-                let deframer = Deframer::new(self.max_body);
-                let connection = Established { tls, deframer, peer, address, heard_at: now };
+                let connection = Established {
+                    tls: handshake.into_connection(),
+                    deframer: Deframer::new(self.max_body),
+                    peer,
+                    address: source.address,
+                    heard_at: now,
+                    is_readable: false,
+                };
                 self.established.insert(id, connection);
             }
-            Err(reason) => self.reject(id, reason, address),
-        }
-    }
-
-    /// If there are too many handshakes, closes the oldest one of the address that has the most. So a
-    /// flood from one address does not displace a peer at another one.
-    fn limit_handshakes(&mut self) {
-        if self.pending.len() <= SPARE_HANDSHAKES + self.keys.peers.len() {
-            return;
-        }
-        let mut counts = BTreeMap::<_, usize>::new();
-        for pending in self.pending.values() {
-            *counts.entry(pending.address).or_default() += 1;
-        }
-        let rank = |pending: &Pending| (Reverse(counts.get(&pending.address)), pending.deadline);
-        if let Some((id, pending)) = self.pending.iter().min_by_key(|(_, pending)| rank(pending)) {
-            self.reject(*id, Rejection::Handshake, pending.address);
+            Err(reason) => self.reject(id, reason),
         }
     }
 
@@ -207,7 +263,11 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    fn reject(&mut self, id: Id, reason: Rejection, address: Option<IpAddr>) {
+    fn reject(&mut self, id: Id, reason: Rejection) {
+        let address = match self.established.get(&id) {
+            Some(connection) => connection.address,
+            None => self.admission.source(id).and_then(|source| source.address),
+        };
         self.close(id);
         self.actions.push_back(Action::Report(Rejected { reason, address }));
     }

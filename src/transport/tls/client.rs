@@ -4,7 +4,7 @@ use std::io::{self, IoSlice, Write};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use rustls::ClientConnection;
+use rustls::{AlertDescription, ClientConnection, Error};
 
 use super::{CONFIRMATION, config, decrypt, framing, proven_key, take_output};
 use crate::id::Pid;
@@ -48,6 +48,14 @@ impl Client {
     /// Returns whether each side has accepted the key of the other one.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.is_confirmed
+    }
+
+    /// Returns whether this error of [`handle_bytes`](Self::handle_bytes) shows that the peer rejects the
+    /// key of this server. Before the peer has proved its identity, anyone could have sent the alert.
+    pub(crate) fn is_denial(&self, error: &io::Error) -> bool {
+        let cause = error.get_ref().and_then(|error| error.downcast_ref());
+        let is_denied = cause == Some(&Error::AlertReceived(AlertDescription::AccessDenied));
+        is_denied && proven_key(&self.tls).is_some()
     }
 
     /// Returns whether both ends of the connection use keys of this keyring.

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use rustls::{AlertDescription, Error, ServerConnection};
+use rustls::{Error, ServerConnection};
 
 use super::config::{self, UNLISTED_KEY};
 use super::{CONFIRMATION, feed, proven_key, take_output};
@@ -88,12 +88,12 @@ impl Handshake {
     }
 }
 
+/// Ignores what an alert claims. The client is not authenticated, so anyone can send any alert.
 fn rejection(error: &io::Error) -> Rejection {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => {
             Rejection::UnlistedKey
         }
-        Some(Error::AlertReceived(AlertDescription::AccessDenied)) => Rejection::WrongServerKey,
         _ => Rejection::Handshake,
     }
 }

@@ -1,7 +1,9 @@
 //! Clients and an acceptor, without sockets and in virtual time.
 
+mod admission;
+
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +12,8 @@ use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, ServerConnection};
 
-use super::acceptor::{CONNECTIONS_PER_PEER, HANDSHAKE_TIMEOUT, SPARE_HANDSHAKES};
+use super::acceptor::CONNECTIONS_PER_PEER;
+use super::admission::HANDSHAKE_TIMEOUT;
 use super::*;
 use crate::event::Rejection;
 use crate::id::Pid;
@@ -20,6 +23,7 @@ use crate::link::wire::HEADER_LEN;
 const SERVER: Pid = Pid::new(1);
 const CLIENT: Pid = Pid::new(2);
 const MAX_BODY: usize = 40_000;
+const SPARE_PLACES: usize = 16;
 
 fn new_key() -> SecretKey {
     SecretKey::generate().unwrap()
@@ -44,6 +48,7 @@ fn frame(client: &mut ClientConnection, len: usize) -> Vec<u8> {
 
 struct Bench {
     acceptor: Acceptor<usize>,
+    addresses: PeerAddresses,
     server_key: SecretKey,
     client_key: SecretKey,
     now: Instant,
@@ -55,12 +60,15 @@ impl Bench {
     fn new() -> Self {
         let server_key = new_key();
         let client_key = new_key();
-        let acceptor = Acceptor::new(keyring(&server_key, CLIENT, &client_key), MAX_BODY);
+        let keys = keyring(&server_key, CLIENT, &client_key);
+        let addresses = PeerAddresses::default();
+        let now = Instant::now();
         Self {
-            acceptor,
+            acceptor: Acceptor::new(keys, addresses.clone(), MAX_BODY, SPARE_PLACES, now),
+            addresses,
             server_key,
             client_key,
-            now: Instant::now(),
+            now,
             closed: Vec::new(),
             reasons: Vec::new(),
         }
@@ -76,9 +84,14 @@ impl Bench {
 
     /// Runs a handshake, except for the last flight of the client.
     fn begin(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
+        self.acceptor.handle_connected(id, None, self.now);
+        self.greet(id, config)
+    }
+
+    /// Works like [`begin`](Self::begin), on a connection that the acceptor knows.
+    fn greet(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
         let mut client =
             ClientConnection::new(Arc::new(config), Ipv4Addr::LOCALHOST.into()).unwrap();
-        self.acceptor.handle_connected(id, None, self.now);
         let reply = self.send(id, &take_output(&mut client).unwrap());
         decrypt(&mut client, &reply, |_| Ok(())).unwrap();
         client
@@ -143,11 +156,33 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
         client.handle_bytes(&reply).unwrap();
         assert!(!client.is_confirmed());
         let reply = bench.send(id, &client.take_output().unwrap());
-        assert_eq!(client.handle_bytes(&reply).is_ok(), is_listed);
+        let is_denied = client.handle_bytes(&reply).is_err_and(|error| client.is_denial(&error));
+        assert_eq!(is_denied, !is_listed);
         assert_eq!(client.is_confirmed(), is_listed);
     }
     assert_eq!(bench.closed, [1]);
     assert_eq!(bench.reasons, [Rejection::UnlistedKey]);
+}
+
+#[test]
+fn an_unauthenticated_alert_blames_no_key() {
+    const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
+    let mut bench = Bench::new();
+    bench.acceptor.handle_connected(0, None, bench.now);
+    bench.send(0, &ACCESS_DENIED);
+    assert_eq!(bench.reasons, [Rejection::Handshake]);
+
+    let mut client = Client::new(&bench.client_keys(), SERVER).unwrap();
+    let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
+    assert!(!client.is_denial(&error));
+
+    // An attacker on the path inserts the alert after the server has proved its identity.
+    let mut client = Client::new(&bench.client_keys(), SERVER).unwrap();
+    bench.acceptor.handle_connected(1, None, bench.now);
+    let reply = bench.send(1, &client.take_output().unwrap());
+    client.handle_bytes(&reply).unwrap();
+    let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
+    assert!(!client.is_denial(&error));
 }
 
 #[test]
@@ -202,7 +237,7 @@ fn revoking_a_key_ends_its_connections_handshakes_and_unread_frames() {
     let mut established = bench.connect(0);
     let mut pending = bench.begin(1, bench.client_config());
     bench.send(0, &frame(&mut established, 1));
-    bench.acceptor.handle_keys(keyring(&bench.server_key, CLIENT, &new_key()));
+    bench.acceptor.handle_keys(keyring(&bench.server_key, CLIENT, &new_key()), bench.now);
     bench.send(0, &frame(&mut established, 1));
     bench.send(1, &frame(&mut pending, 1));
     assert_eq!(bench.frames(), 0);
@@ -214,7 +249,7 @@ fn revoking_a_key_ends_its_connections_handshakes_and_unread_frames() {
 fn a_connection_outlives_a_new_server_key_and_new_traffic_keys() {
     let mut bench = Bench::new();
     let mut client = bench.connect(0);
-    bench.acceptor.handle_keys(keyring(&new_key(), CLIENT, &bench.client_key));
+    bench.acceptor.handle_keys(keyring(&new_key(), CLIENT, &bench.client_key), bench.now);
     for _ in 0..100 {
         // rustls does this by itself after 2^24 records.
         client.refresh_traffic_keys().unwrap();
@@ -249,19 +284,6 @@ fn a_long_handshake_is_rejected() {
     assert!(bench.closed.is_empty());
     bench.send(0, &record);
     assert_eq!(bench.reasons, [Rejection::Handshake]);
-}
-
-#[test]
-fn a_flood_displaces_its_own_oldest_handshakes() {
-    let mut bench = Bench::new();
-    let mut client = bench.begin(0, bench.client_config());
-    for id in 1..=SPARE_HANDSHAKES + 3 {
-        bench.now += Duration::from_micros(1);
-        bench.acceptor.handle_connected(id, Some(Ipv4Addr::LOCALHOST.into()), bench.now);
-    }
-    bench.send(0, &frame(&mut client, 1));
-    assert_eq!(bench.frames(), 1);
-    assert_eq!(bench.closed, [1, 2, 3]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ const LARGE: usize = 4 * 1024 * 1024;
 /// keeps up to twice the size of that block at the end of each heap (`M_MMAP_THRESHOLD` in
 /// mallopt(3)). So this function frees one large block. If the process has set these limits itself,
 /// they stay.
-pub(super) fn keep_freed_memory() {
+pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {
         ONCE.call_once(|| drop(zmq::Message::with_size(LARGE)));

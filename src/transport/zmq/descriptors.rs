@@ -1,26 +1,20 @@
 //! Corrects how libzmq handles its file descriptors on Linux.
 //!
 //! - Programs that the process starts inherit the epoll instances of libzmq.
-//! - A child process that was forked inherits the sockets of the server. So the port stays in use
-//!   after the server has died.
 //! - When the process has no descriptors left, libzmq tries to accept the same connection again and
 //!   again, without a pause.
 
 use std::fs::{self, File};
 use std::io;
-use std::mem::MaybeUninit;
-use std::net::SocketAddr;
 use std::os::fd::{BorrowedFd, RawFd};
-use std::sync::Once;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use libc::{SYS_close_range, c_uint};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{Mode, OFlags, RawDir, fcntl_setfl, open};
+use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::{Errno, FdFlags, fcntl_getfd, fcntl_setfd};
-use rustix::net::{SocketFlags, SocketType, accept_with, getsockname, sockopt};
+use rustix::net::{SocketFlags, accept_with};
 
 use crate::trace::log;
 
@@ -30,29 +24,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long connections are rejected after a check that found none. The next check may be late.
 const REJECT_FOR: Duration = Duration::from_secs(2);
 
-/// How many servers of this process listen on each port.
-static PORTS: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
-
-/// Looks after the descriptors of one listener, until it is dropped.
+/// Looks after the descriptors of one listener.
 pub(super) struct Descriptors {
-    /// The port of the listener. It has none at a path.
-    port: Option<u16>,
     next_check: Instant,
     /// Whether there were no descriptors left at the last check.
     is_exhausted: bool,
 }
 
 impl Descriptors {
-    /// Call this after the socket for this endpoint was created.
-    pub(super) fn new(endpoint: &str) -> Self {
+    /// Call this after the socket was created.
+    pub(super) fn new() -> Self {
         hide_epoll_from_programs();
-        close_sockets_in_children();
-        let authority = endpoint.strip_prefix("tcp://");
-        let port = authority.and_then(|authority| authority.rsplit(':').next()?.parse().ok());
-        if let Some(port) = port {
-            servers_at(port).fetch_add(1, Ordering::Relaxed);
-        }
-        Self { port, next_check: Instant::now(), is_exhausted: false }
+        Self { next_check: Instant::now(), is_exhausted: false }
     }
 
     /// Returns when to call [`check`](Self::check) again at the latest.
@@ -81,18 +64,6 @@ impl Descriptors {
     }
 }
 
-impl Drop for Descriptors {
-    fn drop(&mut self) {
-        if let Some(port) = self.port {
-            servers_at(port).fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-}
-
-fn servers_at(port: u16) -> &'static AtomicU8 {
-    &PORTS[usize::from(port)]
-}
-
 /// Closes the epoll instances of this process in all programs that it starts. Other libraries do
 /// that themselves, so this changes only those of libzmq.
 fn hide_epoll_from_programs() {
@@ -106,43 +77,6 @@ fn hide_epoll_from_programs() {
             let _ = fcntl_setfd(borrow(number), flags | FdFlags::CLOEXEC);
         }
     }
-}
-
-/// Has all children that this process forks from now on close the listeners of its servers, and the
-/// connections that these have accepted.
-#[allow(unsafe_code, reason = "only C has an interface for this")]
-fn close_sockets_in_children() {
-    static ONCE: Once = Once::new();
-    // SAFETY: the handler is a function of this program. Between `fork` and `exec`, it may only make
-    // system calls, and it does nothing else: it neither allocates memory nor takes a lock.
-    ONCE.call_once(|| unsafe {
-        libc::pthread_atfork(None, None, Some(close_sockets));
-    });
-}
-
-#[allow(unsafe_code, reason = "libzmq owns the sockets")]
-extern "C" fn close_sockets() {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let Ok(folder) = open(c"/proc/self/fd", flags, Mode::empty()) else { return };
-    let mut buffer = [MaybeUninit::uninit(); 4096];
-    let mut entries = RawDir::new(folder, &mut buffer);
-    while let Some(Ok(entry)) = entries.next() {
-        let Some(number) = number(entry.file_name().to_bytes()) else { continue };
-        let port = tcp_port(borrow(number));
-        if port.is_some_and(|port| servers_at(port).load(Ordering::Relaxed) > 0) {
-            // SAFETY: a socket with the port of a server belongs to libzmq. Its threads, which use
-            // the socket, exist in the parent only.
-            unsafe { rustix::io::close(number) };
-        }
-    }
-}
-
-fn tcp_port(descriptor: BorrowedFd<'_>) -> Option<u16> {
-    if sockopt::socket_type(descriptor).ok()? != SocketType::STREAM {
-        return None;
-    }
-    let address = getsockname(descriptor).ok()?;
-    SocketAddr::try_from(address).ok().map(|address| address.port())
 }
 
 /// Accepts and closes all new connections for some time.
@@ -197,7 +131,6 @@ fn borrow<'a>(number: RawFd) -> BorrowedFd<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::AsFd;
     use std::process::Command;
 
     use super::*;
@@ -217,14 +150,5 @@ mod tests {
             }
         }
         panic!("programs inherit an epoll instance");
-    }
-
-    #[test]
-    fn only_tcp_sockets_have_a_port() {
-        let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(tcp_port(tcp.as_fd()), Some(tcp.local_addr().unwrap().port()));
-        assert_eq!(tcp_port(udp.as_fd()), None);
-        assert_eq!(tcp_port(File::open("/").unwrap().as_fd()), None);
     }
 }

@@ -31,7 +31,7 @@ impl ZmqInlet {
         waker: &ZmqWaker,
         max_body: usize,
     ) -> io::Result<Self> {
-        let listener = Listener::bind(context, zmq::DEALER, endpoint, waker, |socket| {
+        let listener = Listener::bind(context, endpoint, waker, |socket| {
             socket.set_rcvhwm(RECEIVE_HWM)?;
             socket.set_maxmsgsize(i64::try_from(max_body.max(HEADER_LEN)).unwrap_or(i64::MAX))
         })?;
@@ -77,7 +77,8 @@ impl Inlet for ZmqInlet {
         self.listener.wait(timeout)
     }
 
-    fn rearm(&mut self) {
+    fn rearm(&mut self) -> io::Result<()> {
         self.listener.rearm();
+        Ok(())
     }
 }

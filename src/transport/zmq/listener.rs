@@ -1,22 +1,18 @@
-//! The listening socket of an inlet, with or without keys.
+//! The listening socket of the inlet.
 
 use std::fs::File;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::descriptors::Descriptors;
 use super::monitor::Monitor;
-use super::path_lock::PathLock;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::event::Rejection;
 use crate::transport::Rejected;
-
-/// How many connections may wait to be accepted.
-const LISTEN_BACKLOG: i32 = 1_024;
+use crate::transport::net::{ClosedInChildren, PathLock, bind};
 
 /// The longest time that a socket takes to release its address.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,22 +21,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// those for its own threads.
 const DESCRIPTORS: usize = 16;
 
-/// How often to try again to bind to an address.
-const BIND_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How long to wait for an IPv6 address that the machine does not have yet. After an interface
-/// comes up, the kernel checks for up to two seconds whether another machine has the same address.
-const TENTATIVE: Duration = Duration::from_secs(3);
-
 /// A bound socket on which the input thread can wait.
 pub(super) struct Listener {
     _context: Arc<zmq::Context>,
-    endpoint: String,
     socket: zmq::Socket,
-    is_bound: bool,
     monitor: Monitor,
     descriptors: Descriptors,
     waker: ZmqWaker,
+    _closed_in_children: ClosedInChildren,
     /// Dropped last, so that the path is locked while the socket listens there.
     _lock: Option<PathLock>,
 }
@@ -51,31 +39,30 @@ impl Listener {
     /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
     pub(super) fn bind(
         context: Arc<zmq::Context>,
-        kind: zmq::SocketType,
         endpoint: &str,
         waker: &ZmqWaker,
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
-        let endpoint = with_zone_index(endpoint)?;
-        let socket = context.socket(kind)?;
+        let endpoint = bind::with_zone_index(endpoint)?;
+        let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, &endpoint)?;
         // `*` then stands for all IPv4 and IPv6 addresses, or for the former if there is no IPv6.
         socket.set_ipv6(endpoint.starts_with("tcp://[") || endpoint.starts_with("tcp://*"))?;
-        socket.set_backlog(LISTEN_BACKLOG)?;
+        socket.set_backlog(bind::LISTEN_BACKLOG)?;
         set_options(&socket)?;
         let monitor = Monitor::start(&context, &socket)?;
-        let descriptors = Descriptors::new(&endpoint);
+        let descriptors = Descriptors::new();
+        let closed_in_children = ClosedInChildren::new(&endpoint);
         let lock = PathLock::take(&endpoint)?;
-        bind(&socket, &endpoint)?;
+        bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
         Ok(Self {
             _context: context,
-            endpoint,
             socket,
-            is_bound: true,
             monitor,
             descriptors,
             waker: waker.clone(),
+            _closed_in_children: closed_in_children,
             _lock: lock,
         })
     }
@@ -94,12 +81,7 @@ impl Listener {
 
     /// Waits on the file descriptors of the sockets, which takes one system call instead of five. A
     /// descriptor shows new messages only after its socket has returned `None`.
-    pub(super) fn wait(&mut self, mut timeout: Option<Duration>) -> io::Result<()> {
-        if !self.is_bound {
-            // If another program has taken the address, the next wait tries again.
-            self.is_bound = self.socket.bind(&self.endpoint).is_ok();
-            timeout = Some(timeout.map_or(BIND_INTERVAL, |timeout| timeout.min(BIND_INTERVAL)));
-        }
+    pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.descriptors.check(self.monitor.descriptor());
         let mut items = [
             self.waker.poll_item(),
@@ -122,12 +104,8 @@ impl Listener {
         self.monitor.rearm();
     }
 
-    /// Closes all connections, and releases the address until the next [`wait`](Self::wait).
-    pub(super) fn unbind(&mut self) -> io::Result<()> {
-        if !self.is_bound {
-            return Ok(());
-        }
-        self.is_bound = false;
+    /// Closes all connections, and releases the address.
+    fn unbind(&mut self) -> io::Result<()> {
         // libzmq has changed the name of the endpoint.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
         self.socket.unbind(&name)?;
@@ -166,64 +144,9 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     address.parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
-/// Binds to `endpoint`, once the machine has the address.
-fn bind(socket: &zmq::Socket, endpoint: &str) -> io::Result<()> {
-    let deadline = Instant::now() + TENTATIVE;
-    loop {
-        match socket.bind(endpoint) {
-            Err(zmq::Error::EADDRNOTAVAIL)
-                if endpoint.starts_with("tcp://[") && Instant::now() < deadline =>
-            {
-                thread::sleep(BIND_INTERVAL);
-            }
-            bound => return Ok(bound?),
-        }
-    }
-}
-
-/// Replaces the name of a network interface by its number: `[fe80::1%eth0]` becomes `[fe80::1%2]`.
-/// The bundled libzmq does not know the names. Other endpoints do not change.
-fn with_zone_index(endpoint: &str) -> io::Result<String> {
-    let Some((address, port)) = endpoint
-        .strip_prefix("tcp://[")
-        .and_then(|authority| authority.split_once("]:"))
-        .filter(|(address, _)| address.contains('%'))
-    else {
-        return Ok(endpoint.into());
-    };
-    let port: u16 = port.parse().map_err(io::Error::other)?;
-    let found = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
-    found.map(|address| format!("tcp://{address}")).ok_or_else(|| {
-        let zone = address.rsplit('%').next().unwrap_or_default();
-        io::Error::other(format!("this machine has no network interface `{zone}`"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs::{create_dir, rename};
-    use std::os::unix::net::UnixStream;
-
     use super::*;
-
-    #[test]
-    fn a_server_that_lost_its_address_listens_again_when_it_can() {
-        let folder = tempfile::tempdir().unwrap();
-        let there = folder.path().join("there");
-        let gone = folder.path().join("gone");
-        create_dir(&there).unwrap();
-        let url = format!("ipc://{}/one", there.display());
-        let context = Arc::default();
-        let waker = ZmqWaker::new().unwrap();
-        let mut listener = Listener::bind(context, zmq::STREAM, &url, &waker, |_| Ok(())).unwrap();
-        listener.unbind().unwrap();
-        rename(&there, &gone).unwrap();
-        listener.wait(None).unwrap();
-        assert!(!listener.is_bound, "its folder is gone");
-        rename(&gone, &there).unwrap();
-        listener.wait(Some(Duration::ZERO)).unwrap();
-        UnixStream::connect(there.join("one")).unwrap();
-    }
 
     #[test]
     fn the_address_of_a_peer_is_parsed() {

@@ -6,7 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 
 use bytes::Bytes;
 
-use super::held::{Counted, Held};
+use crate::transport::net::{Counted, Held};
 
 /// How many bytes libzmq reads at once. A message that arrives as part of them keeps them all in
 /// memory.

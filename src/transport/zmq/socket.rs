@@ -3,18 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use crate::transport::net::keepalive;
+
 /// The longest time for the handshake of a connection, in milliseconds.
 const HANDSHAKE_MS: i32 = 5_000;
-
-/// The silence after which the kernel probes a connection, in seconds. After a partition, the far
-/// side does not close it.
-const KEEPALIVE_IDLE_S: i32 = 30;
-
-/// The time between two probes, in seconds.
-const KEEPALIVE_INTERVAL_S: i32 = 10;
-
-/// How many unanswered probes end the connection.
-const KEEPALIVE_PROBES: i32 = 3;
 
 /// Sets the options that the sockets of both directions share.
 pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
@@ -22,9 +14,9 @@ pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
     socket.set_ipv6(url.starts_with("tcp://["))?;
     socket.set_handshake_ivl(HANDSHAKE_MS)?;
     socket.set_tcp_keepalive(1)?;
-    socket.set_tcp_keepalive_idle(KEEPALIVE_IDLE_S)?;
-    socket.set_tcp_keepalive_intvl(KEEPALIVE_INTERVAL_S)?;
-    socket.set_tcp_keepalive_cnt(KEEPALIVE_PROBES)?;
+    socket.set_tcp_keepalive_idle(keepalive::IDLE_SECONDS.into())?;
+    socket.set_tcp_keepalive_intvl(keepalive::INTERVAL_SECONDS.into())?;
+    socket.set_tcp_keepalive_cnt(keepalive::PROBES.into())?;
     Ok(())
 }
 
@@ -42,7 +34,7 @@ pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
 }
 
 /// Repeats a call that a signal has interrupted.
-pub(super) fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
+fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
     loop {
         match call() {
             Err(zmq::Error::EINTR) => {}

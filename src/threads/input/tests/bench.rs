@@ -37,8 +37,8 @@ impl Inlet for Script {
         self.calls.send(Call::Wait(timeout)).map_err(io::Error::other)
     }
 
-    fn rearm(&mut self) {
-        self.calls.send(Call::Rearm).unwrap();
+    fn rearm(&mut self) -> io::Result<()> {
+        self.calls.send(Call::Rearm).map_err(io::Error::other)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(super) struct Descriptors;
 
 impl Descriptors {
-    pub(super) fn new(_endpoint: &str) -> Self {
+    pub(super) fn new() -> Self {
         Self
     }
 

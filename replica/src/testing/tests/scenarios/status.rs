@@ -255,6 +255,18 @@ fn a_peer_that_speaks_versions_1_to_2_is_understood_in_version_1() {
 }
 
 #[test]
+fn unauthenticated_connections_are_no_fault_while_no_peer_fails_the_handshake() {
+    let mut cluster = Scenario::new(3);
+    cluster.run(seconds(1));
+    let engine = &mut cluster.server(ONE).process.as_mut().unwrap().parts.engine;
+    for fault in [Fault::UnlistedKey, Fault::MissingKey, Fault::OwnKeyRejected] {
+        engine.handle_transport_fault(TransportFault::Rejected(fault));
+    }
+    cluster.run(seconds(1));
+    assert_eq!(cluster.faults(ONE), [Fault::OwnKeyRejected]);
+}
+
+#[test]
 fn a_rejection_expires_and_a_failed_connection_stays_until_the_link_is_up() {
     let mut cluster = Scenario::new(3);
     cluster.kill(THREE);

@@ -1,9 +1,7 @@
 //! Makes a connection to a peer.
 //!
-//! libzmq aborts the process when it connects and the system reports an error that it does not
-//! expect. A firewall on another machine is enough to cause one. Also, libzmq looks up host names on
-//! the thread that serves all connections. So an [`Attempt`] looks up the name and tries each address
-//! with a socket of its own first. All that takes time, so it runs on a thread of its own.
+//! An [`Attempt`] looks up the host name, connects to each address in turn, and has an [`Opener`]
+//! complete the handshake. All that takes time, so it runs on a thread of its own.
 
 use std::io;
 use std::iter;
@@ -15,10 +13,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use socket2::{SockAddr, Socket, Type};
 
-use super::connection::{Connection, PlainConnection};
-use super::held::Held;
-#[cfg(feature = "tls")]
-use super::stream::TlsConnection;
+use super::connection::{Candidate, Connection, OpenError, Opener};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
@@ -26,47 +21,36 @@ use crate::trace::{Scope, log};
 
 /// The longest time to reach an address. After a partition, the system's own retries are many seconds
 /// apart.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many addresses of one name are used at most. No server has more.
 const MAX_ADDRESSES: usize = 64;
 
 /// An attempt to connect to a peer.
 #[derive(Clone)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     peer: Pid,
-    context: Arc<zmq::Context>,
     url: String,
+    opener: Arc<dyn Opener>,
     /// The keys of all servers, if the cluster has keys.
     pub(super) keys: Option<Arc<Keyring>>,
-    /// How many bytes of bodies may wait in libzmq. A single body may exceed this limit.
-    max_held: usize,
     /// Where the peer was last.
     pub(super) last: Option<Candidate>,
     /// How many candidates did not lead to the peer, although a server accepted the connection.
     pub(super) skipped: usize,
 }
 
-/// Where the peer may be.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Candidate {
-    address: SockAddr,
-    /// The same address for libzmq.
-    url: String,
-}
-
 /// A new connection with its address, or the cause of the failure.
 pub(super) type Outcome = Result<(Box<dyn Connection>, Candidate), ConnectionFailure>;
 
 impl Attempt {
-    pub(super) fn new(
+    pub(crate) fn new(
         peer: Pid,
-        context: Arc<zmq::Context>,
         url: &str,
+        opener: Arc<dyn Opener>,
         keys: Option<Arc<Keyring>>,
-        max_held: usize,
     ) -> Self {
-        Self { peer, context, url: url.to_owned(), keys, max_held, last: None, skipped: 0 }
+        Self { peer, url: url.to_owned(), opener, keys, last: None, skipped: 0 }
     }
 
     /// Starts the attempt on a new thread. If the thread cannot start, the channel is disconnected.
@@ -90,12 +74,12 @@ impl Attempt {
         let others = iter::once_with(|| self.resolve()).flatten();
         let others = others.filter(|candidate| Some(candidate) != self.last.as_ref());
         for candidate in self.last.iter().cloned().chain(others) {
-            match probe(&candidate.address).and_then(|()| self.connect(&candidate.url)) {
+            match self.open(&candidate) {
                 Ok(connection) => return Ok((connection, candidate)),
                 Err(error) => {
-                    self.log_failure(&candidate.url, &error);
+                    self.log_failure(&candidate.url, &error.source);
                     if !failure.is_refusal() {
-                        failure = cause(&error);
+                        failure = error.cause;
                     }
                 }
             }
@@ -112,6 +96,7 @@ impl Attempt {
                 return Vec::new();
             }
         };
+        self.opener.handle_resolved(&candidates);
         let first = self.skipped % candidates.len().max(1);
         candidates.rotate_left(first);
         candidates
@@ -124,19 +109,14 @@ impl Attempt {
         );
     }
 
-    /// Connects with libzmq, and waits until the handshake is complete.
-    fn connect(&self, url: &str) -> io::Result<Box<dyn Connection>> {
-        let held = Held::new(self.max_held);
-        Ok(match &self.keys {
-            #[cfg(feature = "tls")]
-            Some(keys) => Box::new(TlsConnection::open(&self.context, url, held, keys, self.peer)?),
-            _ => Box::new(PlainConnection::open(&self.context, url, held)?),
-        })
+    /// Connects, and blocks until the handshake is complete.
+    fn open(&self, candidate: &Candidate) -> Result<Box<dyn Connection>, OpenError> {
+        let socket = connect(&candidate.address)?;
+        self.opener.open(socket, candidate, self.keys.as_ref())
     }
 }
 
-/// Returns each address of a url, and a url for libzmq that has only this address. Blocks until DNS
-/// answers.
+/// Returns each address of a url. Blocks until DNS answers.
 fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     if let Some(path) = url.strip_prefix("ipc://") {
         return Ok(vec![Candidate { address: SockAddr::unix(path)?, url: url.to_owned() }]);
@@ -161,27 +141,17 @@ fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// Checks that a process accepts connections at this address.
-fn probe(address: &SockAddr) -> io::Result<()> {
+/// Returns a blocking socket that is connected to another one at this address.
+fn connect(address: &SockAddr) -> io::Result<Socket> {
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     // At an unused port of this machine, the socket can connect to itself. With this option, a server
     // can still listen there.
     socket.set_reuse_address(true)?;
-    socket.connect_timeout(address, PROBE_TIMEOUT)?;
+    socket.connect_timeout(address, CONNECT_TIMEOUT)?;
     if socket.local_addr()? == *address {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
-    Ok(())
-}
-
-fn cause(error: &io::Error) -> ConnectionFailure {
-    match error.kind() {
-        // There is no file at the path of an `ipc://` url.
-        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => ConnectionFailure::Refused,
-        io::ErrorKind::TimedOut => ConnectionFailure::Unanswered,
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => ConnectionFailure::Handshake,
-        _ => ConnectionFailure::Unreachable,
-    }
+    Ok(socket)
 }
 
 #[cfg(test)]
@@ -189,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libzmq_gets_addresses_only() {
+    fn the_urls_of_candidates_have_no_names() {
         let urls = |url| -> Vec<_> {
             endpoints(url).unwrap().into_iter().map(|candidate| candidate.url).collect()
         };

@@ -1,18 +1,18 @@
-//! Bounds the memory that libzmq holds for one socket.
+//! Bounds the memory that waits for one outgoing connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts the bodies that libzmq holds for one socket, until libzmq releases them.
+/// Counts the bodies that a connection holds, until the kernel has taken them.
 ///
 /// A peer may acknowledge frames that it does not read. That opens the window again and again, and
-/// each time more frames would wait in libzmq. So a body is [dropped](Self::admits) if there is no
+/// each time more frames would wait. So a body is [dropped](Self::admits) if there is no
 /// room for it.
 ///
-/// All later bodies are dropped too, until libzmq holds nothing more. The peer cannot use them
+/// All later bodies are dropped too, until nothing more is held. The peer cannot use them
 /// without the dropped one. Also, scattered pieces could each keep a whole large message in memory,
 /// although only the piece is counted.
-pub(super) struct Held {
+pub(crate) struct Held {
     /// No other data depends on this number, so relaxed access is enough.
     bytes: Arc<AtomicUsize>,
     /// The limit in bytes. A single body may exceed it.
@@ -21,32 +21,32 @@ pub(super) struct Held {
 }
 
 /// Counts one body until it is dropped.
-pub(super) struct Counted {
+pub(crate) struct Counted {
     bytes: usize,
     sum: Arc<AtomicUsize>,
 }
 
 impl Held {
     /// Creates an empty count with a limit of `limit` bytes.
-    pub(super) fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { bytes: Arc::default(), limit, full: false }
     }
 
-    /// Returns whether libzmq holds no body.
-    pub(super) fn is_empty(&self) -> bool {
+    /// Returns whether no body is held.
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) == 0
     }
 
     /// Returns whether there is room for another body of `len` bytes. There always is if nothing is
     /// held.
-    pub(super) fn admits(&mut self, len: usize) -> bool {
+    pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);
         !self.full
     }
 
     /// Counts a body of `len` bytes until the result is dropped.
-    pub(super) fn count(&self, len: usize) -> Counted {
+    pub(crate) fn count(&self, len: usize) -> Counted {
         self.bytes.fetch_add(len, Ordering::Relaxed);
         Counted { bytes: len, sum: self.bytes.clone() }
     }

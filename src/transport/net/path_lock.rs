@@ -9,13 +9,13 @@ use rustix::io::Errno;
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
 /// The socket at the path does not show whether a server listens there. The socket of a crashed
-/// process stays, and libzmq replaces any socket that it finds. So the lock is on another file,
+/// process stays, and a server replaces any socket that it finds. So the lock is on another file,
 /// `PATH.lock`. It ends with the process at the latest.
 ///
 /// The lock file is never removed. Otherwise one server could lock the removed file, and another
 /// one a new file.
 #[derive(Debug)]
-pub(super) struct PathLock(OwnedFd);
+pub(crate) struct PathLock(OwnedFd);
 
 impl PathLock {
     /// Takes the lock. Returns `None` if the url has no path.
@@ -24,7 +24,7 @@ impl PathLock {
     ///
     /// [`AddrInUse`](io::ErrorKind::AddrInUse) if another server holds the lock. Other kinds if the
     /// lock file cannot be opened or locked.
-    pub(super) fn take(url: &str) -> io::Result<Option<Self>> {
+    pub(crate) fn take(url: &str) -> io::Result<Option<Self>> {
         let Some(path) = url.strip_prefix("ipc://") else { return Ok(None) };
         let path = format!("{path}.lock");
         // No other user may lock the file, and symbolic links are not followed.

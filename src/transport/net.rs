@@ -1,0 +1,18 @@
+//! The parts that both transports for real networks use: libzmq, and TLS on plain sockets.
+
+mod attempt;
+pub(super) mod bind;
+mod connection;
+#[cfg_attr(not(target_os = "linux"), path = "net/fork/elsewhere.rs")]
+mod fork;
+mod held;
+pub(super) mod keepalive;
+mod outlet;
+mod path_lock;
+
+pub(super) use attempt::Attempt;
+pub(super) use connection::{Candidate, Connection, HANDSHAKE_TIMEOUT, OpenError, Opener};
+pub(super) use fork::ClosedInChildren;
+pub(super) use held::{Counted, Held};
+pub(super) use outlet::NetOutlet;
+pub(super) use path_lock::PathLock;

@@ -1,0 +1,103 @@
+//! Sends frames to one peer over a real network.
+
+use std::fs;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
+
+use super::attempt::{Attempt, Outcome};
+use super::connection::Connection;
+use crate::key::Keyring;
+use crate::link::frame::Frame;
+use crate::stats::ConnectionFailure;
+use crate::transport::{ConnectionEvent, Outlet};
+
+/// How long Linux takes to find out that large packets get lost, and to send smaller ones. It starts
+/// after its timeout for retransmissions, which doubles each time.
+const MTU_PROBING: Duration = Duration::from_secs(10);
+
+/// Keeps the connection to one peer, and makes each new one on a [thread](Attempt) of its own.
+pub(crate) struct NetOutlet {
+    attempt: Attempt,
+    /// Receives the result of the attempt in progress.
+    result: Option<Receiver<Outcome>>,
+    connection: Option<Box<dyn Connection>>,
+    /// Wakes the output thread when an attempt has ended.
+    notify: Sender<()>,
+}
+
+impl NetOutlet {
+    pub(crate) fn new(attempt: Attempt, notify: Sender<()>) -> Self {
+        Self { attempt, result: None, connection: None, notify }
+    }
+}
+
+impl Outlet for NetOutlet {
+    fn connect(&mut self) {
+        self.connection = None;
+        self.result = Some(self.attempt.clone().start(self.notify.clone()));
+    }
+
+    fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {
+        if let Some(result) = &self.result {
+            let result = match result.try_recv() {
+                Err(TryRecvError::Empty) => return None,
+                // The system has no room for another thread.
+                Err(TryRecvError::Disconnected) => Err(ConnectionFailure::Unreachable),
+                Ok(result) => result,
+            };
+            self.result = None;
+            return Some(match result {
+                Ok((connection, candidate)) => {
+                    self.attempt.last = Some(candidate);
+                    self.connection = Some(connection);
+                    ConnectionEvent::Made
+                }
+                Err(cause) => ConnectionEvent::Failed(cause),
+            });
+        }
+        if self.connection.as_mut()?.poll(now) {
+            return None;
+        }
+        self.connection = None;
+        Some(ConnectionEvent::Lost)
+    }
+
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.connection.as_ref()?.poll_timeout()
+    }
+
+    fn send(&mut self, frame: Frame) -> io::Result<()> {
+        let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        connection.send(frame)
+    }
+
+    fn skip_address(&mut self) {
+        self.attempt.last = None;
+        self.attempt.skipped += 1;
+    }
+
+    /// Keeps the connection if its keys are still valid.
+    fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
+        self.attempt.keys = Some(Arc::clone(keys));
+        let connection = self.connection.as_ref();
+        !connection.is_some_and(|connection| connection.matches(keys))
+    }
+
+    fn repair_time(&self) -> Duration {
+        let probing = fs::read_to_string("/proc/sys/net/ipv4/tcp_mtu_probing");
+        if probing.is_ok_and(|probing| probing.trim() != "0") {
+            MTU_PROBING
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn close(self: Box<Self>, linger: Duration) {
+        if let Some(connection) = self.connection {
+            connection.close(linger);
+        }
+    }
+}

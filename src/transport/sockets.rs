@@ -1,0 +1,92 @@
+//! The transport of a cluster with keys: [TLS](super::tls) on plain TCP and Unix sockets.
+//!
+//! Each connection carries frames in one direction only. The output thread encrypts and writes. The
+//! input thread accepts, reads and decrypts. Only the input thread waits for sockets, so it also
+//! [watches](watcher) the outgoing ones.
+//!
+//! This module only moves bytes. The [`Acceptor`] decides which connections stay, and which is read next.
+
+mod connection;
+mod inlet;
+mod listener;
+mod stream;
+mod watcher;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crossbeam_channel::{Sender, bounded};
+use mio::Poll;
+
+use self::connection::TlsOpener;
+use self::inlet::TlsInlet;
+use self::listener::Listener;
+use self::watcher::Watcher;
+use crate::id::Pid;
+use crate::key::Keyring;
+use crate::link::Limits;
+use crate::open_files;
+use crate::trace::log;
+use crate::transport::net::{Attempt, NetOutlet};
+use crate::transport::tls::{Acceptor, PeerAddresses};
+use crate::transport::{Binding, Dialer, Outlet, Waker};
+
+/// How many handshakes may be in progress, beside one for each peer. There are this many places for the
+/// addresses of peers, and as many for all others. Each set takes an eighth of the descriptors at most.
+const SPARE_PLACES: usize = 256;
+
+/// Listens on `endpoint`. The inlet accepts only connections with one of these keys.
+pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
+    let poll = Poll::new()?;
+    let (notify, notified) = bounded(1);
+    let watcher = Arc::new(Watcher::new(poll.registry().try_clone()?, notify.clone()));
+    let addresses = PeerAddresses::default();
+    let listener = Listener::bind(endpoint)?;
+
+    let spare_places = SPARE_PLACES.min(open_files::limit() / 8);
+    let acceptor = Acceptor::new(
+        Arc::clone(keys),
+        addresses.clone(),
+        limits.frames.max,
+        spare_places,
+        Instant::now(),
+    );
+    let inlet = TlsInlet::new(poll, listener, acceptor, Arc::clone(&watcher))?;
+    let waker = inlet.waker();
+    let dialer = TlsDialer { watcher, addresses, notify, max_held: limits.max_held() };
+    Ok(Binding {
+        dialer: Box::new(dialer),
+        inlet: Box::new(inlet),
+        waker: Box::new(waker),
+        notified,
+    })
+}
+
+struct TlsDialer {
+    watcher: Arc<Watcher>,
+    addresses: PeerAddresses,
+    notify: Sender<()>,
+    max_held: usize,
+}
+
+impl Dialer for TlsDialer {
+    fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+        let opener = TlsOpener {
+            peer,
+            watcher: Arc::clone(&self.watcher),
+            addresses: self.addresses.clone(),
+            max_held: self.max_held,
+        };
+        let attempt = Attempt::new(peer, url, Arc::new(opener), keys.cloned());
+        Box::new(NetOutlet::new(attempt, self.notify.clone()))
+    }
+}
+
+impl Waker for Arc<mio::Waker> {
+    fn wake(&self) {
+        if let Err(error) = mio::Waker::wake(self) {
+            log!(error, "server", "cannot wake the input thread", cause = %error);
+        }
+    }
+}

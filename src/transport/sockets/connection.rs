@@ -1,0 +1,175 @@
+//! Sends frames to one peer.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use socket2::Socket;
+
+use super::stream;
+use super::watcher::{Watched, Watcher};
+use crate::id::Pid;
+use crate::key::Keyring;
+use crate::link::frame::Frame;
+use crate::stats::ConnectionFailure;
+use crate::transport::net::{
+    Candidate, Connection, Counted, HANDSHAKE_TIMEOUT, Held, OpenError, Opener,
+};
+use crate::transport::tls::{Client, PeerAddresses};
+
+/// Opens the TLS connections to one peer.
+pub(super) struct TlsOpener {
+    pub(super) peer: Pid,
+    pub(super) watcher: Arc<Watcher>,
+    pub(super) addresses: PeerAddresses,
+    /// How many encrypted bytes may wait for room in the socket. A single frame may exceed this limit.
+    pub(super) max_held: usize,
+}
+
+impl Opener for TlsOpener {
+    fn handle_resolved(&self, candidates: &[Candidate]) {
+        let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
+        let addresses = addresses.map(|address| address.ip().to_canonical()).collect();
+        self.addresses.set_resolved(self.peer, addresses);
+    }
+
+    fn open(
+        &self,
+        socket: Socket,
+        candidate: &Candidate,
+        keys: Option<&Arc<Keyring>>,
+    ) -> Result<Box<dyn Connection>, OpenError> {
+        let keys = keys.ok_or_else(|| io::Error::other("the server has no keys"))?;
+        if !candidate.address.is_unix() {
+            stream::set_tcp_options(&socket)?;
+        }
+        let mut client = Client::new(keys, self.peer)?;
+        match handshake(&socket, &mut client) {
+            Err(source) if client.is_denial(&source) => {
+                return Err(OpenError { cause: ConnectionFailure::OwnKeyRejected, source });
+            }
+            result => result?,
+        }
+        Ok(Box::new(TlsConnection {
+            socket: Watched::new(socket, Arc::clone(&self.watcher))?,
+            client,
+            backlog: VecDeque::new(),
+            held: Held::new(self.max_held),
+            is_lost: false,
+        }))
+    }
+}
+
+/// Blocks until each side has accepted the key of the other one.
+fn handshake(socket: &Socket, client: &mut Client) -> io::Result<()> {
+    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+    socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
+    let mut buffer = [0; 4_096];
+    while !client.is_confirmed() {
+        send_output(socket, client)?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        // The system would round a shorter timeout to zero, which means that there is none.
+        if left < Duration::from_millis(1) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        socket.set_read_timeout(Some(left))?;
+        let len = stream::read(socket, &mut buffer)?;
+        if let Err(error) = client.handle_bytes(&buffer[..len]) {
+            // The alert is a courtesy. The first error says why the handshake has failed.
+            let _ = send_output(socket, client);
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+fn send_output(socket: &Socket, client: &mut Client) -> io::Result<()> {
+    let bytes = client.take_output()?;
+    stream::write(socket, &mut &bytes[..])
+}
+
+/// An authenticated connection to a peer. It never blocks.
+struct TlsConnection {
+    socket: Watched,
+    client: Client,
+    /// The encrypted frames for which the socket had no room. TLS cannot lose any of their bytes.
+    backlog: VecDeque<Unsent>,
+    /// Bounds the backlog. Further frames are dropped before they are encrypted.
+    held: Held,
+    is_lost: bool,
+}
+
+/// An encrypted frame that is not completely written.
+struct Unsent {
+    bytes: Vec<u8>,
+    written: usize,
+    _counted: Counted,
+}
+
+impl TlsConnection {
+    /// Handles an event of the socket. Fails if the connection is lost.
+    fn handle_event(&mut self) -> io::Result<()> {
+        // After the handshake, the peer sends nothing but an alert.
+        match stream::read(self.socket.socket(), &mut [0]) {
+            Ok(_) => Err(io::ErrorKind::InvalidData.into()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.flush(),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn try_send(&mut self, frame: Frame) -> io::Result<()> {
+        if !self.held.admits(frame.payload.len()) {
+            return Ok(());
+        }
+        let bytes = self.client.encrypt(frame)?;
+        let counted = self.held.count(bytes.len());
+        self.backlog.push_back(Unsent { bytes, written: 0, _counted: counted });
+        self.flush()
+    }
+
+    /// Writes the backlog until the socket is full. The input thread then watches for room.
+    fn flush(&mut self) -> io::Result<()> {
+        while let Some(unsent) = self.backlog.front_mut() {
+            let mut rest = &unsent.bytes[unsent.written..];
+            match stream::write(self.socket.socket(), &mut rest) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    unsent.written = unsent.bytes.len() - rest.len();
+                    return self.socket.watch_room();
+                }
+                result => result?,
+            }
+            self.backlog.pop_front();
+        }
+        self.socket.ignore_room()
+    }
+}
+
+impl Connection for TlsConnection {
+    fn poll(&mut self, _now: Duration) -> bool {
+        if !self.is_lost && self.socket.take_event() {
+            self.is_lost = self.handle_event().is_err();
+        }
+        !self.is_lost
+    }
+
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.is_lost.then_some(Duration::ZERO)
+    }
+
+    fn matches(&self, keys: &Keyring) -> bool {
+        self.client.matches(keys)
+    }
+
+    fn send(&mut self, frame: Frame) -> io::Result<()> {
+        if self.is_lost {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        let sent = self.try_send(frame);
+        self.is_lost = sent.is_err();
+        sent
+    }
+
+    /// The kernel still sends what it has taken. The backlog is lost.
+    fn close(self: Box<Self>, _linger: Duration) {}
+}

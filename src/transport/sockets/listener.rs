@@ -1,0 +1,147 @@
+//! The listening socket of the inlet.
+
+use std::fs;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::FileTypeExt;
+use std::time::{Duration, Instant};
+
+use socket2::{Domain, SockAddr, Socket, Type};
+
+use super::stream;
+use crate::trace::log;
+use crate::transport::net::{ClosedInChildren, PathLock, bind};
+
+/// How long to wait after a connection could not be accepted, such as for want of file descriptors. No
+/// event shows when there are some again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A non-blocking socket that listens at a port or at a path.
+pub(super) struct Listener {
+    socket: Socket,
+    state: State,
+    _closed_in_children: ClosedInChildren,
+    /// Dropped last, so that the path is locked while the socket listens there.
+    _lock: Option<PathLock>,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    /// No connection waits. An event shows the next one.
+    Drained,
+    /// Connections may wait.
+    Readable,
+    /// The last connection could not be accepted.
+    Failing { retry_at: Instant },
+}
+
+/// A new connection.
+pub(super) struct Accepted {
+    pub(super) socket: Socket,
+    /// `None` for a Unix socket.
+    pub(super) address: Option<IpAddr>,
+}
+
+impl Listener {
+    /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine.
+    ///
+    /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
+    pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
+        let closed_in_children = ClosedInChildren::new(endpoint);
+        let lock = PathLock::take(endpoint)?;
+        let socket = match endpoint.strip_prefix("ipc://") {
+            Some(path) => bind_path(path)?,
+            None => bind_port(&bind::with_zone_index(endpoint)?)?,
+        };
+        socket.set_nonblocking(true)?;
+        socket.listen(bind::LISTEN_BACKLOG)?;
+        let state = State::Drained;
+        Ok(Self { socket, state, _closed_in_children: closed_in_children, _lock: lock })
+    }
+
+    pub(super) fn socket(&self) -> &Socket {
+        &self.socket
+    }
+
+    pub(super) fn handle_readable(&mut self) {
+        if let State::Drained = self.state {
+            self.state = State::Readable;
+        }
+    }
+
+    /// Returns when to [accept](Self::accept) again if there is no event.
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        match self.state {
+            State::Drained => None,
+            State::Readable => Some(now),
+            State::Failing { retry_at } => Some(retry_at),
+        }
+    }
+
+    /// Returns the next connection, if there is one. No error ends the listener, because the network and
+    /// other threads can cause errors.
+    pub(super) fn accept(&mut self, now: Instant) -> Option<Accepted> {
+        if now < self.poll_timeout(now)? {
+            return None;
+        }
+        match self.socket.accept() {
+            Ok((socket, address)) => {
+                self.state = State::Readable;
+                let address = address.as_socket().map(|address| address.ip().to_canonical());
+                Some(Accepted { socket, address })
+            }
+            Err(error) => {
+                self.handle_error(&error, now);
+                None
+            }
+        }
+    }
+
+    fn handle_error(&mut self, error: &io::Error, now: Instant) {
+        self.state = match error.kind() {
+            io::ErrorKind::WouldBlock => State::Drained,
+            io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => State::Readable,
+            _ => {
+                if !matches!(self.state, State::Failing { .. }) {
+                    log!(warn, "server", "cannot accept connections", cause = %error);
+                }
+                State::Failing { retry_at: now + RETRY_INTERVAL }
+            }
+        };
+    }
+}
+
+/// Binds to a path whose lock the caller holds. So a socket at the path is that of an ended server.
+fn bind_path(path: &str) -> io::Result<Socket> {
+    if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
+        fs::remove_file(path)?;
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    Ok(socket)
+}
+
+fn bind_port(endpoint: &str) -> io::Result<Socket> {
+    let address = parse(endpoint)?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    // Connections of the previous process may still have the port.
+    socket.set_reuse_address(true)?;
+    stream::set_tcp_options(&socket)?;
+    bind::when_available(endpoint, || socket.bind(&address.into()))?;
+    Ok(socket)
+}
+
+/// Parses an endpoint. `*` stands for all IPv4 and IPv6 addresses, or for the former if there is no IPv6.
+fn parse(endpoint: &str) -> io::Result<SocketAddr> {
+    let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
+    let Some(port) = authority.strip_prefix("*:") else {
+        return authority.parse().map_err(io::Error::other);
+    };
+    let port = port.parse().map_err(io::Error::other)?;
+    let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
+    let host = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    Ok(SocketAddr::new(host, port))
+}

@@ -1,0 +1,47 @@
+//! Reads and writes a connected socket, which is a TCP or a Unix socket.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use rustix::net::{SendFlags, send, sockopt};
+use socket2::Socket;
+
+use crate::transport::net::keepalive;
+
+/// Writing to a closed connection must not raise SIGPIPE. On macOS, `socket2` sets an option for that.
+#[cfg(not(target_vendor = "apple"))]
+const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
+#[cfg(target_vendor = "apple")]
+const SEND_FLAGS: SendFlags = SendFlags::empty();
+
+/// Sets the options of a TCP socket. Accepted sockets inherit those of their listener.
+pub(super) fn set_tcp_options(socket: &Socket) -> io::Result<()> {
+    let seconds = |count: u8| Duration::from_secs(count.into());
+    socket.set_tcp_nodelay(true)?;
+    socket.set_keepalive(true)?;
+    sockopt::set_tcp_keepidle(socket, seconds(keepalive::IDLE_SECONDS))?;
+    sockopt::set_tcp_keepintvl(socket, seconds(keepalive::INTERVAL_SECONDS))?;
+    sockopt::set_tcp_keepcnt(socket, keepalive::PROBES.into())?;
+    Ok(())
+}
+
+/// Reads at least one byte. Fails with `UnexpectedEof` if the other side has closed the connection.
+pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match socket.read(buffer) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+/// Writes until `bytes` is empty, and removes what it has written. Fails with `WouldBlock` if the socket
+/// is full.
+pub(super) fn write(socket: &Socket, bytes: &mut &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let written = rustix::io::retry_on_intr(|| send(socket, bytes, SEND_FLAGS))?;
+        *bytes = &bytes[written..];
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! Decides which unauthenticated connections stay, and when each may use the processor.
+//!
+//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own places and its own
+//! share of the time. So no flood from elsewhere displaces or delays a handshake from a peer's address.
+//!
+//! Within a pool, the address with the most connections loses a place first, and gets a turn last. So a
+//! flood from a few addresses does not keep out a peer whose address is unknown.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// The longest time for a handshake, including the waits for its turns.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A pool may use its share of this time at once, after a rest.
+const BURST: Duration = Duration::from_millis(500);
+
+/// A turn counts as this long at most. If it took longer, the thread did not run meanwhile.
+const LONGEST_TURN: Duration = Duration::from_millis(5);
+
+/// Where a connection comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    PeerAddress,
+    Elsewhere,
+}
+
+impl Origin {
+    /// Returns the time in which the pool earns a turn of this length.
+    fn cost(self, turn: Duration) -> Duration {
+        match self {
+            Self::PeerAddress => turn * 4,
+            Self::Elsewhere => turn * 10,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    pub(super) origin: Origin,
+    /// `None` for a Unix socket.
+    pub(super) address: Option<IpAddr>,
+}
+
+/// The permission to read from an unauthenticated connection once, and to handle the bytes.
+#[must_use = "its time counts only when it is ended"]
+pub(crate) struct Turn<Id> {
+    pub(crate) id: Id,
+    origin: Origin,
+    began: Instant,
+}
+
+/// All unauthenticated connections of a server. An `Id` names a connection.
+pub(super) struct Admission<Id> {
+    /// Has exactly the connections of both pools.
+    sources: BTreeMap<Id, Source>,
+    peer_addresses: Pool<Id>,
+    elsewhere: Pool<Id>,
+}
+
+impl<Id: Copy + Ord> Admission<Id> {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { sources: BTreeMap::new(), peer_addresses: Pool::new(now), elsewhere: Pool::new(now) }
+    }
+
+    /// Adds a connection. The caller then removes the [surplus](Self::surplus).
+    pub(super) fn insert(&mut self, id: Id, source: Source, now: Instant) {
+        self.sources.insert(id, source);
+        let place = Place { id, deadline: now + HANDSHAKE_TIMEOUT, is_readable: false };
+        self.pool(source.origin).insert(source.address, place);
+    }
+
+    pub(super) fn remove(&mut self, id: Id) {
+        if let Some(source) = self.sources.remove(&id) {
+            self.pool(source.origin).remove(source.address, id);
+        }
+    }
+
+    pub(super) fn source(&self, id: Id) -> Option<Source> {
+        self.sources.get(&id).copied()
+    }
+
+    /// Returns the connection to close if a pool has more than this many.
+    pub(super) fn surplus(&mut self, origin: Origin, places: usize) -> Option<Id> {
+        self.pool(origin).surplus(places)
+    }
+
+    /// Returns a connection whose handshake has timed out.
+    pub(super) fn expired(&self, now: Instant) -> Option<Id> {
+        let mut oldest = self.peer_addresses.oldest().chain(self.elsewhere.oldest());
+        oldest.find(|place| now >= place.deadline).map(|place| place.id)
+    }
+
+    /// Notes that a connection needs a turn.
+    pub(super) fn handle_readable(&mut self, id: Id) {
+        if let Some(source) = self.source(id) {
+            self.pool(source.origin).mark_readable(source.address, id);
+        }
+    }
+
+    pub(super) fn poll_turn(&mut self, now: Instant) -> Option<Turn<Id>> {
+        for origin in [Origin::PeerAddress, Origin::Elsewhere] {
+            if let Some(id) = self.pool(origin).take_readable(now) {
+                return Some(Turn { id, origin, began: now });
+            }
+        }
+        None
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "a turn ends only once")]
+    pub(super) fn end_turn(&mut self, turn: Turn<Id>, now: Instant) {
+        let length = now.saturating_duration_since(turn.began).min(LONGEST_TURN);
+        self.pool(turn.origin).charge(turn.origin.cost(length), turn.began);
+    }
+
+    /// Returns when a connection times out or may have a turn.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
+        due.into_iter().flatten().min()
+    }
+
+    fn pool(&mut self, origin: Origin) -> &mut Pool<Id> {
+        match origin {
+            Origin::PeerAddress => &mut self.peer_addresses,
+            Origin::Elsewhere => &mut self.elsewhere,
+        }
+    }
+}
+
+/// The connections of one origin.
+struct Pool<Id> {
+    /// The connections of each address, the oldest first. No queue is empty.
+    queues: BTreeMap<Option<IpAddr>, VecDeque<Place<Id>>>,
+    /// The number of connections in all queues.
+    len: usize,
+    /// The time that the previous turns account for. It may be up to [`BURST`] ahead: a token bucket.
+    paid_until: Instant,
+}
+
+struct Place<Id> {
+    id: Id,
+    deadline: Instant,
+    is_readable: bool,
+}
+
+impl<Id: Copy + Ord> Pool<Id> {
+    fn new(now: Instant) -> Self {
+        Self { queues: BTreeMap::new(), len: 0, paid_until: now }
+    }
+
+    fn insert(&mut self, address: Option<IpAddr>, place: Place<Id>) {
+        self.queues.entry(address).or_default().push_back(place);
+        self.len += 1;
+    }
+
+    fn remove(&mut self, address: Option<IpAddr>, id: Id) {
+        let Some(queue) = self.queues.get_mut(&address) else { return };
+        let Some(position) = queue.iter().position(|place| place.id == id) else { return };
+        queue.remove(position);
+        self.len -= 1;
+        if queue.is_empty() {
+            self.queues.remove(&address);
+        }
+    }
+
+    /// Returns the oldest connection of each address.
+    fn oldest(&self) -> impl Iterator<Item = &Place<Id>> {
+        self.queues.values().filter_map(VecDeque::front)
+    }
+
+    /// Returns the oldest connection of the address that has the most, if there are too many.
+    fn surplus(&self, places: usize) -> Option<Id> {
+        if self.len <= places {
+            return None;
+        }
+        let rank = |queue: &&VecDeque<Place<Id>>| (Reverse(queue.len()), queue[0].deadline);
+        let longest = self.queues.values().min_by_key(rank)?;
+        Some(longest[0].id)
+    }
+
+    fn mark_readable(&mut self, address: Option<IpAddr>, id: Id) {
+        let Some(queue) = self.queues.get_mut(&address) else { return };
+        // Most bytes arrive on new connections.
+        if let Some(place) = queue.iter_mut().rfind(|place| place.id == id) {
+            place.is_readable = true;
+        }
+    }
+
+    /// Returns the oldest readable connection of the address that has the fewest, if there is time.
+    fn take_readable(&mut self, now: Instant) -> Option<Id> {
+        if self.paid_until > now + BURST {
+            return None;
+        }
+        let candidates = self.queues.values_mut().filter_map(|queue| {
+            let rivals = queue.len();
+            let place = queue.iter_mut().find(|place| place.is_readable)?;
+            Some((rivals, place))
+        });
+        let (_, place) = candidates.min_by_key(|(rivals, place)| (*rivals, place.deadline))?;
+        place.is_readable = false;
+        Some(place.id)
+    }
+
+    fn charge(&mut self, cost: Duration, now: Instant) {
+        self.paid_until = self.paid_until.max(now) + cost;
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let deadline = self.oldest().map(|place| place.deadline).min()?;
+        let needs_turn = self.queues.values().flatten().any(|place| place.is_readable);
+        if !needs_turn {
+            return Some(deadline);
+        }
+        // If the machine has only just started, the clock cannot go back so far.
+        let next_turn = self.paid_until.checked_sub(BURST).unwrap_or(self.paid_until);
+        Some(deadline.min(next_turn))
+    }
+}

@@ -1,0 +1,46 @@
+//! The addresses from which peers are expected to connect.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::id::Pid;
+use crate::key::Keyring;
+
+/// The addresses of all peers. They give a connection priority, and never authenticate it.
+///
+/// Clones share their contents. The attempts to connect look up the urls anyway, and note the results
+/// here. So the input thread never waits for DNS.
+#[derive(Clone, Default)]
+pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
+
+#[derive(Default)]
+struct Addresses {
+    /// The addresses of the peer's url.
+    resolved: Vec<IpAddr>,
+    /// Where the peer has last proved its key. Behind NAT, this is none of the others.
+    authenticated: Option<IpAddr>,
+}
+
+impl PeerAddresses {
+    pub(crate) fn set_resolved(&self, peer: Pid, addresses: Vec<IpAddr>) {
+        self.lock().entry(peer).or_default().resolved = addresses;
+    }
+
+    pub(super) fn set_authenticated(&self, peer: Pid, address: Option<IpAddr>) {
+        self.lock().entry(peer).or_default().authenticated = address;
+    }
+
+    /// Returns whether a peer of this keyring has this address.
+    pub(super) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
+        self.lock().iter().any(|(peer, known)| {
+            let has_address =
+                known.resolved.contains(&address) || known.authenticated == Some(address);
+            has_address && keys.peers.contains_key(peer)
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Pid, Addresses>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
