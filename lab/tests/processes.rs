@@ -1,7 +1,7 @@
 //! The process of a server forks, or runs out of file descriptors.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::{iter, process, thread};
 
@@ -17,9 +17,13 @@ use serde::{Deserialize, Serialize};
 
 #[test]
 fn a_forked_child_does_not_keep_the_port_of_its_parent() -> Result<()> {
-    let servers = Servers::on_loopback(2);
+    restart_after_fork(&Servers::on_loopback(2))?;
+    restart_after_fork(&Servers::on_loopback(2).with_keys())
+}
+
+fn restart_after_fork(servers: &Servers) -> Result<()> {
     let (_mailbox, one) = servers.start(ONE)?;
-    let mut two = Worker::spawn(&(&servers, Scenario::Fork))?;
+    let mut two = Worker::spawn(&(servers, Scenario::Fork))?;
     two.receive::<()>()?;
     await_all_up(&one);
     two.kill()?;
@@ -46,6 +50,22 @@ fn connections_are_closed_while_no_descriptors_are_left() -> Result<()> {
     assert!(matches!(greeting, Ok(0) | Err(ErrorKind::ConnectionReset)), "{greeting:?}");
 
     two.send(&())?;
+    await_all_up(&servers.start(ONE)?.1);
+    Ok(())
+}
+
+#[test]
+fn with_keys_a_connection_waits_until_there_are_descriptors_again() -> Result<()> {
+    let servers = Servers::on_loopback(2).with_keys();
+    let mut two = Worker::spawn(&(&servers, Scenario::ExhaustDescriptors))?;
+    two.receive::<()>()?;
+    let mut connection = TcpStream::connect(servers.url(TWO))?;
+    connection.set_read_timeout(Some(BOUND))?;
+    connection.write_all(b"no handshake")?;
+
+    // No further connection wakes the server.
+    two.send(&())?;
+    assert!(connection.read(&mut [0])? > 0, "the server sends an alert");
     await_all_up(&servers.start(ONE)?.1);
     Ok(())
 }

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::load::{Load, Outcome};
-use crate::server::{Library, Request, Setup, Tuning};
+use crate::server::{Library, Options, Request, Setup, Tuning};
 
 pub struct Cluster {
     workers: Vec<Worker>,
@@ -21,12 +21,25 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn on_loopback(library: Library, tuning: Tuning, command_bytes: usize) -> Result<Self> {
-        Self::start(library, tuning, command_bytes, &Servers::on_loopback(3), Worker::spawn)
+    pub fn on_loopback(
+        library: Library,
+        options: Options,
+        tuning: Tuning,
+        command_bytes: usize,
+    ) -> Result<Self> {
+        Self::start(
+            library,
+            options,
+            tuning,
+            command_bytes,
+            &Servers::on_loopback(3),
+            Worker::spawn,
+        )
     }
 
     pub fn start(
         library: Library,
+        options: Options,
         tuning: Tuning,
         command_bytes: usize,
         servers: &Servers,
@@ -42,7 +55,7 @@ impl Cluster {
             let directory = root.path().join(pid.to_string());
             fs::create_dir(&directory)?;
             let mut worker =
-                spawn(&Setup { library, tuning, command_bytes, servers, pid, directory })?;
+                spawn(&Setup { library, tuning, options, command_bytes, servers, pid, directory })?;
             worker.call::<u64>(&Request::Applied)?;
             workers.push(worker);
         }

@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 
 use cluster::Cluster;
 use load::Load;
-use server::{Library, Tuning};
+use server::{Library, Options, Tuning};
 
 const SMALL_BYTES: usize = 16;
 const LARGE_BYTES: usize = 64 << 10;
@@ -36,6 +36,8 @@ struct Args {
     /// The duration of one measurement
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     seconds: f64,
+    #[command(flatten)]
+    options: Options,
     /// Draw the ratios to openraft into this SVG file
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
@@ -71,9 +73,9 @@ fn main() -> Result<()> {
         for part in &args.parts {
             for &library in &libraries {
                 let figures = match part {
-                    Part::Small => small_commands(library, duration)?,
-                    Part::Large => large_commands(library, duration)?,
-                    Part::Failover => failover(library)?,
+                    Part::Small => small_commands(library, args.options, duration)?,
+                    Part::Large => large_commands(library, args.options, duration)?,
+                    Part::Failover => failover(library, args.options)?,
                     Part::Wan => continue,
                 };
                 for (row, sample) in &figures {
@@ -90,13 +92,13 @@ fn main() -> Result<()> {
         plot::draw_ratios(path, "raft-replica: times as fast as openraft", &table.ratios())?;
     }
     if args.parts.contains(&Part::Wan) {
-        println!("{}", wan::measure(args.rounds, duration)?);
+        println!("{}", wan::measure(args.rounds, args.options, duration)?);
     }
     Ok(())
 }
 
-fn small_commands(library: Library, duration: Duration) -> Result<Figures> {
-    let mut cluster = Cluster::on_loopback(library, Tuning::Load, SMALL_BYTES)?;
+fn small_commands(library: Library, options: Options, duration: Duration) -> Result<Figures> {
+    let mut cluster = Cluster::on_loopback(library, options, Tuning::Load, SMALL_BYTES)?;
     cluster.measure(Load::Writers(1), WARM_UP)?;
     let writer = cluster.measure(Load::Writers(1), duration)?;
     let reader = cluster.measure(Load::Readers(1), duration)?;
@@ -114,16 +116,17 @@ fn small_commands(library: Library, duration: Duration) -> Result<Figures> {
     ])
 }
 
-fn large_commands(library: Library, duration: Duration) -> Result<Figures> {
-    let mut cluster = Cluster::on_loopback(library, Tuning::Load, LARGE_BYTES)?;
+fn large_commands(library: Library, options: Options, duration: Duration) -> Result<Figures> {
+    let mut cluster = Cluster::on_loopback(library, options, Tuning::Load, LARGE_BYTES)?;
     cluster.measure(Load::Writers(1), WARM_UP + duration)?;
     let writers = cluster.measure(Load::Writers(64), duration)?;
     Ok(vec![("writes of 64 KiB per second, 64 threads", Sample::PerSecond(writers.per_second))])
 }
 
-fn failover(library: Library) -> Result<Figures> {
-    let gap =
-        |signal| Cluster::on_loopback(library, Tuning::Defaults, SMALL_BYTES)?.fail_over(signal);
+fn failover(library: Library, options: Options) -> Result<Figures> {
+    let gap = |signal| {
+        Cluster::on_loopback(library, options, Tuning::Defaults, SMALL_BYTES)?.fail_over(signal)
+    };
     Ok(vec![
         ("gap after SIGKILL of the leader", Sample::Time(gap(Signal::SIGKILL)?)),
         ("gap after SIGSTOP of the leader", Sample::Time(gap(Signal::SIGSTOP)?)),

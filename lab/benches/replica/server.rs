@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use clap::Args;
 use lab::BOUND;
-use lab::servers::Servers;
+use lab::servers::{Servers, secret_key};
 use lab::worker::{self, respond};
-use raft_replica::{Bytes, Entry, Pid, Replica, Role, StateMachine};
+use raft_replica::{Bytes, Entry, Idle, Pid, Replica, Role, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::load::{Load, Service};
@@ -36,7 +37,18 @@ impl Library {
     }
 }
 
-/// The settings of openraft. `raft-replica` always has its defaults.
+/// The options of `raft-replica`. They do not change openraft.
+#[derive(Args, Clone, Copy, Serialize, Deserialize)]
+pub struct Options {
+    /// Give the servers of raft-replica keys, so that they use TLS
+    #[arg(long)]
+    pub keys: bool,
+    /// Run raft-replica with `Idle::Poll`
+    #[arg(long)]
+    pub poll: bool,
+}
+
+/// The settings of openraft. They do not change `raft-replica`.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Tuning {
     Defaults,
@@ -47,6 +59,7 @@ pub enum Tuning {
 pub struct Setup {
     pub library: Library,
     pub tuning: Tuning,
+    pub options: Options,
     pub command_bytes: usize,
     pub servers: Servers,
     pub pid: u32,
@@ -64,11 +77,7 @@ pub enum Request {
 pub fn run(setup: &Setup) -> Result<()> {
     let command: Vec<_> = (0..setup.command_bytes).map(|_| fastrand::u8(..)).collect();
     match setup.library {
-        Library::RaftReplica => {
-            let config = setup.servers.config()?;
-            let pid = Pid::new(setup.pid);
-            serve(&Replica::start(&config, pid, &setup.directory, Counter(0))?, &command)
-        }
+        Library::RaftReplica => serve(&start_replica(setup)?, &command),
         #[cfg(feature = "openraft")]
         Library::Openraft => {
             let config = match setup.tuning {
@@ -79,6 +88,22 @@ pub fn run(setup: &Setup) -> Result<()> {
             serve(&crate::openraft::Server::start(config, servers, *pid, directory)?, &command)
         }
     }
+}
+
+fn start_replica(setup: &Setup) -> Result<Replica<Counter>> {
+    let pid = Pid::new(setup.pid);
+    let mut servers = setup.servers.clone();
+    if setup.options.keys {
+        servers = servers.with_keys();
+    }
+    let mut builder = Replica::builder(&servers.config()?, pid, &setup.directory);
+    if setup.options.keys {
+        builder = builder.secret_key(secret_key(pid));
+    }
+    if setup.options.poll {
+        builder = builder.idle(Idle::Poll);
+    }
+    Ok(builder.start(Counter(0))?)
 }
 
 fn serve(service: &impl Service, command: &[u8]) -> Result<()> {

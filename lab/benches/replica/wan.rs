@@ -14,14 +14,14 @@ use lab::worker::Worker;
 use crate::LARGE_BYTES;
 use crate::cluster::Cluster;
 use crate::load::Load;
-use crate::server::{Library, Setup, Tuning};
+use crate::server::{Library, Options, Setup, Tuning};
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// Lets the congestion windows grow.
 const WARM_UP: Duration = Duration::from_secs(3);
 
-pub fn measure(rounds: usize, duration: Duration) -> Result<Table> {
+pub fn measure(rounds: usize, options: Options, duration: Duration) -> Result<Table> {
     let machines = network::machines(3)?;
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         machines[one].delay(&machines[other], ROUND_TRIP / 2)?;
@@ -29,7 +29,8 @@ pub fn measure(rounds: usize, duration: Duration) -> Result<Table> {
     let row = "bytes per second to each peer, round trip of 100 ms";
     let mut table = Table::with_baseline("plain TCP");
     for _ in 0..rounds {
-        table.record(row, "raft-replica", Sample::PerSecond(replicate(&machines, duration)?));
+        let replicated = replicate(&machines, options, duration)?;
+        table.record(row, "raft-replica", Sample::PerSecond(replicated));
         let [first, second] = thread::scope(|scope| {
             let senders = [&machines[1], &machines[2]]
                 .map(|peer| scope.spawn(|| stream(&machines[0], peer, duration)));
@@ -41,12 +42,18 @@ pub fn measure(rounds: usize, duration: Duration) -> Result<Table> {
 }
 
 /// Returns the bytes per second of answered writes.
-fn replicate(machines: &[Machine], duration: Duration) -> Result<f64> {
+fn replicate(machines: &[Machine], options: Options, duration: Duration) -> Result<f64> {
     let servers = Servers::at(machines.iter().map(Machine::url));
     let spawn =
         |setup: &Setup| machines[setup.pid as usize - 1].namespace.enter(|| Worker::spawn(setup));
-    let mut cluster =
-        Cluster::start(Library::RaftReplica, Tuning::Defaults, LARGE_BYTES, &servers, spawn)?;
+    let mut cluster = Cluster::start(
+        Library::RaftReplica,
+        options,
+        Tuning::Defaults,
+        LARGE_BYTES,
+        &servers,
+        spawn,
+    )?;
     let load = Load::Outstanding(256);
     cluster.measure(load, WARM_UP)?;
     Ok(cluster.measure(load, duration)?.per_second * LARGE_BYTES as f64)

@@ -1,5 +1,6 @@
 //! A server under attack serves its peers in bounded memory, and delivers only their messages.
 
+mod strangers;
 mod victim;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -163,7 +164,6 @@ fn a_flood_of_endless_records_takes_bounded_resources() -> Result<()> {
     })
 }
 
-/// libzmq can fail to close some of these connections.
 #[test]
 fn a_flood_of_resets_with_unread_data_takes_bounded_resources() -> Result<()> {
     flood(|stream| {
@@ -181,12 +181,12 @@ fn flood(attack: fn(TcpStream) -> Option<TcpStream>) -> Result<()> {
     let attackers = [attacker; 20].map(thread::spawn);
     while !attackers.iter().all(thread::JoinHandle::is_finished) {
         let report = victim.assert_unharmed(128)?;
-        assert!(report.descriptors < 2_000, "{report:?}");
+        assert!(report.descriptors < 600, "{report:?}");
     }
     let _open = attackers.map(|attacker| attacker.join().unwrap());
     assert_echoes(&victim.start_late_peer()?.0, 0..100);
-    // SECURITY.md says how many descriptors libzmq may keep.
-    let max_descriptors = victim.initial.descriptors + 128;
+    // The late peer may still have its connections.
+    let max_descriptors = victim.initial.descriptors + 4;
     victim.await_report(|report| report.descriptors <= max_descriptors)?;
     victim.assert_unharmed(128).map(drop)
 }

@@ -13,14 +13,14 @@ use lab::waits::{receive, try_poll};
 use lab::worker::{self, Worker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use raft_cluster::{Builder, Envelope, Mailbox, Server};
+use raft_cluster::{Builder, Envelope, Mailbox, Server, Stats, prometheus};
 use serde::{Deserialize, Serialize};
 
 pub struct Victim {
     pub address: SocketAddr,
     /// The state before the attack.
     pub initial: Report,
-    servers: Servers,
+    pub servers: Servers,
     peer: (Mailbox, Server),
     worker: Worker,
 }
@@ -36,6 +36,10 @@ pub enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
     pub rejected: u64,
+    /// The rejections that blame the key of a listed server.
+    pub blamed_keys: u64,
+    /// Where the victim serves `/metrics`.
+    pub metrics: SocketAddr,
     pub descriptors: usize,
     memory_bytes: usize,
 }
@@ -72,6 +76,12 @@ impl Victim {
         try_poll("the victim", || self.call(Request::Report), is_wanted)
     }
 
+    /// Sends one message, and waits for its echo.
+    pub fn round_trip(&self) {
+        let (mailbox, _) = &self.peer;
+        assert_echoes(mailbox, 0..1);
+    }
+
     /// Starts a peer that has not connected before.
     pub fn start_late_peer(&self) -> Result<(Mailbox, Server)> {
         self.servers.start_with(THREE, options)
@@ -104,7 +114,7 @@ pub fn assert_echoes(mailbox: &Mailbox, ids: Range<i64>) {
     }
 }
 
-fn options(builder: Builder<'_>) -> Builder<'_> {
+pub fn options(builder: Builder<'_>) -> Builder<'_> {
     builder
         .heartbeat(Duration::from_millis(100))
         .peer_timeout(Duration::from_secs(1))
@@ -127,9 +137,16 @@ fn worker() -> Result<()> {
             mailbox.outbox.send(envelope.reply(envelope.msg_id.to_string())).unwrap();
         }
     });
-    let respond = |rejected| {
+    let metrics = prometheus::serve("127.0.0.1:0", server.monitor())?;
+    let respond = |stats: Stats| {
         let descriptors = fs::read_dir("/proc/self/fd")?.count();
-        worker::respond(&Report { rejected, descriptors, memory_bytes: peak_memory_bytes()? })
+        worker::respond(&Report {
+            rejected: stats.rejected,
+            blamed_keys: stats.rejections.wrong_server_key + stats.rejections.impostor,
+            metrics: metrics.address(),
+            descriptors,
+            memory_bytes: peak_memory_bytes()?,
+        })
     };
     let mut pause = None;
     loop {
@@ -137,8 +154,8 @@ fn worker() -> Result<()> {
             Request::Report => {}
             Request::StopReading => pause = Some(READING.lock()),
             Request::ResumeReading => drop(pause.take()),
-            Request::ShutDown => return respond(server.shutdown().stats.rejected),
+            Request::ShutDown => return respond(server.shutdown().stats),
         }
-        respond(server.stats().rejected)?;
+        respond(server.stats())?;
     }
 }

@@ -105,6 +105,58 @@ fn no_icmp_error_ends_the_process() -> Result<()> {
     pair.exchange()
 }
 
+/// Starts two servers with keys, with or without `LAB_KEYS`.
+fn start_with_keys() -> Result<Pair> {
+    let machines = network::machines(2)?;
+    Pair::start_at(&Servers::at(machines.iter().map(Machine::url)).with_keys(), machines)
+}
+
+/// Without keys, the first error can abort the process: the second attempt to connect is libzmq's.
+#[test]
+fn with_keys_no_icmp_error_for_every_second_attempt_ends_the_process() -> Result<()> {
+    let pair = start_with_keys()?;
+    // The kernel would send only one error per second.
+    pair.machines[1].namespace.run("sysctl net.ipv4.icmp_ratemask=0")?;
+    let failures =
+        |peer: PeerStats| peer.connection_failures.refused + peer.connection_failures.unreachable;
+    let errors =
+        "proto-unreach host-unreach net-unreach port-unreach net-prohib host-prohib admin-prohib";
+    for error in errors.split(' ') {
+        let every_second = "-p tcp --syn -m statistic --mode nth --every 2 --packet 1";
+        let rule =
+            pair.machines[1].filter(&format!("{every_second} -j REJECT --reject-with {error}"))?;
+        let before = failures(pair.stats());
+        for _ in 0..4 {
+            pair.machines[0].reset_connections(&pair.machines[1])?;
+            pair.exchange()?;
+        }
+        assert!(failures(pair.stats()) > before, "{error}: {:?}", pair.stats());
+        rule.heal()?;
+    }
+    Ok(())
+}
+
+/// The firewalls reset connections at random packets, also at those of handshakes.
+#[test]
+fn with_keys_a_thousand_resets_at_any_moment_lose_no_message() -> Result<()> {
+    let pair = start_with_keys()?;
+    for machine in &pair.machines {
+        let random = "-p tcp ! --tcp-flags RST RST -m statistic --mode random --probability 0.02";
+        machine.filter(&format!("{random} -j REJECT --reject-with tcp-reset"))?;
+    }
+    let mut resets = 0;
+    while resets < 1_000 {
+        pair.exchange()?;
+        resets = 0;
+        for machine in &pair.machines {
+            let count =
+                machine.namespace.run("iptables -w -nvxL INPUT | awk '/REJECT/ { print $1 }'")?;
+            resets += count.trim().parse::<u64>()?;
+        }
+    }
+    Ok(())
+}
+
 /// Starts two servers on a link that silently drops the large packets of server 1.
 fn start_with_mtu_black_hole(tcp_mtu_probing: u8) -> Result<Pair> {
     let machines = network::machines(2)?;
