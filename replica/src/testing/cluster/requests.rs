@@ -1,15 +1,21 @@
 //! The commands, reads and calls of an application.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use raft_cluster::Pid;
 
 use super::Cluster;
 use crate::engine::{Call, Refusal};
-use crate::machine::{Outcome, SharedMachine, SpaceUse, StateMachine, encode_command};
+use crate::entry::{OpenBatch, Timestamp};
+use crate::machine::{
+    Outcome, SharedMachine, SpaceUse, StateMachine, decode_response, encode_command, encode_once,
+    encode_time,
+};
 use crate::replica::{ProposeError, into_result};
+use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
 use crate::testing::process::{Input, Process};
+use crate::testing::server::EPOCH;
 
 /// How long a request waits, in virtual time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,6 +50,38 @@ impl<M: StateMachine> Cluster<M> {
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
         let space_use = SpaceUse::of::<M>(&command);
         let command = encode_command::<M>(&command).expect("the command survives encoding");
+        self.enqueue(server, command, space_use)
+    }
+
+    /// Proposes a command with an id from [`request_id`](Self::request_id), as
+    /// [`Replica::submit_once`](crate::Replica::submit_once) does.
+    ///
+    /// # Panics
+    ///
+    /// As for [`propose`](Self::propose).
+    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
+    pub fn propose_once(&mut self, server: Pid, id: RequestId, command: M::Command) -> Ticket {
+        let space_use = SpaceUse::of::<M>(&command);
+        let command = encode_once::<M>(id, &command).expect("the command survives encoding");
+        self.enqueue(server, command, space_use)
+    }
+
+    /// Returns a new request id. Unlike [`RequestId::new`], it has the virtual time, and follows from the seed.
+    pub fn request_id(&mut self) -> RequestId {
+        let mut random = [0; 10];
+        self.random.fill(&mut random);
+        RequestId::from_parts(Timestamp::after_epoch(EPOCH + self.now()), random)
+    }
+
+    /// Asks a server for the time of the log, and waits for it.
+    pub(in crate::testing) fn time(&mut self, server: Pid) -> SystemTime {
+        let ticket = self.enqueue(server, encode_time(), SpaceUse::Frees);
+        self.run_until(TIMEOUT, |cluster| cluster.outcome(ticket).is_some());
+        let outcome = self.outcome(ticket).expect("the server answers");
+        decode_response(outcome.expect("the response is kept")).expect("the response is a time")
+    }
+
+    fn enqueue(&mut self, server: Pid, command: OpenBatch, space_use: SpaceUse) -> Ticket {
         let submit = |process: &Process| match process.commands.submit(command, space_use) {
             Err(Rejection::Refused(refusal)) => Claim::refused(refusal),
             result => result.expect("the server has room"),

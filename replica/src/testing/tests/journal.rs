@@ -62,6 +62,8 @@ pub(super) enum Command {
     RaiseVersion,
     AddBallast(Bytes),
     DropBallast,
+    /// Has an id, and requires version 1.
+    AppendIfUpgraded(u64),
 }
 
 /// The entry of each call that any copy has got, by the number of the call.
@@ -95,7 +97,7 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
         self.check_call(entry);
         assert!(self.content.alarm.is_none_or(|time| time > entry.time), "an alarm is late");
         match command {
-            Command::Append(id, _) => self.content.ids.push(id),
+            Command::Append(id, _) | Command::AppendIfUpgraded(id) => self.content.ids.push(id),
             Command::SetAlarm(delay) => self.content.alarm = Some(entry.time + delay),
             Command::AddBallast(more) => {
                 self.content.ballast = [&self.content.ballast[..], &more].concat().into();
@@ -111,7 +113,7 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
     }
 
     fn required_version(command: &Command) -> u32 {
-        matches!(command, Command::RaiseVersion).into()
+        matches!(command, Command::RaiseVersion | Command::AppendIfUpgraded(_)).into()
     }
 
     fn frees_space(command: &Command) -> bool {

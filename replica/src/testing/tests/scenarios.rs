@@ -21,6 +21,7 @@ mod partitions;
 mod power_cuts;
 mod promotions;
 mod recorder;
+mod request_ids;
 mod restored_time;
 mod restores;
 mod sessions;

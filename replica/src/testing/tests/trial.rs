@@ -21,6 +21,7 @@ mod protocol;
 mod recovery;
 mod releases;
 mod restores;
+mod retries;
 mod safety;
 mod site;
 mod snapshots;
@@ -39,7 +40,7 @@ use self::machines::SmallMachines;
 use self::operator::Operator;
 use self::recovery::await_recovery;
 use self::releases::Releases;
-use self::site::Site;
+use self::site::{Checks, Site};
 use self::snapshots::{SnapshotFaults, check_restarts};
 use self::storm::Storm;
 use super::journal::{Journal, Record};
@@ -71,7 +72,9 @@ fn run(seed: u64) {
     let _name = NameSeed(seed);
     let mut random = Rng::with_seed(!seed);
     let record = Record::default();
-    let mut cluster = random_cluster(&mut random, &record, "k");
+    // The number of ids is part of the format, so it stays the same after a restore.
+    let max_ids = 1 << random.u8(..7);
+    let mut cluster = random_cluster(&mut random, &record, "k", max_ids);
     if seed % 16 == 1 && cluster.servers.len() > 1 {
         abandon_a_bootstrap(&mut cluster, &mut random);
     }
@@ -79,7 +82,7 @@ fn run(seed: u64) {
     let mut operator = Operator::new(random.fork());
     exercise(&mut site, &mut operator, &record, seed, &mut random);
     if let Some(backup) = backups::choose(&site, operator.backups(), &mut random) {
-        let cluster = random_cluster(&mut random, &record, "l");
+        let cluster = random_cluster(&mut random, &record, "l", max_ids);
         let mut restored = backups::restore(&site, backup, cluster, &record, &mut random);
         exercise(&mut restored, &mut operator.successor(), &record, !seed, &mut random);
     }
@@ -100,6 +103,7 @@ fn exercise(
     let mut snapshot_faults = SnapshotFaults::new(Rng::with_seed(seed.rotate_left(32)));
     let small_machines = SmallMachines::new(random.fork());
     let has_alarms = random.u8(..3) == 0;
+    let has_request_ids = random.u8(..4) != 0;
     let max_padding = MAX_PADDING >> random.u8(..10);
     if random.u8(..4) != 0 {
         // Otherwise the faults hit the bootstrap, which needs all servers.
@@ -115,6 +119,9 @@ fn exercise(
             alarms::set(&mut site.cluster, random);
         }
         begin_operations(site, max_padding, random);
+        if has_request_ids {
+            begin_attempts(site, random);
+        }
         if storm.is_due() {
             storm.step(site);
         } else {
@@ -151,7 +158,7 @@ fn exercise(
 }
 
 /// Starts a cluster with random limits. They are small, so that a few commands reach them.
-fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journals {
+fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: usize) -> Journals {
     let settings = Settings {
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
@@ -162,7 +169,7 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str) -> Journa
         trailing_bytes: random.usize(..1_000),
         chunk_bytes: random.u64(100..1_000),
         response_bytes: 1 << random.u8(6..14),
-        requests: RequestLimits::default(),
+        requests: RequestLimits { max_ids, max_response_bytes: 1 << random.u8(6..14) },
         reserve_bytes_per_member: 1 << random.u8(8..14),
     };
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
@@ -213,6 +220,16 @@ fn begin_operations(site: &mut Site, max_padding: usize, random: &mut Rng) {
         } else {
             history.propose(cluster, server, random.usize(..=max_padding));
         }
+    }
+}
+
+/// Lets some clients propose commands with request ids, each at a random server.
+fn begin_attempts(site: &mut Site, random: &mut Rng) {
+    let Checks { history, retries, .. } = &mut *site.checks.borrow_mut();
+    let running: Vec<Pid> = site.cluster.running().collect();
+    for _ in 0..random.u8(..3) {
+        let Some(&server) = random.choice(&running) else { return };
+        retries.begin(&mut site.cluster, history, server, random);
     }
 }
 

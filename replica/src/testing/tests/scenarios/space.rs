@@ -10,6 +10,7 @@ use super::*;
 use crate::engine::{Answer, Question};
 use crate::machine::{Entry, Snapshot, State, StateMachine};
 use crate::replica::ProposeError;
+use crate::request_id::RequestId;
 use crate::status::Warning;
 use crate::testing::Ticket;
 
@@ -189,6 +190,25 @@ fn a_deletion_passes_on_full_disks_and_normal_work_resumes() {
         assert_resumes(&mut cluster);
         assert!(!cluster.events(ONE).iter().any(|event| matches!(event, Event::DiskFull(_))));
     }
+}
+
+#[test]
+fn a_retry_is_refused_on_full_disks_and_gets_its_response_afterwards() {
+    let mut cluster = cluster_with_small_disks(3, &ALL);
+    let id = cluster.request_id();
+    let first = cluster.propose_once(ONE, id, grow());
+    assert!(has_passed(&mut cluster, first));
+    fill(&mut cluster, ONE);
+    let retry = cluster.propose_once(TWO, id, grow());
+    assert!(!has_passed(&mut cluster, retry));
+
+    let new_id = RequestId::at(cluster.time(TWO));
+    let deletion = cluster.propose_once(TWO, new_id, Change::Truncate(0));
+    assert!(has_passed(&mut cluster, deletion));
+    cluster.run(seconds(3));
+    let retry = cluster.propose_once(TWO, id, grow());
+    assert!(has_passed(&mut cluster, retry));
+    assert_eq!(size(&mut cluster, TWO), 0);
 }
 
 #[test]

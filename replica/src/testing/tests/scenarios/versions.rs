@@ -131,6 +131,33 @@ fn the_version_rises_with_the_first_new_command_after_the_last_upgrade() {
 }
 
 #[test]
+fn a_request_that_was_not_upgraded_is_not_applied_by_a_late_copy() {
+    let mut cluster = cluster(&[THREE]);
+    let id = cluster.request_id();
+    let first = cluster.propose_once(ONE, id, NewCommand::Cancel);
+    assert_eq!(outcome(&mut cluster, first), Err(vec![THREE]));
+    compact(&mut cluster);
+    deploy::<New>(&mut cluster, THREE);
+    let late = cluster.propose_once(THREE, id, NewCommand::Cancel);
+    assert_eq!(outcome(&mut cluster, late), Err(vec![THREE]));
+    assert_eq!(cluster.read(ONE, |new| new.cancelled), Some(0));
+}
+
+#[test]
+fn a_retry_gets_the_response_from_before_an_upgrade() {
+    let mut cluster = cluster(&ALL);
+    let id = cluster.request_id();
+    let first = cluster.propose_once(ONE, id, add(1));
+    assert_eq!(outcome(&mut cluster, first), Ok(1));
+    for server in ALL {
+        deploy::<New>(&mut cluster, server);
+    }
+    assert_eq!(run(&mut cluster, NewCommand::Cancel), Ok(2));
+    let retry = cluster.propose_once(TWO, id, add(1));
+    assert_eq!(outcome(&mut cluster, retry), Ok(1));
+}
+
+#[test]
 fn an_old_server_that_is_down_blocks_the_rise_until_its_removal() {
     let mut cluster = cluster(&[THREE]);
     cluster.kill(THREE);

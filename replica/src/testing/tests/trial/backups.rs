@@ -1,11 +1,14 @@
 //! Takes backups during the faults, and continues the trial in a cluster that is restored from one of them.
 
+use super::history::History;
 use super::safety::Safety;
 use super::*;
 use crate::backup::{BackupError, BackupInfo, RestoreTime, verify};
-use crate::entry::Payload;
+use crate::entry::{Payload, Timestamp};
 use crate::id::{Index, LogId, Term};
 use crate::machine::codec::decode_command;
+use crate::machine::item::Item;
+use crate::request_id::RequestId;
 use crate::testing::tests::journal::{Command, Record};
 
 /// Backs up a server, unless a fault prevents that. The backup of a running server must have every answered command.
@@ -48,10 +51,16 @@ pub(super) fn restore(
     trace(&cluster, format_args!("operator: restores {info:?} on {first}"));
     cluster.start(first);
     record.lock().retain(|_, entry| entry.index <= info.index);
+    let journal = journal(old, backup).unwrap();
     let mut history = std::mem::take(&mut old.checks.borrow_mut().history);
-    history.rewind(journal(old, backup).unwrap());
+    history.rewind(journal);
+    let mut retries = std::mem::take(&mut old.checks.borrow_mut().retries);
+    let now = cluster.raft(first).unwrap().log().last_time();
+    let is_past = |id: RequestId| now.ahead_of(id.time()) >= Duration::from_millis(1);
+    retries.rewind(&mut history, |id| time == RestoreTime::Keep || is_past(id));
     let site = Site::new(cluster, first);
     site.checks.borrow_mut().history = history;
+    site.checks.borrow_mut().retries = retries;
     site.checks.borrow_mut().safety = Safety::restored(site.cluster.raft(first).unwrap().log());
     site
 }
@@ -60,14 +69,33 @@ pub(super) fn restore(
 fn journal(site: &Site, backup: &[u8]) -> Option<Vec<u64>> {
     let BackupInfo { term, index, .. } = verify(backup).unwrap();
     let checks = site.checks.borrow();
-    let mut appended = Vec::new();
+    let mut journal = checks.history.inherited().to_vec();
     for entry in checks.safety.committed_up_to(LogId { term: Term(term), index: Index(index) })? {
         let Payload::Command(batch) = &entry.payload else { continue };
-        for command in batch.body.commands() {
-            if let Command::Append(id, _) = decode_command(command).unwrap() {
-                appended.push(id);
+        for item in batch.body.commands() {
+            if let Some(id) = appended_by(item, entry.time, &checks.history, &journal) {
+                journal.push(id);
             }
         }
     }
-    Some(checks.history.inherited().iter().copied().chain(appended).collect())
+    Some(journal)
+}
+
+/// Returns the id that an item of an entry with this time appends to the journal.
+fn appended_by(item: &[u8], time: Timestamp, history: &History, journal: &[u64]) -> Option<u64> {
+    let id_of = |command| match decode_command(command).unwrap() {
+        Command::Append(id, _) | Command::AppendIfUpgraded(id) => Some(id),
+        _ => None,
+    };
+    match Item::parse(item) {
+        Item::Command(command) => id_of(command),
+        // Only `WrongClock` can come before the attempt that is applied.
+        Item::Once(request, command) => {
+            let id = id_of(command)?;
+            let is_early = request.id.time().ahead_of(time) > Duration::from_secs(2);
+            let is_first = !is_early && !journal.contains(&id);
+            (is_first && history.is_applied(id as usize)).then_some(id)
+        }
+        Item::Time => None,
+    }
 }

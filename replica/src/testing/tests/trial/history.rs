@@ -26,12 +26,19 @@ pub(super) struct History {
 
 #[derive(Debug)]
 struct Command {
-    ticket: Ticket,
+    /// A command with a request id has a ticket for each attempt instead.
+    ticket: Option<Ticket>,
     seen_before: usize,
     /// The command that the same process has submitted before, unless that had ended.
     previous: Option<usize>,
     position: Option<usize>,
     is_refused: bool,
+}
+
+impl Command {
+    fn ticket(&self) -> Ticket {
+        self.ticket.expect("the command has no request id")
+    }
 }
 
 impl History {
@@ -60,17 +67,49 @@ impl History {
         let ticket =
             cluster.propose(server, journal::Command::Append(id as u64, vec![0; padding].into()));
         let open = self.open_commands.entry(server).or_default();
-        let previous =
-            open.back().copied().filter(|id| self.commands[*id].ticket.start == ticket.start);
+        let is_of_this_process = |id: &usize| self.commands[*id].ticket().start == ticket.start;
+        let previous = open.back().copied().filter(is_of_this_process);
         open.push_back(id);
         self.commands.push(Command {
-            ticket,
+            ticket: Some(ticket),
             seen_before: self.seen,
             previous,
             position: None,
             is_refused: false,
         });
         ticket
+    }
+
+    /// Returns the id of a new command whose attempts the caller proposes and checks.
+    pub(super) fn add_repeatable(&mut self) -> usize {
+        self.commands.push(Command {
+            ticket: None,
+            seen_before: self.seen,
+            previous: None,
+            position: None,
+            is_refused: false,
+        });
+        self.commands.len() - 1
+    }
+
+    /// After a [`rewind`](Self::rewind), lets a command be applied if the backup lacks it.
+    pub(super) fn reopen(&mut self, id: usize) {
+        let command = &mut self.commands[id];
+        if command.position.is_none_or(|position| position > self.inherited) {
+            command.position = None;
+            command.is_refused = false;
+            command.seen_before = self.inherited;
+        }
+    }
+
+    /// Returns whether any observed journal has a command.
+    pub(super) fn is_applied(&self, id: usize) -> bool {
+        self.commands[id].position.is_some()
+    }
+
+    /// Checks the journal of a server.
+    pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) {
+        journal::read(cluster, server, |content| self.compare(&content.ids, cluster));
     }
 
     pub(super) fn read(&mut self, cluster: &mut Journals, server: Pid) -> ReadTicket {
@@ -81,9 +120,10 @@ impl History {
 
     pub(super) fn check(&mut self, cluster: &Journals, pid: Pid) {
         while let Some(&id) = self.open_commands.get(&pid).and_then(VecDeque::front) {
-            let ticket = self.commands[id].ticket;
+            let ticket = self.commands[id].ticket();
             if cluster.outcome(ticket).is_some() {
-                self.check_outcome(cluster, id);
+                self.observe(cluster, pid);
+                self.check_outcome(cluster, id, ticket);
             } else if cluster.refusal(ticket).is_some() {
                 self.check_refusal(id);
             } else if cluster.can_answer(ticket) {
@@ -104,9 +144,8 @@ impl History {
         }
     }
 
-    fn check_outcome(&mut self, cluster: &Journals, id: usize) {
-        let ticket = self.commands[id].ticket;
-        journal::read(cluster, ticket.server, |content| self.compare(&content.ids, cluster));
+    /// Checks an answered command, after its server was observed.
+    pub(super) fn check_outcome(&mut self, cluster: &Journals, id: usize, ticket: Ticket) {
         let Some(position) = self.commands[id].position else {
             panic!("command {id} was answered, but not applied")
         };
@@ -116,7 +155,8 @@ impl History {
         self.seen = self.seen.max(position);
     }
 
-    fn check_refusal(&mut self, id: usize) {
+    /// Checks that a command was not applied, and that it never is.
+    pub(super) fn check_refusal(&mut self, id: usize) {
         let command = &mut self.commands[id];
         assert_eq!(command.position, None, "command {id} was applied, but refused");
         command.is_refused = true;
@@ -145,6 +185,6 @@ impl History {
     fn accepted_before(&self, id: usize, cluster: &Journals) -> Option<usize> {
         let previous = |id: &usize| self.commands[*id].previous;
         let mut earlier = std::iter::successors(previous(&id), previous);
-        earlier.find(|id| cluster.refusal(self.commands[*id].ticket).is_none())
+        earlier.find(|id| cluster.refusal(self.commands[*id].ticket()).is_none())
     }
 }

@@ -164,7 +164,7 @@ fn restore_with_any_time(
 }
 
 fn three_or_more_servers(random: &mut Rng, record: &Record) -> Journals {
-    let mut clusters = std::iter::repeat_with(|| random_cluster(random, record, "k"));
+    let mut clusters = std::iter::repeat_with(|| random_cluster(random, record, "k", 1));
     clusters.find(|cluster| cluster.servers.len() >= 3).unwrap()
 }
 

@@ -9,6 +9,7 @@ use super::history::History;
 use super::members::Members;
 use super::promotions::Promotions;
 use super::protocol::Protocol;
+use super::retries::Retries;
 use super::safety::Safety;
 use super::storm::Interceptor;
 use super::*;
@@ -35,6 +36,7 @@ pub(super) struct Checks {
     pub safety: Safety,
     pub members: Members,
     pub history: History,
+    pub retries: Retries,
     durability: Durability,
     promotions: Promotions,
     protocol: Protocol,
@@ -58,6 +60,7 @@ impl Checks {
         self.members.check(cluster, pid, self.safety.memberships());
         self.promotions.check(cluster, pid, raft);
         self.history.check(cluster, pid);
+        self.retries.check(cluster, &mut self.history, pid);
     }
 }
 
