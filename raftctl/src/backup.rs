@@ -91,6 +91,12 @@ pub fn restore(
     let config = Config::load(config)?;
     let reader = open(from, "restoring")?;
     let info = backup::restore_with(reader, directory, &config, pid, time)?;
+    if time == RestoreTime::Reset {
+        note(format_args!(
+            "Request ids that are ahead of this machine's clock are dropped, and their commands could be applied \
+             again. Stop the clients that still retry such commands."
+        ));
+    }
     let directory = directory.display();
     let advice =
         format!("Start server {pid} in {directory}, and the others with empty directories");

@@ -133,7 +133,10 @@ mod tests {
 
     fn command(locks: &Locks, random: &mut Rng) -> Command {
         let name = random.char('a'..='c').to_string();
-        let token = locks.held.get(&name).filter(|_| random.bool()).map_or(0, |lease| lease.token);
+        let token = match locks.held.get(&name) {
+            Some(lease) if random.bool() => lease.token,
+            _ => 0,
+        };
         match random.u8(..3) {
             0 => Command::Acquire(name),
             1 => Command::Renew(name, token),

@@ -6,8 +6,8 @@
 //! cargo run --release -p raft-replica --example scheduler -- 1
 //! ```
 //!
-//! Type `alice 1 backup`: the first request of the client Alice. Type the same at another server, as if she had got no
-//! answer. The job runs once. `alice 2 report 5` runs a job every five seconds.
+//! Type `backup` to run that job, or `report 5` to run one every five seconds. The server prints the whole request, with
+//! its new id. Paste that at another server, as a client would that got no answer. The job is not added again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{env, io, thread};
 
-use raft_replica::{Config, Entry, Pid, ProposeError, Replica, StateMachine};
+use raft_replica::{Config, Entry, Pid, ProposeError, Replica, RequestId, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// If a worker has not finished a job within this time, another one gets it.
@@ -30,8 +30,6 @@ struct Scheduler {
     ready: VecDeque<String>,
     /// The jobs that become ready later: recurring ones, and those that a worker has claimed.
     timers: BTreeMap<TimerId, Job>,
-    /// The number of each client's last request. A client sends one request at a time.
-    last_requests: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,7 +40,7 @@ struct Job {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Command {
-    Submit { client: String, request: u64, job: Job },
+    Submit(Job),
     Claim,
     Finish(TimerId),
 }
@@ -54,11 +52,8 @@ impl StateMachine for Scheduler {
 
     fn apply(&mut self, command: Command, entry: &Entry) -> Self::Response {
         match command {
-            Command::Submit { client, request, job } => {
-                if self.last_requests.get(&client).is_none_or(|last| *last < request) {
-                    self.last_requests.insert(client, request);
-                    self.enqueue(job, entry.index, entry.time);
-                }
+            Command::Submit(job) => {
+                self.enqueue(job, entry.index, entry.time);
                 None
             }
             Command::Claim => {
@@ -79,8 +74,12 @@ impl StateMachine for Scheduler {
     }
 
     fn on_deadline(&mut self, entry: &Entry) {
-        while let Some(timer) = self.timers.first_entry().filter(|it| it.key().0 <= entry.time) {
-            let ((_, index), job) = timer.remove_entry();
+        while let Some(timer) = self.timers.first_entry() {
+            let &(due, index) = timer.key();
+            if due > entry.time {
+                break;
+            }
+            let job = timer.remove();
             self.enqueue(job, index, entry.time);
         }
     }
@@ -91,7 +90,8 @@ impl Scheduler {
     fn enqueue(&mut self, job: Job, index: u64, now: SystemTime) {
         self.ready.push_back(job.name.clone());
         if let Some(seconds) = job.every_seconds {
-            self.timers.insert((now + Duration::from_secs(seconds.get().into()), index), job);
+            let due = now + Duration::from_secs(seconds.get().into());
+            self.timers.insert((due, index), job);
         }
     }
 }
@@ -117,10 +117,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     for _ in 0..2 {
         let replica = Arc::clone(&replica);
         thread::spawn(move || {
-            work(&replica).inspect_err(|error| eprintln!("A worker ends: {error}"))
+            if let Err(error) = work(&replica) {
+                eprintln!("A worker ends: {error}");
+            }
         });
     }
-    println!("Type `CLIENT REQUEST JOB [SECONDS]`, such as `alice 1 backup`.");
+    println!("Type `[ID] JOB [SECONDS]`, such as `backup`.");
     for line in io::stdin().lines() {
         match submit(&replica, &line?) {
             Ok(()) => println!("Accepted."),
@@ -132,12 +134,19 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn submit(replica: &Replica<Scheduler>, line: &str) -> Result<(), Box<dyn Error>> {
-    let mut words = line.split_whitespace();
-    let client = words.next().ok_or("the client is missing")?.to_owned();
-    let request = words.next().ok_or("the number of the request is missing")?.parse()?;
-    let name = words.next().ok_or("the job is missing")?.to_owned();
-    let every_seconds = words.next().map(str::parse).transpose()?;
-    replica.propose(Command::Submit { client, request, job: Job { name, every_seconds } })?;
+    let mut words: Vec<&str> = line.split_whitespace().collect();
+    // A client on another machine would make the id itself, and send it with each attempt.
+    let id = match words.first().map(|word| word.parse()) {
+        Some(Ok(id)) => {
+            words.remove(0);
+            id
+        }
+        _ => RequestId::new(),
+    };
+    let name = words.first().ok_or("the job is missing")?.to_string();
+    let every_seconds = words.get(1).map(|word| word.parse()).transpose()?;
+    println!("Request: {id} {}", words.join(" "));
+    replica.propose_once(id, Command::Submit(Job { name, every_seconds }))?;
     Ok(())
 }
 
@@ -147,32 +156,39 @@ mod tests {
 
     use super::*;
 
-    fn report(client: String, request: u64, seconds: u32) -> Command {
-        let job = Job { name: "report".to_owned(), every_seconds: NonZeroU32::new(seconds) };
-        Command::Submit { client, request, job }
+    fn report(seconds: u32) -> Command {
+        Command::Submit(Job { name: "report".to_owned(), every_seconds: NonZeroU32::new(seconds) })
     }
 
     fn command(scheduler: &Scheduler, random: &mut Rng) -> Command {
-        let client = random.char('a'..='c').to_string();
-        let request = scheduler.last_requests.get(&client).map_or(1, |last| last + 1);
-        match (random.u8(..3), random.choice(scheduler.timers.keys())) {
-            (0, _) => report(client, request, 60 * random.u32(..2)),
+        let timer = random.choice(scheduler.timers.keys());
+        match (random.u8(..3), timer) {
+            (0, _) => report(60 * random.u32(..2)),
             (1, Some(timer)) => Command::Finish(*timer),
             _ => Command::Claim,
         }
     }
 
     #[test]
-    fn all_copies_agree_and_a_repeated_request_is_applied_once() -> Result<(), Failure> {
-        Simulation::new(Scheduler::default, command)
-            .repeat(|command| !matches!(command, Command::Claim))
-            .run()
+    fn all_copies_agree() -> Result<(), Failure> {
+        Simulation::new(Scheduler::default, command).run()
+    }
+
+    #[test]
+    fn a_request_that_is_repeated_at_another_server_adds_one_job() {
+        let mut cluster = Cluster::new(3, 1, Scheduler::default);
+        let id = cluster.request_id();
+        for server in [1, 2].map(Pid::new) {
+            let ticket = cluster.propose_once(server, id, report(0));
+            assert_eq!(cluster.wait(ticket), Some(None));
+        }
+        assert_eq!(cluster.read(Pid::new(3), |scheduler| scheduler.ready.len()), Some(1));
     }
 
     #[test]
     fn a_recurring_job_misses_no_run_when_the_leader_dies() {
         let mut cluster = Cluster::new(3, 1, Scheduler::default);
-        cluster.propose(Pid::new(1), report("alice".to_owned(), 1, 10));
+        cluster.propose(Pid::new(1), report(10));
         cluster.run(Duration::from_secs(20));
         cluster.kill(cluster.leader().unwrap());
         cluster.run(Duration::from_secs(75));

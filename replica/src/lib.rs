@@ -136,8 +136,32 @@
 //! A command is applied exactly once for the process that proposes it. After [`TimedOut`](ProposeError::TimedOut), do not
 //! propose it again: the error has the pending command, and you can wait longer.
 //!
-//! If a client of your service gets no answer and asks another server, that server proposes a second command. So let clients
-//! number their requests, and let `apply` remember each client's last number and response. The example `scheduler` shows the idea.
+//! A client of your service that gets no answer asks again, perhaps at another server. With `propose`, that would be a second
+//! command. So let the client make a [`RequestId`] for each command, and send it with each attempt.
+//! [`propose_once`](Replica::propose_once) applies an id at most once, and gives each attempt the first response:
+//!
+//! ```
+//! # use raft_replica::{Config, Entry, Pid, Replica, RequestId, StateMachine};
+//! # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! # struct Counter(u64);
+//! # impl StateMachine for Counter {
+//! #     type Command = u64;
+//! #     type Response = u64;
+//! #     fn apply(&mut self, add: u64, _: &Entry) -> u64 { self.0 += add; self.0 }
+//! # }
+//! # let temporary = tempfile::tempdir()?;
+//! # let replica = Replica::start(&Config::local(1), Pid::new(1), temporary.path().join("data"), Counter::default())?;
+//! let id = RequestId::new();
+//! assert_eq!(replica.propose_once(id, 5)?, 5);
+//! assert_eq!(replica.propose_once(id, 5)?, 5); // not 10
+//! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
+//! ```
+//!
+//! After one attempt without an answer, the client must keep its id: the refusal of a second attempt says nothing about the
+//! first. The cluster remembers an id for up to an hour, and then [refuses](ProposeError::Expired) it for good.
+//!
+//! Do not build this from ids in your state that expire. A server that was cut off proposes its copy of a command when it
+//! returns, however late, and your state would apply it again.
 //!
 //! A command that is late is still applied. If it must not be, put a time into it, and compare that with [`Entry::time`].
 //!
@@ -167,7 +191,6 @@
 //!
 //! let result = Simulation::new(Seats::default, |_seats, random| random.u8(..10))
 //!     .invariant("no seat is sold twice", |seats| seats.sold == seats.taken.len())
-//!     .repeat(|_command| true) // as clients do
 //!     .run();
 //!
 //! let failure = result.unwrap_err();
@@ -176,8 +199,8 @@
 //! assert!(failure.details.ends_with("- Seats > sold: 1\n+ Seats > sold: 0"));
 //! ```
 //!
-//! Your own test returns the result of `run`, a `Result<(), testing::Failure>`. Use `repeat` only for commands that your
-//! service must recognize as repeated.
+//! Your own test returns the result of `run`, a `Result<(), testing::Failure>`. Add `repeat` for commands that clients
+//! may repeat without a request id.
 //!
 //! For a scenario with killed servers and broken links, `testing::Cluster` runs whole servers in virtual time. In
 //! production, the servers compare their responses. A server that a majority contradicts
@@ -240,7 +263,7 @@
 //!
 //! # Large states
 //!
-//! The state must fit in memory, and twice while a snapshot is written or restored. For a snapshot, the server clones the
+//! The state must fit in memory, and twice while a snapshot is written or loaded. For a snapshot, the server clones the
 //! state, and another thread encodes the clone. Commands wait only for the clone. That thread then drops the clone, and
 //! decodes the file as a [check](State#failed-snapshots). If the second state may not fit, it skips the check with a warning.
 //!
@@ -264,8 +287,10 @@
 //! # }
 //! ```
 //!
-//! Add a timeout with your runtime. Dropping a future does not cancel its command. [`read_local`](Replica::read_local) blocks
-//! while the server applies a batch or restores a snapshot. Call `wait_for` and `shutdown` where blocking is allowed, such as
+//! So do [`submit_once`](Replica::submit_once), [`wait_for_async`](Replica::wait_for_async) and
+//! [`changed_since`](Replica::changed_since). Add a timeout with your runtime. Dropping a future does not cancel its command.
+//!
+//! Each read blocks while the server applies a batch or loads a snapshot. Call `shutdown` where blocking is allowed, such as
 //! in tokio's `spawn_blocking`.
 //!
 //! # Keys
@@ -308,8 +333,8 @@
 //!    While servers join or rejoin, there are fewer voters than servers: of five servers, two disks may then be a
 //!    majority. The status [warns](Warning::FewerVoters) about that.
 //! 2. **Exactly once.** A command is applied once, whatever happens to leaders and connections. If the process that
-//!    proposed it dies, the command is applied once or not at all. A client that asks again causes a
-//!    [second command](#clients-of-your-service).
+//!    proposed it dies, the command is applied once or not at all. A client that asks again causes a second command,
+//!    unless it repeats a [request id](#clients-of-your-service).
 //! 3. **Linearizability.** Commands and [reads](Replica::read) see everything that was answered before they began, on all
 //!    servers. This needs a deterministic `apply`. The servers notice a [divergence](Problem::Diverged) only in their
 //!    responses, and only after some seconds.
@@ -342,6 +367,7 @@
 //!
 //! The disk needs room for four times the size of a snapshot, and 300 MB. The log is also in memory. It usually
 //! takes up to 80 MB or a quarter of a snapshot. While a follower catches up, it can grow by one more snapshot.
+//! [Request ids](Replica::propose_once) add up to about 45 MB to a snapshot.
 //!
 //! # Full disks
 //!

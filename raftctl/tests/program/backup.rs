@@ -19,11 +19,13 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
     site.expect("-d 1 restore online --config config.json --pid 1", 1, "not empty");
     let both = "-d 1 restore online --config config.json --pid 1 --reset-time --keep-time";
     site.expect(both, 2, "cannot be used with");
-    for (file, time, sum) in [("online", "--reset-time", 3), ("offline", "--keep-time", 7)] {
+    for (file, time, text, sum) in
+        [("online", "--reset-time", "Request ids", 3), ("offline", "--keep-time", "Restored", 7)]
+    {
         fs::remove_dir_all(site.path("1")).unwrap();
         site.expect(&format!("inspect {file} --json"), 0, r#""damage": null"#);
         let restore = format!("-d 1 restore {file} --config config.json --pid 1 {time}");
-        site.expect(&restore, 0, "Restored");
+        site.expect(&restore, 0, text);
         assert_eq!(site.start(1).propose(0).unwrap(), sum);
     }
 }

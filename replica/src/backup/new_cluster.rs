@@ -22,6 +22,8 @@ pub enum RestoreTime {
     /// Continues at the wall clock. Choose this if the clocks of the old cluster were ahead.
     ///
     /// The time goes back once. Times in your state stay as they are, so leases last longer by the same amount.
+    /// The cluster drops the [request ids](crate::Replica::propose_once) that are then in the future. A client that
+    /// repeats one when its time has come applies the command again.
     Reset,
     /// Continues at the time of the backup, or at the wall clock if that is later. So the time never goes back.
     Keep,

@@ -106,6 +106,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
 
     /// Repeats the selected commands, as a client does that got no answer. Each may change the state only once.
     ///
+    /// Commands with a [request id](crate::Replica::propose_once) need no such check: `apply` sees them only once.
+    ///
     /// The repetition comes within ten seconds. A few other commands may come before it.
     pub fn repeat(mut self, select: fn(&M::Command) -> bool) -> Self {
         self.may_repeat = select;
