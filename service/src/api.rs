@@ -6,6 +6,7 @@ mod coalesced;
 mod handlers;
 mod leader;
 mod outbox;
+mod pacer;
 mod pool;
 mod queries;
 mod request;

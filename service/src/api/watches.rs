@@ -5,17 +5,19 @@
 //! goes backwards after a failover.
 //!
 //! Two rules bound the cost, however often the state changes. A pause after each round limits the time spent on
-//! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP.
+//! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP. A waiting
+//! watcher gets its answer without that delay. Only its return has to wait, and it then skips some answers.
 
 use std::collections::HashMap;
 use std::mem;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::admission::{Admission, Admitted, REQUEST_TIMEOUT};
+use super::pacer::Pacer;
 use super::queries::{Answer, Queries};
 use crate::digest::Digest;
 use crate::failure::Failure;
@@ -63,7 +65,8 @@ struct Watcher {
 impl Watches {
     pub(super) fn new(queries: Arc<Queries>, metrics: Metrics) -> Self {
         let admission = Admission::new(MAX_WATCHERS as usize);
-        Self { queries, metrics, admission, pacer: Pacer::new(), arrivals: OnceLock::new() }
+        let pacer = Pacer::new(ADMISSION_INTERVAL, MAX_WATCHERS);
+        Self { queries, metrics, admission, pacer, arrivals: OnceLock::new() }
     }
 
     /// Returns the first answer with another digest. Returns `None` if the time has ended, and a linearizable read has
@@ -116,7 +119,7 @@ async fn run_rounds(
         let index = topics.index;
         let mut arrived = Vec::new();
         tokio::select! {
-            // New watchers go first, so that the sweep and a change never delay them.
+            // New watchers go first. Otherwise a state that always changes could keep them out.
             biased;
             count = arrivals.recv_many(&mut arrived, 2 * MAX_WATCHERS as usize) => if count == 0 {
                 return;
@@ -229,30 +232,3 @@ fn reply(watchers: Vec<Watcher>, result: &Result<Answer, Failure>) {
         let _ = watcher.reply.send(result.clone());
     }
 }
-
-/// A token bucket that admits watchers in the order of their arrival. A full bucket admits all of them at once.
-///
-/// A waiting watcher gets its answer without a delay. Only its return has to wait, and it then skips some answers.
-struct Pacer {
-    /// The time at which the bucket is full again.
-    full_at: Mutex<Instant>,
-}
-
-impl Pacer {
-    fn new() -> Self {
-        Self { full_at: Mutex::new(Instant::now()) }
-    }
-
-    async fn take_turn(&self) {
-        let mut full_at = self.full_at.lock().await;
-        let now = Instant::now();
-        let owed = full_at.saturating_duration_since(now);
-        if let Some(excess) = owed.checked_sub(ADMISSION_INTERVAL * MAX_WATCHERS) {
-            sleep_until(now + excess).await;
-        }
-        *full_at = now + owed + ADMISSION_INTERVAL;
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,19 +1,22 @@
 //! Serves one connection.
+//!
+//! hyper's buffers are most of a connection's memory, and a client without a token must not hold thousands of them. So
+//! hyper gets a connection only with the complete head of a request. A crowded server also closes a connection after
+//! each response that needs no token.
 
-use std::future::poll_fn;
-use std::io;
-use std::pin::{Pin, pin};
+use std::io::{self, Cursor};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, ready};
 use std::time::Duration;
 
 use axum::Router;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -25,6 +28,12 @@ use crate::stop::Stop;
 
 /// The size of a connection's buffers, and so the limit of a request's headers. hyper allows no smaller one.
 const BUFFER_BYTES: usize = 8 << 10;
+
+/// How many headers a request may have. This is also hyper's limit.
+const MAX_HEADERS: usize = 100;
+
+/// With more connections than this, only those stay open that have made a successful POST.
+const CROWD: usize = 2_048;
 
 /// For how long a closing connection discards what the client still sends.
 const LINGER: Duration = Duration::from_secs(2);
@@ -56,35 +65,53 @@ impl Protocol {
     async fn exchange(&self, socket: &mut TcpStream, tracker: &Arc<Tracker>) -> io::Result<()> {
         socket.set_nodelay(true)?;
         let socket = TrackedSocket::new(socket, tracker);
-        let stream: Box<dyn Stream + '_> = match &self.tls {
+        // The boxes keep the state of each step out of the task, which is as large as its largest step.
+        let (stream, head) = tokio::select! {
+            biased;
+            opened = Box::pin(self.open(socket)) => opened?,
+            () = self.stop.requested() => return Ok(()),
+        };
+        let (reader, writer) = split(stream);
+        let stream = join(Cursor::new(head).chain(reader), writer);
+        Box::pin(self.serve_requests(stream, tracker)).await.map_err(io::Error::other)
+    }
+
+    /// Returns the plain text of a connection, and the first bytes that were read from it.
+    async fn open<'a>(
+        &self,
+        socket: TrackedSocket<'a>,
+    ) -> io::Result<(Box<dyn Stream + 'a>, Vec<u8>)> {
+        let mut stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(socket),
             Some(tls) => {
-                // The box keeps the large state of a handshake out of each connection's task.
-                let handshake = Box::pin(tls.accept_with(socket, |session| {
+                let handshake = tls.accept_with(socket, |session| {
                     session.set_buffer_limit(Some(BUFFER_BYTES));
-                }));
-                tokio::select! {
-                    () = self.stop.requested() => return Ok(()),
-                    stream = handshake => Box::new(stream?),
-                }
+                });
+                Box::new(Box::pin(handshake).await?)
             }
         };
-        self.serve_requests(stream, tracker).await.map_err(io::Error::other)
+        let head = read_head(&mut stream).await?;
+        Ok((stream, head))
     }
 
     async fn serve_requests(
         &self,
-        stream: Box<dyn Stream + '_>,
+        stream: impl Stream,
         tracker: &Arc<Tracker>,
     ) -> hyper::Result<()> {
         let service = service_fn(|request: Request<Incoming>| {
+            let is_post = request.method() == Method::POST;
             let request = request.map(|body| TrackedBody::new(body, Arc::clone(tracker)));
             let response = self.router.clone().call(request);
             let tracker = Arc::clone(tracker);
             async move {
-                let response = response.await;
+                let Ok(mut response) = response.await;
                 tracker.record(Activity::Responded);
-                response
+                let is_client = is_post && response.status().is_success();
+                if !is_client && tracker.count_connections() > CROWD {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                io::Result::Ok(response)
             }
         });
         let mut connection = pin!(
@@ -103,17 +130,25 @@ impl Protocol {
     }
 }
 
+/// Reads until hyper has all that it needs to accept or to reject a request.
+async fn read_head(stream: &mut impl Stream) -> io::Result<Vec<u8>> {
+    let mut head = Vec::with_capacity(512);
+    while head.len() < BUFFER_BYTES && is_incomplete(&head) {
+        if stream.read_buf(&mut head).await? == 0 {
+            break;
+        }
+    }
+    Ok(head)
+}
+
+fn is_incomplete(head: &[u8]) -> bool {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    httparse::Request::new(&mut headers).parse(head) == Ok(httparse::Status::Partial)
+}
+
 /// Reads until the client closes its side.
 async fn discard_input(socket: &mut TcpStream) -> io::Result<()> {
-    poll_fn(|cx| {
-        let mut bytes = [0; BUFFER_BYTES];
-        loop {
-            let mut buffer = ReadBuf::new(&mut bytes);
-            ready!(Pin::new(&mut *socket).poll_read(cx, &mut buffer))?;
-            if buffer.filled().is_empty() {
-                return Poll::Ready(Ok(()));
-            }
-        }
-    })
-    .await
+    let mut bytes = vec![0; 1 << 10];
+    while socket.read(&mut bytes).await? > 0 {}
+    Ok(())
 }

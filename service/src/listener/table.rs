@@ -80,6 +80,10 @@ impl Table {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.connections.len()
+    }
+
     pub(super) fn insert(&mut self, keep_open: oneshot::Sender<()>, now: Instant) -> ConnectionId {
         let id = ConnectionId(self.next_id);
         self.next_id += 1;

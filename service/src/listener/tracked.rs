@@ -33,6 +33,10 @@ impl Tracker {
         let now = Instant::now();
         self.table.lock().record(self.id, activity, now);
     }
+
+    pub(super) fn count_connections(&self) -> usize {
+        self.table.lock().len()
+    }
 }
 
 impl Drop for Tracker {

@@ -1,0 +1,114 @@
+//! Tokens and TLS. These tests need `openssl` and `curl`.
+
+use std::fs;
+use std::process::Command;
+
+use raft_service::Server;
+use serde_json::json;
+
+use crate::http::{await_condition, command, get, post, query};
+use crate::tally::{Running, Site, Tally, add};
+
+fn install_certificate(site: &Site, name: &str) {
+    for extension in ["pem", "key"] {
+        let to = site.path(&format!("server.{extension}"));
+        fs::copy(site.path(&format!("{name}.{extension}")), to).unwrap();
+    }
+}
+
+#[test]
+fn a_token_allows_what_its_line_says() {
+    let site = Site::new(1);
+    fs::write(site.path("tokens"), "writer\n\n# for dashboards\nreader read\n").unwrap();
+    let mut options = site.options(1);
+    options.tokens = Some(site.path("tokens"));
+    let server = Running::start(&options);
+    server.await_ready();
+
+    let requests = [
+        command(&add("a", 1)),
+        post("/v1/ids", ""),
+        query(&json!("All")),
+        get("/metrics"),
+        get("/live"),
+    ];
+    for (authorization, expected) in [
+        ("Bearer writer", [200, 200, 200, 200, 200]),
+        ("bearer reader", [403, 403, 200, 200, 200]),
+        ("Bearer write", [401, 401, 401, 401, 200]),
+        ("Bearer read", [401, 401, 401, 401, 200]),
+        ("Bearer ", [401, 401, 401, 401, 200]),
+        ("Basic writer", [401, 401, 401, 401, 200]),
+    ] {
+        let requests =
+            requests.clone().map(|request| request.header("authorization", authorization));
+        let statuses = requests.map(|request| request.send(&server.url).status);
+        assert_eq!(statuses, expected, "{authorization}");
+    }
+    let anonymous = requests[0].send(&server.url);
+    assert_eq!(anonymous.problem(), "401 unauthorized no");
+    assert_eq!(anonymous.header("www-authenticate"), "Bearer");
+    await_condition(|| get("/ready").send(&server.url).status == 200);
+}
+
+#[test]
+fn a_renewed_certificate_is_used_without_a_restart() {
+    let site = Site::new(1);
+    site.create_certificate("old");
+    site.create_certificate("new");
+    install_certificate(&site, "old");
+    let mut options = site.options(1);
+    options.tls_cert = Some(site.path("server.pem"));
+    options.tls_key = Some(site.path("server.key"));
+    let server = Running::start(&options);
+    server.await_ready();
+
+    let is_trusted_by = |root: &str, version: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["--noproxy", "*", "--tls-max", version, "--cacert"]).arg(site.path(root));
+        curl.args(["-H", "Content-Type: application/json", "-d", r#"{"Bytes": 100000}"#]);
+        let output =
+            curl.arg(format!("{}/v1/query", server.url)).output().expect("curl is missing");
+        output.status.success() && output.stdout.len() > 100_000
+    };
+    assert!(is_trusted_by("old.pem", "1.2"));
+    assert!(!is_trusted_by("new.pem", "1.3"));
+    install_certificate(&site, "new");
+    await_condition(|| is_trusted_by("new.pem", "1.3"));
+    assert!(!is_trusted_by("old.pem", "1.3"));
+}
+
+#[test]
+fn an_address_beyond_loopback_needs_tls_and_tokens_or_the_option_insecure() {
+    let site = Site::listening_at("0.0.0.0:0", 1);
+    site.create_certificate("server");
+    site.create_certificate("other");
+    fs::write(site.path("tokens"), "secret").unwrap();
+    // No server accepts a connection, since none runs.
+    let refusal = |options| {
+        Server::start(options, Tally::default()).map(|server| server.replica().shutdown()).err()
+    };
+
+    let bare = site.options(1);
+    let mut only_tokens = bare.clone();
+    only_tokens.tokens = Some(site.path("tokens"));
+    let mut only_tls = bare.clone();
+    only_tls.tls_cert = Some(site.path("server.pem"));
+    only_tls.tls_key = Some(site.path("server.key"));
+    for options in [&bare, &only_tokens, &only_tls] {
+        assert!(refusal(options).unwrap().to_string().contains("--insecure"));
+    }
+    assert!(!site.path("1").exists());
+
+    let mut both = only_tls.clone();
+    both.tokens = Some(site.path("tokens"));
+    let mut insecure = bare.clone();
+    insecure.insecure = true;
+    for options in [&both, &insecure] {
+        assert!(refusal(options).is_none());
+    }
+
+    let mut wrong_key = both.clone();
+    wrong_key.tls_key = Some(site.path("other.key"));
+    assert!(refusal(&wrong_key).unwrap().to_string().contains("does not fit"));
+}

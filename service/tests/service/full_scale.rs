@@ -1,0 +1,144 @@
+//! Attacks a process at full scale, and checks its memory. Each trial takes a minute or two, and needs Linux and
+//! 14,000 open files:
+//!
+//! ```sh
+//! cargo test --release -p raft-service -- --ignored --nocapture --test-threads 1 full_scale::
+//! ```
+
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::{Value, json};
+
+use crate::hostile::{MEBIBYTE, all_but_the_last_byte, restock, stall, stock};
+use crate::http::{
+    self, Request, await_condition, await_watchers, command, get, post, query, watch,
+};
+use crate::process::{Process, server_command};
+use crate::tally::Site;
+
+const MAX_MEBIBYTES: u64 = 256;
+
+struct Target {
+    process: Process,
+    url: String,
+}
+
+impl Target {
+    fn start(site: &Site, options: &[&str]) -> Self {
+        let limit = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+        let mut command = server_command(site, 1, "");
+        let process = Process::start(command.args(options).current_dir(site.directory()));
+        let url = process.await_url("waits for clients");
+        await_condition(|| get("/ready").send(&url).status == 200);
+        Self { process, url }
+    }
+
+    /// Checks that honest clients are served. Returns the most memory that the process has ever had.
+    fn check(&self, situation: &str) -> u64 {
+        let begun = Instant::now();
+        for request in [get("/live"), get("/ready"), restock("other", 1), query(&stock())] {
+            assert_eq!(authorized(request).send(&self.url).status, 200, "{situation}");
+        }
+        let time = begun.elapsed();
+        let peak = self.process.peak_mebibytes();
+        println!("{situation}: four honest requests took {time:.0?}, and the peak is {peak} MiB");
+        peak
+    }
+
+    /// Opens groups of stalled connections, and waits until the server has closed them.
+    fn survive(&self, attack: &str, groups: &[(usize, &[u8])]) {
+        let stalled: Vec<_> =
+            groups.iter().map(|&(count, bytes)| stall(&self.url, count, bytes)).collect();
+        self.check(attack);
+        // A crowded server lets 2,048 connections stay idle for a minute.
+        let begun = Instant::now();
+        while !self.has_only_one_connection() {
+            assert!(begun.elapsed() < Duration::from_secs(90), "connections stay open");
+            thread::sleep(Duration::from_millis(500));
+        }
+        assert!(self.check("  after the disconnections") < MAX_MEBIBYTES);
+        drop(stalled);
+    }
+
+    fn has_only_one_connection(&self) -> bool {
+        let metrics = authorized(get("/metrics")).send(&self.url).body;
+        String::from_utf8(metrics).unwrap().contains("\nraft_service_connections 1\n")
+    }
+
+    /// Returns a query whose answer has about 100 kB.
+    fn create_large_answer(&self) -> Value {
+        restock("stadium", 1_000).send(&self.url).ok();
+        let book = command(&json!({"Book": {"item": "stadium", "customer": "x".repeat(100)}}));
+        for mut connection in stall(&self.url, 1_000, &book.to_bytes()) {
+            connection.response().unwrap().ok();
+        }
+        json!({"Bookings": {"item": "stadium"}})
+    }
+}
+
+fn authorized(request: Request) -> Request {
+    request.header("authorization", "Bearer secret")
+}
+
+fn slow_headers() -> Vec<u8> {
+    all_but_the_last_byte(&get("/live").header("cookie", "x".repeat(2_500)))
+}
+
+fn slow_body(bytes: usize) -> Vec<u8> {
+    all_but_the_last_byte(&post("/v1/command", vec![b' '; bytes]))
+}
+
+#[test]
+#[ignore = "see the top of this file"]
+fn an_open_server_survives_stalled_clients() {
+    let site = Site::new(1);
+    let target = Target::start(&site, &[]);
+    let unread = query(&target.create_large_answer()).to_bytes().repeat(100);
+    target.survive("12,000 idle connections", &[(12_000, b"")]);
+    target.survive("12,000 slow headers", &[(12_000, &slow_headers())]);
+    target.survive("12,000 slow bodies", &[(12_000, &slow_body(100))]);
+    target.survive("1,000 slow bodies of 1 MiB", &[(1_000, &slow_body(MEBIBYTE))]);
+    target.survive(
+        "idle connections, slow headers, slow bodies and unread responses",
+        &[(10_000, b""), (2_000, &slow_headers()), (200, &slow_body(MEBIBYTE)), (100, &unread)],
+    );
+}
+
+#[test]
+#[ignore = "see the top of this file"]
+fn a_server_with_tls_survives_clients_without_a_token() {
+    let site = Site::new(1);
+    site.create_certificate("server");
+    http::trust(&site.path("server.pem"));
+    fs::write(site.path("tokens"), "secret").unwrap();
+    let options = ["--tls-cert", "server.pem", "--tls-key", "server.key", "--tokens", "tokens"];
+    let target = Target::start(&site, &options);
+    let wrong_token = restock("seat", 1).header("authorization", "Bearer wrong").to_bytes();
+    target.survive("12,000 slow headers", &[(12_000, &slow_headers())]);
+    target.survive(
+        "wrong tokens, probes and slow bodies",
+        &[(6_000, &wrong_token), (6_000, &get("/live").to_bytes()), (200, &slow_body(MEBIBYTE))],
+    );
+}
+
+#[test]
+#[ignore = "see the top of this file"]
+fn ten_thousand_watchers_get_their_answers() {
+    let site = Site::new(1);
+    let target = Target::start(&site, &[]);
+    let url = &target.url;
+    let first = query(&stock()).send(url);
+    let watchers = stall(url, 10_000, &watch(&stock(), first.header("etag"), 300).to_bytes());
+    await_watchers(url, 10_000);
+    let _idle = stall(url, 3_000, b"");
+    target.check("10,000 watchers and 3,000 idle connections");
+
+    restock("seat", 5).send(url).ok();
+    for mut watcher in watchers {
+        assert_eq!(watcher.response().unwrap().ok(), json!({"Stock": 5}));
+    }
+    assert!(target.check("  after their answers") < MAX_MEBIBYTES);
+}

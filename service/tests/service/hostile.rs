@@ -1,0 +1,125 @@
+//! Hostile clients get an error or are disconnected, while probes and other clients are served.
+
+use serde_json::{Value, json};
+
+use crate::http::{
+    Connection, Request, await_condition, await_watchers, command, get, metric, post, query, watch,
+};
+use crate::process::{Process, server_command};
+use crate::tally::Site;
+
+pub const MEBIBYTE: usize = 1 << 20;
+
+fn disconnects(url: &str, reason: &str) -> u64 {
+    metric(url, &format!(r#"raft_service_disconnects_total{{reason="{reason}"}}"#))
+}
+
+/// Opens connections that send these bytes, and then neither write nor read.
+pub fn stall(url: &str, count: usize, bytes: &[u8]) -> Vec<Connection> {
+    let open = |_| {
+        let mut connection = Connection::open(url);
+        // The server may have closed it already.
+        let _ = connection.write(bytes);
+        connection
+    };
+    (0..count).map(open).collect()
+}
+
+pub fn all_but_the_last_byte(request: &Request) -> Vec<u8> {
+    let mut bytes = request.to_bytes();
+    bytes.pop();
+    bytes
+}
+
+pub fn stock() -> Value {
+    json!({"Stock": {"item": "seat"}})
+}
+
+pub fn restock(item: &str, count: u32) -> Request {
+    command(&json!({"Restock": {"item": item, "count": count}}))
+}
+
+#[track_caller]
+fn assert_bookings_serves(url: &str) {
+    assert_eq!(get("/live").send(url).status, 200);
+    assert_eq!(get("/ready").send(url).status, 200);
+    restock("other", 1).send(url).ok();
+    query(&stock()).send(url).ok();
+}
+
+fn start_bookings(site: &Site, setup: &str) -> (Process, String) {
+    let process = Process::start(&mut server_command(site, 1, setup));
+    let url = process.await_url("waits for clients");
+    await_condition(|| get("/ready").send(&url).status == 200);
+    (process, url)
+}
+
+#[test]
+fn huge_and_deep_requests_get_an_error() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let url = &server.url;
+    let packed =
+        |body: Vec<u8>| post("/v1/command", body).header("content-type", "application/msgpack");
+    for (request, expected) in [
+        (post("/v1/command", vec![b' '; 8 * MEBIBYTE]), "413 too_large no"),
+        (post("/v1/command", vec![b'['; MEBIBYTE]), "400 malformed no"),
+        (packed(vec![0x91; MEBIBYTE]), "400 malformed no"),
+        (packed(vec![0xdd, 0xff, 0xff, 0xff, 0xff]), "400 malformed no"),
+    ] {
+        assert_eq!(request.send(url).problem(), expected);
+    }
+    assert!(command(&json!("x".repeat(100_000))).send(url).body.len() < 1_000);
+    assert_eq!(get("/live").header("cookie", "x".repeat(100_000)).send(url).status, 431);
+
+    let mut endless = Connection::open(url);
+    let head = "POST /v1/query HTTP/1.1\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\n\r\n";
+    let chunk = format!("1000\r\n{}\r\n", " ".repeat(0x1000));
+    endless.write((head.to_owned() + &chunk.repeat(300)).as_bytes()).unwrap();
+    assert_eq!(endless.response().unwrap().problem(), "413 too_large");
+    assert_eq!(get("/live").send(url).status, 200);
+}
+
+#[test]
+fn stalled_connections_make_room_for_new_ones() {
+    let site = Site::new(1);
+    // This leaves 100 connections.
+    let (_process, url) = start_bookings(&site, "ulimit -n 200");
+    let first = query(&stock()).send(&url);
+    let mut watcher = watch(&stock(), first.header("etag"), 300).begin(&url);
+    await_watchers(&url, 1);
+
+    let slow_body = all_but_the_last_byte(&restock("seat", 1));
+    for bytes in [&b""[..], b"GET /live HTTP/1.1\r\nhos", &slow_body] {
+        let _stalled = stall(&url, 120, bytes);
+        assert_bookings_serves(&url);
+    }
+    assert!(disconnects(&url, "too_many_connections") > 0);
+    restock("seat", 5).send(&url).ok();
+    assert_eq!(watcher.response().unwrap().ok(), json!({"Stock": 5}));
+}
+
+#[test]
+fn stalled_bodies_make_room_for_new_ones() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let large = query(&json!({"Get": "x".repeat(1_000_000)}));
+    let _stalled = stall(&server.url, 40, &all_but_the_last_byte(&large));
+    await_condition(|| disconnects(&server.url, "too_many_bytes") > 0);
+    assert_eq!(large.send(&server.url).status, 200);
+}
+
+#[test]
+fn unread_responses_make_room_for_new_ones() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let body = rmp_serde::to_vec(&json!({"Bytes": 20 * MEBIBYTE})).unwrap();
+    let large = post("/v1/query", body).header("content-type", "application/msgpack");
+    let mut deaf = large.begin(&server.url);
+    let responses = r#"raft_service_responses_total{path="/v1/query",code="ok"}"#;
+    await_condition(|| metric(&server.url, responses) == 1);
+
+    query(&json!("All")).send(&server.url).ok();
+    await_condition(|| large.send(&server.url).status == 200);
+    assert!(deaf.response().is_err());
+}

@@ -1,0 +1,18 @@
+//! Real servers with real sockets: the parts work together.
+//!
+//! Some tests run the example `bookings`. `cargo test -p raft-service` builds it, but `--test service` alone does not.
+
+mod access;
+mod commands;
+mod full_scale;
+mod hostile;
+mod http;
+mod process;
+mod program;
+mod tally;
+mod watches;
+
+use std::time::Duration;
+
+/// How long a test waits for an event before it fails.
+const BOUND: Duration = Duration::from_secs(60);

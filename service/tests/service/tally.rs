@@ -1,0 +1,203 @@
+//! A service with every quirk that the tests need, and servers for it in this process.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::{fs, process};
+
+use clap::Parser;
+use raft_replica::Replica;
+use raft_service::{Entry, Error, Options, Server, Service, StateMachine};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::json;
+use tempfile::TempDir;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Tally(BTreeMap<String, u64>);
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Add { name: String, amount: Number },
+    Internal,
+    PanicInCheck,
+    PanicInApply,
+    NoJson,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Query {
+    Get(String),
+    All,
+    Bytes(usize),
+    Panic,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum Output {
+    Sum(Number),
+    All(HashMap<String, u64>),
+    Text(String),
+    /// JSON has no such keys.
+    NoJson(BTreeMap<(u8, u8), u8>),
+}
+
+/// Panics if a worker of the async runtime encodes or decodes it.
+#[derive(Debug, PartialEq)]
+pub struct Number(pub u64);
+
+impl StateMachine for Tally {
+    type Command = Command;
+    type Response = Output;
+
+    fn apply(&mut self, command: Command, _: &Entry) -> Output {
+        match command {
+            Command::Add { name, amount } => {
+                let sum = self.0.entry(name).or_default();
+                *sum += amount.0;
+                Output::Sum(Number(*sum))
+            }
+            Command::NoJson => Output::NoJson([((1, 2), 3)].into()),
+            _ => panic!("the test wants a panic in `apply`"),
+        }
+    }
+}
+
+impl Service for Tally {
+    type Query = Query;
+    type Answer = Output;
+
+    fn query(&self, query: &Query) -> Output {
+        assert_outside_runtime();
+        match query {
+            Query::Get(name) => Output::Sum(Number(self.0.get(name).copied().unwrap_or(0))),
+            Query::All => Output::All(self.0.clone().into_iter().collect()),
+            Query::Bytes(count) => Output::Text("x".repeat(*count)),
+            Query::Panic => panic!("the test wants a panic in `query`"),
+        }
+    }
+
+    fn check(command: &Command) -> Result<(), String> {
+        assert_outside_runtime();
+        match command {
+            Command::Internal => Err("only for internal use".to_owned()),
+            Command::PanicInCheck => panic!("the test wants a panic in `check`"),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Serialize for Number {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        assert_outside_runtime();
+        self.0.serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Number {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        assert_outside_runtime();
+        u64::deserialize(from).map(Self)
+    }
+}
+
+fn assert_outside_runtime() {
+    assert!(tokio::runtime::Handle::try_current().is_err(), "the user's code runs in tokio");
+}
+
+pub fn add(name: &str, amount: u64) -> serde_json::Value {
+    json!({"Add": {"name": name, "amount": amount}})
+}
+
+/// The configuration and the data directories of a cluster.
+pub struct Site(TempDir);
+
+impl Site {
+    pub fn new(servers: u32) -> Self {
+        Self::listening_at("127.0.0.1:0", servers)
+    }
+
+    pub fn listening_at(address: &str, servers: u32) -> Self {
+        let site = Self(tempfile::tempdir().unwrap());
+        let entry = |pid: u32| {
+            let folder = site.path(&pid.to_string());
+            let url = format!("ipc://{}.socket", folder.display());
+            let public_url = format!("http://server-{pid}.test");
+            let info = json!({"clients": address, "folder": folder, "public_url": public_url});
+            json!({"mypid": pid, "url": url, "info": info})
+        };
+        let entries: Vec<_> = (1..=servers).map(entry).collect();
+        let config = json!({"object": {"total": servers, "Servers": entries}});
+        fs::write(site.path("config.json"), config.to_string()).unwrap();
+        site
+    }
+
+    pub fn directory(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Writes `NAME.pem` and `NAME.key`.
+    pub fn create_certificate(&self, name: &str) {
+        let arguments = format!(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -out {name}.pem \
+             -subj /CN={name} -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        );
+        let mut openssl = process::Command::new("openssl");
+        openssl.args(arguments.split_whitespace()).current_dir(self.directory());
+        assert!(openssl.output().expect("openssl is missing").status.success());
+    }
+
+    pub fn options(&self, pid: u32) -> Options {
+        #[derive(Parser)]
+        struct Args {
+            #[command(flatten)]
+            options: Options,
+        }
+        let config = format!("--config={}", self.path("config.json").display());
+        Args::parse_from(["tally", "--pid", &pid.to_string(), &config]).options
+    }
+
+    /// Starts the servers, and waits until they work.
+    pub fn start<const N: usize>(&self, pids: [u32; N]) -> [Running; N] {
+        let servers = pids.map(|pid| Running::start(&self.options(pid)));
+        for server in &servers {
+            server.await_ready();
+        }
+        servers
+    }
+}
+
+/// A server in a thread of this process.
+pub struct Running {
+    pub url: String,
+    pub replica: Arc<Replica<Tally>>,
+    thread: Option<JoinHandle<Result<(), Error>>>,
+}
+
+impl Running {
+    pub fn start(options: &Options) -> Self {
+        let server = Server::start(options, Tally::default()).unwrap();
+        let url = server.url();
+        let replica = Arc::clone(server.replica());
+        Self { url, replica, thread: Some(thread::spawn(|| server.run())) }
+    }
+
+    pub fn await_ready(&self) {
+        self.replica.wait_for(crate::BOUND, |_| Some(())).unwrap();
+    }
+
+    /// Waits until the server ends by itself.
+    pub fn join(mut self) -> Result<(), Error> {
+        self.thread.take().unwrap().join().unwrap()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.replica.shutdown();
+    }
+}

@@ -1,0 +1,79 @@
+//! Queries that wait for another answer.
+
+use serde_json::json;
+
+use crate::http::{await_watchers, command, metric, query, watch};
+use crate::tally::{Site, add};
+
+const EVALUATIONS: &str = "raft_service_watch_evaluations_total";
+
+#[test]
+fn watchers_share_an_evaluation_and_ignore_other_changes() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let url = &server.url;
+    let a = json!({"Get": "a"});
+    let first = query(&a).send(url);
+    let request = watch(&a, first.header("etag"), 300);
+    let watchers: Vec<_> = (0..100).map(|_| request.begin(url)).collect();
+    await_watchers(url, 100);
+
+    let before = metric(url, EVALUATIONS);
+    command(&add("b", 1)).send(url).ok();
+    // This is answered after a round that has seen the change.
+    assert_eq!(watch(&a, first.header("etag"), 0).send(url).status, 204);
+    command(&add("a", 2)).send(url).ok();
+    for mut watcher in watchers {
+        let response = watcher.response().unwrap();
+        assert_eq!(response.ok(), json!({"Sum": 2}));
+        assert_ne!(response.header("etag"), first.header("etag"));
+    }
+    assert!(metric(url, EVALUATIONS) - before < 10);
+}
+
+#[test]
+fn a_watcher_that_changes_servers_never_goes_backwards() {
+    let site = Site::new(3);
+    let servers = site.start([1, 2, 3]);
+    let all = json!("All");
+    for (turn, writer) in servers.iter().cycle().take(6).enumerate() {
+        command(&add(&turn.to_string(), 1)).send(&writer.url).ok();
+        let latest = query(&all).send(&writer.url);
+        // The answer has a `HashMap`, whose order differs in each evaluation.
+        for server in &servers {
+            let response = watch(&all, latest.header("etag"), 0).send(&server.url);
+            assert_eq!(response.status, 204);
+            assert_eq!(response.header("etag"), latest.header("etag"));
+        }
+    }
+}
+
+#[test]
+fn a_watcher_that_disconnects_is_forgotten() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let all = json!("All");
+    let first = query(&all).send(&server.url);
+    let watcher = watch(&all, first.header("etag"), 300).begin(&server.url);
+    await_watchers(&server.url, 1);
+    drop(watcher);
+    await_watchers(&server.url, 0);
+}
+
+#[test]
+fn large_queries_of_watchers_leave_room_for_other_requests() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let url = &server.url;
+    let large = json!({"Get": "x".repeat(1_000_000)});
+    let first = query(&large).send(url);
+    let request = watch(&large, first.header("etag"), 300);
+    // Each takes 245 of the 10,240 places. All at once would exceed the limit of incomplete requests.
+    let mut watchers = Vec::new();
+    for count in [20, 41] {
+        watchers.resize_with(count, || request.begin(url));
+        await_watchers(url, count);
+    }
+    assert_eq!(request.send(url).problem(), "503 busy");
+    assert_eq!(query(&large).send(url).status, 200);
+}
