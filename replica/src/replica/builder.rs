@@ -244,6 +244,7 @@ impl<M: StateMachine> Builder<M> {
 /// This is not generic, so that applications do not compile the storage again.
 fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
     let directory = Directory::open(path)?;
+    directory.check_owner()?;
     let opened = storage::open(directory.clone(), owner)?;
     Ok((directory, opened))
 }

@@ -17,6 +17,7 @@ use rustix::fs::{
     renameat, unlinkat,
 };
 use rustix::io::{Errno, retry_on_intr};
+use rustix::process::geteuid;
 
 use super::error::{OpenError, if_found, with_path};
 use super::files::{DiskSpace, File, Files};
@@ -51,6 +52,18 @@ impl Directory {
     /// Opens the directory of a stopped server, without creating or changing anything.
     pub(crate) fn open_read_only(path: &Path) -> Result<Self, OpenError> {
         Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
+    }
+
+    /// Fails unless this process runs as the owner. Another owner could replace the files, whatever the mode says.
+    ///
+    /// The owner decides who else may write. Kubernetes, for example, gives that right to the `fsGroup` of a volume.
+    pub(crate) fn check_owner(&self) -> Result<(), OpenError> {
+        let owner = with_path(&self.path, self.handle.metadata())?.uid();
+        let user = geteuid().as_raw();
+        if owner != user {
+            return Err(OpenError::OtherOwner { owner, user });
+        }
+        Ok(())
     }
 
     fn lock(path: &Path, lock: FlockOperation, access: OFlags) -> Result<Self, OpenError> {

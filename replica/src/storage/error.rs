@@ -14,6 +14,12 @@ use rustix::io::Errno;
 pub(crate) enum OpenError {
     #[error("another process uses the data directory {0}")]
     InUse(PathBuf),
+    #[error(
+        "it belongs to user {owner}, who could change its files, and the server runs as user {user}. Run the server \
+         as the owner, or give it the directory with `chown -R {user}`. If this is the root of a volume, name a \
+         directory below it, which the server creates"
+    )]
+    OtherOwner { owner: u32, user: u32 },
     #[error("{path} belongs to server {found}, not to server {expected}")]
     OtherServer { path: PathBuf, found: Pid, expected: Pid },
     #[error(
