@@ -1,18 +1,4 @@
-# Three servers of raft-kv. The first start needs one more step: see README.md.
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: raft-kv}
-data:
-  # The data directory is below the root of the volume, which may contain lost+found.
-  config.json: |
-    {"object": {"total": 3, "cluster": "kv", "Servers": [
-        {"mypid": 0, "url": "raft-kv-0.raft-kv-peers:4001",
-         "info": {"clients": "0.0.0.0:6379", "metrics": "0.0.0.0:9101", "folder": "/var/lib/raft-kv/data"}},
-        {"mypid": 1, "url": "raft-kv-1.raft-kv-peers:4001",
-         "info": {"clients": "0.0.0.0:6379", "metrics": "0.0.0.0:9101", "folder": "/var/lib/raft-kv/data"}},
-        {"mypid": 2, "url": "raft-kv-2.raft-kv-peers:4001",
-         "info": {"clients": "0.0.0.0:6379", "metrics": "0.0.0.0:9101", "folder": "/var/lib/raft-kv/data"}}]}}
----
+# Three servers of raft-kv. They need the ConfigMap and the Secret `raft-kv`, which README.md creates.
 apiVersion: v1
 kind: Service
 metadata: {name: raft-kv-peers}
@@ -37,7 +23,7 @@ spec:
   maxUnavailable: 1
   selector: {matchLabels: {app: raft-kv}}
 ---
-# The servers have no keys, and the clients have no passwords.
+# The traffic of the clients is not encrypted, and the metrics need no password.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: raft-kv}
@@ -84,10 +70,11 @@ spec:
             - -c
             - |
               [ "$BOOTSTRAP" = yes ] || set -- --join-only
-              exec raft-kv --pid "${POD##*-}" --config /etc/raft-kv/config.json "$@"
+              exec raft-kv --pid "$INDEX" --config /etc/raft-kv/config.json \
+                --secret-key /run/raft-kv/secret.key --password-file /run/raft-kv/password "$@"
           env:
-            - name: POD
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: INDEX
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
           envFrom:
             - configMapRef: {name: raft-kv-bootstrap, optional: true}
           ports:
@@ -117,9 +104,15 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/raft-kv, readOnly: true}
+            # A container sees only its own key.
+            - {name: secrets, subPathExpr: server-$(INDEX).key, mountPath: /run/raft-kv/secret.key, readOnly: true}
+            - {name: secrets, subPath: password, mountPath: /run/raft-kv/password, readOnly: true}
+            # The root of the volume belongs to root, and may contain lost+found. The server creates `data` below it.
             - {name: data, mountPath: /var/lib/raft-kv}
       volumes:
         - {name: config, configMap: {name: raft-kv}}
+        # The mode is 440 in octal. The server reads the files as a member of `fsGroup`.
+        - {name: secrets, secret: {secretName: raft-kv, defaultMode: 288}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

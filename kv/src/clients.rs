@@ -11,17 +11,13 @@ use parking_lot::Mutex;
 use raft_replica::Replica;
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::budget::{Account, Budget};
 use crate::connection::Connection;
+use crate::login::{Login, Passwords};
+use crate::output::Output;
 use crate::reply::Error;
 use crate::resp::Protocol;
 use crate::store::Store;
-
-/// The unsent replies of a client have at most this many chunks of this size.
-const MAX_CHUNKS: usize = 1_024;
-const CHUNK_BYTES: usize = 32 << 10;
-
-/// A client is disconnected if it leaves its replies unread for this long.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// TCP probes an idle client after this time, so that a dead one frees its place.
 const KEEPALIVE: Duration = Duration::from_secs(300);
@@ -29,6 +25,8 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 /// The connected clients.
 pub struct Clients {
     replica: Arc<Replica<Store>>,
+    passwords: Option<Arc<Passwords>>,
+    budget: Arc<Budget>,
     limit: usize,
     /// Becomes `None` when the server stops.
     open: Mutex<Option<Open>>,
@@ -37,8 +35,14 @@ pub struct Clients {
 }
 
 struct Open {
-    streams: Vec<Weak<TcpStream>>,
+    /// In the order of their arrival.
+    clients: Vec<Weak<Client>>,
     running: Sender<()>,
+}
+
+struct Client {
+    stream: TcpStream,
+    login: Login,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -46,27 +50,36 @@ struct Open {
 pub struct DrainTimedOut;
 
 impl Clients {
-    pub fn new(replica: Arc<Replica<Store>>, limit: usize) -> Self {
+    pub fn new(replica: Arc<Replica<Store>>, passwords: Option<Passwords>, limit: usize) -> Self {
         let (running, ended) = bounded(0);
-        let open = Mutex::new(Some(Open { streams: Vec::new(), running }));
-        Self { replica, limit, open, ended }
+        let open = Mutex::new(Some(Open { clients: Vec::new(), running }));
+        let passwords = passwords.map(Arc::new);
+        Self { replica, passwords, budget: Arc::default(), limit, open, ended }
     }
 
     /// Serves a client in the background. Disconnects it if there are too many, or if the server stops.
-    pub fn admit(&self, mut stream: TcpStream) -> io::Result<()> {
+    pub fn admit(&self, stream: TcpStream) -> io::Result<()> {
         let mut open = self.open.lock();
-        let Some(Open { streams, running }) = &mut *open else { return Ok(()) };
-        streams.retain(|stream| stream.strong_count() > 0);
-        if streams.len() >= self.limit {
-            return Protocol::Resp2.encode(&Error::TooManyClients.into(), &mut stream);
+        let Some(open) = &mut *open else { return Ok(()) };
+        open.clients.retain(|client| client.strong_count() > 0);
+        if open.clients.len() >= self.limit {
+            open.disconnect_oldest_unauthenticated();
         }
-        let stream = Arc::new(stream);
+        if open.clients.len() >= self.limit {
+            let mut output = BufWriter::new(stream);
+            Protocol::Resp2.encode(&Error::TooManyClients.into(), &mut output)?;
+            return output.flush();
+        }
+
+        let login = Login::new(self.passwords.clone());
+        let client = Arc::new(Client { stream, login });
+        open.clients.push(Arc::downgrade(&client));
         let replica = Arc::clone(&self.replica);
-        let running = running.clone();
-        streams.push(Arc::downgrade(&stream));
+        let budget = Arc::clone(&self.budget);
+        let running = open.running.clone();
         thread::Builder::new().spawn(move || {
             // A broken connection concerns only its client, which notices it too.
-            let _ = serve(&stream, &replica);
+            let _ = client.serve(&replica, &budget);
             drop(running);
         })?;
         Ok(())
@@ -76,9 +89,8 @@ impl Clients {
     pub fn drain(&self, timeout: Duration) -> Result<(), DrainTimedOut> {
         let open = self.open.lock().take();
         if let Some(open) = open {
-            for stream in open.streams.iter().filter_map(Weak::upgrade) {
-                // This fails only if the connection has ended already.
-                let _ = stream.shutdown(Shutdown::Read);
+            for client in open.clients.iter().filter_map(Weak::upgrade) {
+                client.shut_down(Shutdown::Read);
             }
         }
         match self.ended.recv_timeout(timeout) {
@@ -88,40 +100,34 @@ impl Clients {
     }
 }
 
-fn serve(stream: &TcpStream, replica: &Replica<Store>) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
-    SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
-    // Many clients send a whole pipeline before they read a reply. So a second thread sends the replies.
-    let (queue, chunks) = bounded(MAX_CHUNKS);
-    thread::scope(|scope| {
-        thread::Builder::new().spawn_scoped(scope, || send(chunks, stream))?;
-        let output = BufWriter::with_capacity(CHUNK_BYTES, Queue(queue));
-        Connection::new(replica, output).serve(stream)
-    })
-}
-
-/// Sends all chunks. After an error, it ends the connection, which also wakes the thread that reads.
-fn send(chunks: Receiver<Vec<u8>>, mut stream: &TcpStream) -> io::Result<()> {
-    for chunk in chunks {
-        if stream.write_all(&chunk).is_err() {
-            return stream.shutdown(Shutdown::Both);
+impl Open {
+    /// Frees a place, so that idle connections without a password cannot lock out the clients that have one.
+    fn disconnect_oldest_unauthenticated(&mut self) {
+        for (position, client) in self.clients.iter().enumerate() {
+            let Some(client) = client.upgrade() else { continue };
+            if !client.login.is_authenticated() {
+                client.shut_down(Shutdown::Both);
+                self.clients.remove(position);
+                return;
+            }
         }
     }
-    Ok(())
 }
 
-/// Passes bytes to the sending thread. Blocks while the queue is full.
-struct Queue(Sender<Vec<u8>>);
-
-impl Write for Queue {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        self.0.send(chunk.to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(chunk.len())
+impl Client {
+    fn serve(&self, replica: &Replica<Store>, budget: &Budget) -> io::Result<()> {
+        self.stream.set_nodelay(true)?;
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+        SockRef::from(&self.stream).set_tcp_keepalive(&keepalive)?;
+        let account = Account::new(budget);
+        thread::scope(|scope| {
+            let output = Output::start(scope, &self.stream, &account)?;
+            Connection::new(replica, &self.login, output).serve(&self.stream)
+        })
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+    fn shut_down(&self, direction: Shutdown) {
+        // This fails only if the connection has ended already.
+        let _ = self.stream.shutdown(direction);
     }
 }

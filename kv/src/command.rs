@@ -4,7 +4,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::{Timestamp, Version};
-use crate::reply::{Error, Reply};
+use crate::reply::{MAX_REPLY_BYTES, Reply};
+
+/// A command with a limit for its cost: the bytes of stored values that it returns or copies.
+///
+/// A short command can have a high cost, which each server pays in `apply`. The cost depends on the state, so the
+/// proposer cannot know it. It first proposes the command as a small one. If that exceeds its limit, it has no effect.
+/// The proposer then reserves memory, and proposes it as a large one. So few large commands are in flight at a time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Proposal {
+    Small(Command),
+    Large(Command),
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
@@ -23,10 +34,29 @@ pub enum Operation {
     Query(Query),
     /// Changes nothing, but needs the time of an entry.
     Ttl(Bytes, Unit),
+    /// Returns the time of its entry.
+    Time,
     Set(Set),
     SetAll(Vec<(Bytes, Bytes)>),
     SetAllIfAbsent(Vec<(Bytes, Bytes)>),
     Increment(Bytes, i64),
+    IncrementFloat(Bytes, f64),
+    Append(Bytes, Bytes),
+    SetRange {
+        key: Bytes,
+        offset: u64,
+        data: Bytes,
+    },
+    SetBit {
+        key: Bytes,
+        offset: u32,
+        bit: bool,
+    },
+    Rename(Transfer),
+    RenameIfAbsent(Transfer),
+    Copy(Transfer),
+    CopyIfAbsent(Transfer),
+    GetExpire(Bytes, Expiry),
     Expire(Bytes, Expiry, Vec<ExpireIf>),
     Persist(Bytes),
     Delete(Vec<Bytes>),
@@ -40,6 +70,19 @@ pub enum Operation {
 pub enum Query {
     Get(Bytes),
     GetAll(Vec<Bytes>),
+    /// Both ends are included. A negative one counts from the end of the value.
+    GetRange {
+        key: Bytes,
+        start: i64,
+        end: i64,
+    },
+    GetBit {
+        key: Bytes,
+        offset: u32,
+    },
+    ExpireTime(Bytes, Unit),
+    /// Carries its random number, so that all servers choose the same key.
+    RandomKey(u64),
     Exists(Vec<Bytes>),
     Length(Bytes),
     Type(Bytes),
@@ -51,9 +94,15 @@ pub struct Set {
     pub key: Bytes,
     pub data: Bytes,
     pub condition: Option<Condition>,
-    pub expiry: Option<Expiry>,
+    pub expiry: Expiry,
     /// Whether the reply is the old value.
     pub get: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Transfer {
+    pub from: Bytes,
+    pub to: Bytes,
 }
 
 /// A condition on the value of a key.
@@ -66,6 +115,7 @@ pub enum Condition {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Expiry {
+    Never,
     Keep,
     AfterMillis(i64),
     At(Timestamp),
@@ -86,14 +136,17 @@ pub enum Unit {
     Millis,
 }
 
+impl Proposal {
+    pub const MAX_SMALL_BYTES: usize = 64 << 10;
+    pub const MAX_LARGE_BYTES: usize = MAX_REPLY_BYTES;
+}
+
 impl Command {
-    /// Returns whether the reply can contain values, and so be much larger than the command.
-    pub fn returns_values(&self) -> bool {
+    /// Returns whether the command can have a [cost](Proposal).
+    pub fn has_cost(&self) -> bool {
         match self {
-            Self::Single(operation) => operation.returns_values(),
-            Self::Transaction { operations, .. } => {
-                operations.iter().any(Operation::returns_values)
-            }
+            Self::Single(operation) => operation.has_cost(),
+            Self::Transaction { operations, .. } => operations.iter().any(Operation::has_cost),
         }
     }
 
@@ -117,17 +170,65 @@ impl Operation {
             | Self::Expire(..)
             | Self::Constant(_)
             | Self::Query(_)
-            | Self::Ttl(..) => true,
+            | Self::Ttl(..)
+            | Self::Time => true,
+            Self::GetExpire(_, expiry) => !matches!(expiry, Expiry::Never),
             Self::Set(_)
             | Self::SetAll(_)
             | Self::SetAllIfAbsent(_)
             | Self::Increment(..)
+            | Self::IncrementFloat(..)
+            | Self::Append(..)
+            | Self::SetRange { .. }
+            | Self::SetBit { .. }
+            | Self::Rename(_)
+            | Self::RenameIfAbsent(_)
+            | Self::Copy(_)
+            | Self::CopyIfAbsent(_)
             | Self::Persist(_) => false,
         }
     }
 
-    fn returns_values(&self) -> bool {
-        matches!(self, Self::Query(_) | Self::GetDelete(_) | Self::Set(Set { get: true, .. }))
+    fn has_cost(&self) -> bool {
+        match self {
+            Self::Query(query) => query.has_cost(),
+            Self::Set(set) => set.get,
+            Self::GetDelete(_)
+            | Self::GetExpire(..)
+            | Self::Append(..)
+            | Self::SetRange { .. }
+            | Self::SetBit { .. }
+            | Self::Copy(_)
+            | Self::CopyIfAbsent(_) => true,
+            Self::Constant(_)
+            | Self::Ttl(..)
+            | Self::Time
+            | Self::SetAll(_)
+            | Self::SetAllIfAbsent(_)
+            | Self::Increment(..)
+            | Self::IncrementFloat(..)
+            | Self::Rename(_)
+            | Self::RenameIfAbsent(_)
+            | Self::Expire(..)
+            | Self::Persist(_)
+            | Self::Delete(_)
+            | Self::DeleteIf(..)
+            | Self::Flush => false,
+        }
+    }
+}
+
+impl Query {
+    pub fn has_cost(&self) -> bool {
+        match self {
+            Self::Get(_) | Self::GetAll(_) | Self::GetRange { .. } | Self::RandomKey(_) => true,
+            Self::GetBit { .. }
+            | Self::ExpireTime(..)
+            | Self::Exists(_)
+            | Self::Length(_)
+            | Self::Type(_)
+            | Self::Count => false,
+        }
     }
 }
 
@@ -143,18 +244,12 @@ impl Condition {
 
 impl Expiry {
     /// Returns when the key expires.
-    pub fn resolve(
-        self,
-        old: Option<Timestamp>,
-        now: Timestamp,
-    ) -> Result<Option<Timestamp>, Error> {
+    pub fn resolve(self, old: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
         match self {
-            Self::Keep => Ok(old),
-            Self::AfterMillis(millis) => {
-                let time = now.0.checked_add(millis).ok_or(Error::InvalidExpiry)?;
-                Ok(Some(Timestamp(time)))
-            }
-            Self::At(time) => Ok(Some(time)),
+            Self::Never => None,
+            Self::Keep => old,
+            Self::AfterMillis(millis) => Some(Timestamp(now.0.saturating_add(millis))),
+            Self::At(time) => Some(time),
         }
     }
 }
@@ -176,5 +271,10 @@ impl Unit {
             Self::Seconds => 1_000,
             Self::Millis => 1,
         }
+    }
+
+    /// Converts milliseconds that are not negative to the nearest number of this unit.
+    pub fn round(self, millis: i64) -> i64 {
+        millis.saturating_add(self.millis() / 2) / self.millis()
     }
 }

@@ -2,17 +2,19 @@
 
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_replica::{Pending, ProposeError, Replica};
-use wildmatch::WildMatch;
 
-use crate::command::{Command, Operation};
+use crate::command::{Command, Operation, Proposal};
+use crate::login::Login;
+use crate::output::Output;
 use crate::reply::{Error, MAX_REPLY_BYTES, Reply};
-use crate::request::{Local, Request};
-use crate::resp::{self, Decoder, Protocol};
+use crate::request::{Hello, Local, Request};
+use crate::resp::{self, Decoder, Limits, Protocol};
+use crate::scan;
 use crate::store::Store;
 use crate::transaction::Transaction;
 
@@ -25,10 +27,14 @@ const READ_BYTES: usize = 64 << 10;
 const MAX_IN_FLIGHT: usize = 512;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Connection<'a, W> {
+/// A client must authenticate within this many requests. This also limits the replies that it can leave unread.
+const MAX_UNAUTHENTICATED_REQUESTS: usize = 32;
+
+pub struct Connection<'a> {
     replica: &'a Replica<Store>,
-    output: W,
-    protocol: Protocol,
+    login: &'a Login,
+    unauthenticated_requests: usize,
+    output: Output<'a>,
     transaction: Transaction,
     in_flight: VecDeque<InFlight>,
     /// The result of a linearizable read. It serves all reads that had arrived before it, up to the next write.
@@ -38,16 +44,17 @@ pub struct Connection<'a, W> {
 
 /// A command that was submitted.
 struct InFlight {
-    pending: Pending<Reply>,
+    pending: Result<Pending<Reply>, ProposeError<Reply>>,
     deadline: Instant,
 }
 
-impl<'a, W: Write> Connection<'a, W> {
-    pub fn new(replica: &'a Replica<Store>, output: W) -> Self {
+impl<'a> Connection<'a> {
+    pub fn new(replica: &'a Replica<Store>, login: &'a Login, output: Output<'a>) -> Self {
         Self {
             replica,
+            login,
+            unauthenticated_requests: 0,
             output,
-            protocol: Protocol::Resp2,
             transaction: Transaction::default(),
             in_flight: VecDeque::new(),
             view: None,
@@ -65,7 +72,7 @@ impl<'a, W: Write> Connection<'a, W> {
                 length => decoder.extend(&buffer[..length]),
             }
             while !self.is_closing {
-                match decoder.next_request() {
+                match decoder.next_request(self.limits()) {
                     Ok(Some(words)) => self.dispatch(&words)?,
                     Ok(None) => break,
                     Err(error) => self.close(error.into())?,
@@ -73,17 +80,31 @@ impl<'a, W: Write> Connection<'a, W> {
             }
             self.view = None;
             self.await_in_flight(0)?;
-            self.output.flush()?;
+            self.flush()?;
         }
         Ok(())
     }
 
+    fn limits(&self) -> Limits {
+        if self.login.is_authenticated() { Limits::AUTHENTICATED } else { Limits::UNAUTHENTICATED }
+    }
+
     fn dispatch(&mut self, words: &[Bytes]) -> io::Result<()> {
         let Some((name, args)) = words.split_first() else { return Ok(()) };
-        match Request::parse(name, args) {
-            request if self.transaction.is_open() => {
-                self.handle_in_transaction(request, resp::size(words))
+        let request = Request::parse(name, args);
+        if !self.login.is_authenticated() {
+            self.unauthenticated_requests += 1;
+            if self.unauthenticated_requests > MAX_UNAUTHENTICATED_REQUESTS {
+                return self.close(Error::NotAuthenticated.into());
             }
+            if request.as_ref().is_ok_and(Request::needs_authentication) {
+                return self.reply(Err(Error::NotAuthenticated));
+            }
+        }
+        if self.transaction.is_open() {
+            return self.handle_in_transaction(request, resp::size(words));
+        }
+        match request {
             Ok(request) => self.handle(request),
             Err(error) => self.reply(Err(error)),
         }
@@ -133,29 +154,35 @@ impl<'a, W: Write> Connection<'a, W> {
     }
 
     fn handle_local(&mut self, request: Local) -> io::Result<()> {
+        // Earlier replies keep their protocol. And if the client has left, this ends its pipeline of slow scans.
+        self.await_in_flight(0)?;
+        self.flush()?;
         let reply = match request {
-            Local::Hello(protocol) => {
-                // Earlier requests get their replies in the earlier protocol.
-                self.await_in_flight(0)?;
-                self.protocol = protocol.unwrap_or(self.protocol);
-                Ok(hello(self.protocol))
-            }
+            Local::Auth(credentials) => self.login.authenticate(&credentials).map(|()| Reply::Ok),
+            Local::Hello(hello) => self.greet(hello),
             Local::Info => Ok(info(self.replica)),
             Local::Keys(pattern) => {
-                self.read()?.map(|store| matching(store.keys().scan(0, usize::MAX).keys, &pattern))
+                self.read()?.and_then(|store| scan::all_keys(pattern, store.keys()))
             }
-            Local::Scan { cursor, count, pattern } => self.read()?.map(|store| {
-                let page = store.keys().scan(cursor, count);
-                Reply::Array(vec![
-                    Reply::text(page.next.to_string()),
-                    matching(page.keys, &pattern),
-                ])
-            }),
+            Local::Scan(scan) => self.read()?.and_then(|store| scan.run(store.keys())),
             Local::Digest => {
                 self.read()?.map(|store| Reply::Status(format!("{:016x}", store.keys().digest())))
             }
         };
         self.reply(reply)
+    }
+
+    fn greet(&mut self, Hello { protocol, credentials }: Hello) -> Result<Reply, Error> {
+        if let Some(credentials) = credentials {
+            self.login.authenticate(&credentials)?;
+        }
+        if !self.login.is_authenticated() {
+            return Err(Error::NotAuthenticated);
+        }
+        if let Some(protocol) = protocol {
+            self.output.set_protocol(protocol);
+        }
+        Ok(hello(self.output.protocol()))
     }
 
     /// Returns the store after all earlier commands. It is a clone, so a long scan delays no write.
@@ -167,34 +194,66 @@ impl<'a, W: Write> Connection<'a, W> {
 
     fn submit(&mut self, command: Command) -> io::Result<()> {
         self.view = None;
-        // Responses wait in memory, so a client may have only one large response in flight.
-        let limit = if command.returns_values() { 0 } else { MAX_IN_FLIGHT - 1 };
-        match self.replica.submit(command) {
-            Ok(pending) => {
-                let deadline = Instant::now() + TIMEOUT;
-                self.in_flight.push_back(InFlight { pending, deadline });
-            }
-            Err(error) => self.reply(Err(explain_command(self.replica, error)))?,
+        if command.has_cost() {
+            return self.submit_costly(command);
         }
+        let submitted = InFlight::submit(Proposal::Small(command), self.replica);
+        // If the replica is busy, the next command has a chance only after the earlier ones have ended.
+        let limit = if submitted.pending.is_ok() { MAX_IN_FLIGHT - 1 } else { 0 };
+        self.in_flight.push_back(submitted);
         self.await_in_flight(limit)
+    }
+
+    /// Proposes a command as a small one, and then as a large one if necessary. No later request may overtake the
+    /// second attempt, so this waits for the reply.
+    fn submit_costly(&mut self, command: Command) -> io::Result<()> {
+        let small = InFlight::submit(Proposal::Small(command.clone()), self.replica);
+        self.await_in_flight(0)?;
+        let reply = small.wait(self.replica);
+        if reply != Reply::Error(Error::TooCostly) {
+            return self.send(reply);
+        }
+
+        self.flush()?;
+        let reservation = self.output.reserve(Proposal::MAX_LARGE_BYTES);
+        let large = InFlight::submit(Proposal::Large(command), self.replica);
+        self.output.push(large.wait(self.replica));
+        self.output.flush_with(reservation)
     }
 
     /// Sends the replies to the oldest commands, until at most `limit` are in flight.
     fn await_in_flight(&mut self, limit: usize) -> io::Result<()> {
-        let excess = self.in_flight.len().saturating_sub(limit);
-        for InFlight { pending, deadline } in self.in_flight.drain(..excess) {
-            let response = pending.wait(deadline.saturating_duration_since(Instant::now()));
-            let reply =
-                response.unwrap_or_else(|error| explain_command(self.replica, error).into());
-            self.protocol.encode(&reply, &mut self.output)?;
+        while self.in_flight.len() > limit {
+            let Some(oldest) = self.in_flight.pop_front() else { break };
+            self.send(oldest.wait(self.replica))?;
         }
         Ok(())
     }
 
+    /// Sends a reply after those of all commands in flight.
     fn reply(&mut self, reply: Result<Reply, Error>) -> io::Result<()> {
         self.await_in_flight(0)?;
-        let reply = reply.unwrap_or_else(Reply::Error).limit(MAX_REPLY_BYTES);
-        self.protocol.encode(&reply, &mut self.output)
+        match reply {
+            Ok(reply) if reply.size() > MAX_REPLY_BYTES => self.send(Error::ReplyTooLarge.into()),
+            Ok(reply) => self.send(reply),
+            Err(error) => self.send(error.into()),
+        }
+    }
+
+    fn send(&mut self, reply: Reply) -> io::Result<()> {
+        self.output.push(reply);
+        if self.output.needs_flush() {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        // A client that waits for memory must not keep an old copy of the store alive.
+        if self.view.is_some() && !self.output.has_room() {
+            self.view = None;
+        }
+        self.output.flush()
     }
 
     fn close(&mut self, last: Reply) -> io::Result<()> {
@@ -203,20 +262,23 @@ impl<'a, W: Write> Connection<'a, W> {
     }
 }
 
-fn explain_command(replica: &Replica<Store>, error: ProposeError<Reply>) -> Error {
-    match error {
-        ProposeError::NoSpace => Error::NoSpace,
-        error => explain(replica, error),
+impl InFlight {
+    fn submit(proposal: Proposal, replica: &Replica<Store>) -> Self {
+        Self { pending: replica.submit(proposal), deadline: Instant::now() + TIMEOUT }
+    }
+
+    fn wait(self, replica: &Replica<Store>) -> Reply {
+        let timeout = self.deadline.saturating_duration_since(Instant::now());
+        match self.pending.and_then(|pending| pending.wait(timeout)) {
+            Ok(reply) => reply,
+            Err(ProposeError::NoSpace) => Error::NoSpace.into(),
+            Err(error) => explain(replica, error).into(),
+        }
     }
 }
 
 fn explain(replica: &Replica<Store>, error: impl Display) -> Error {
     Error::Replica { cause: error.to_string(), status: replica.status().to_string() }
-}
-
-fn matching(keys: Vec<&Bytes>, pattern: &WildMatch) -> Reply {
-    let keys = keys.into_iter().filter(|key| pattern.matches(&String::from_utf8_lossy(key)));
-    Reply::Array(keys.cloned().map(Reply::String).collect())
 }
 
 fn hello(protocol: Protocol) -> Reply {

@@ -41,13 +41,6 @@ pub enum Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
-/// A part of the keys.
-pub struct Page<'a> {
-    pub keys: Vec<&'a Bytes>,
-    /// The cursor of the next page, or 0 at the end.
-    pub next: u64,
-}
-
 impl Keyspace {
     pub fn len(&self) -> usize {
         self.values.len()
@@ -103,19 +96,16 @@ impl Keyspace {
         }
     }
 
-    /// Returns about `count` keys.
-    pub fn scan(&self, cursor: u64, count: usize) -> Page<'_> {
-        let mut keys = Vec::new();
-        let mut previous = cursor;
-        for ((hash, key), _) in self.values.range((cursor, Bytes::new())..) {
-            // A cursor cannot point between keys with the same hash.
-            if keys.len() >= count && *hash != previous {
-                return Page { keys, next: *hash };
-            }
-            keys.push(key);
-            previous = *hash;
-        }
-        Page { keys, next: 0 }
+    /// Returns the keys from a cursor on, each with its own cursor. Several keys can have the same one.
+    pub fn keys_from(&self, cursor: u64) -> impl Iterator<Item = (u64, &Bytes)> {
+        self.values.range((cursor, Bytes::new())..).map(|((hash, key), _)| (*hash, key))
+    }
+
+    /// Returns the key that follows a random place. So the keys are not equally likely.
+    pub fn random_key(&self, random: u64) -> Option<&Bytes> {
+        let cursor = hash(&random.to_le_bytes());
+        let (_, key) = self.keys_from(cursor).chain(self.keys_from(0)).next()?;
+        Some(key)
     }
 
     /// Returns a checksum of all keys, values and expiry times.

@@ -1,17 +1,23 @@
 //! A replicated store of strings for Redis clients.
 //!
 //! A `connection` decodes `resp` into a `request`. It answers a read from this server's `store`, and proposes a write
-//! as a `command`. Each server applies that command to its store, which returns the `reply`.
+//! as a `command`. Each server applies that command to its store, which returns the `reply`. The `output` sends
+//! it, within a `budget` of memory that all clients share.
 
+mod budget;
 mod clients;
 mod command;
 mod connection;
 mod demo;
 mod keyspace;
 mod log;
+mod login;
+mod output;
+mod pattern;
 mod reply;
 mod request;
 mod resp;
+mod scan;
 mod server;
 mod store;
 mod transaction;

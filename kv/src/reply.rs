@@ -6,6 +6,12 @@ use serde::{Deserialize, Serialize};
 /// The limit for [`Reply::size`]. A short request can name a large value many times.
 pub const MAX_REPLY_BYTES: usize = 16 << 20;
 
+/// The memory that a reply takes besides its strings. It is a constant, since `apply` must not depend on the platform.
+const OVERHEAD_BYTES: usize = 48;
+
+/// About the memory for the texts in an error.
+const ERROR_BYTES: usize = 256;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Ok,
@@ -23,8 +29,8 @@ pub enum Reply {
 /// An error reply. Where Redis has the same error, it has the same text: clients match on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    #[error("ERR unknown command '{0}'")]
-    UnknownCommand(String),
+    #[error("ERR unknown command '{name}', with args beginning with: {args}")]
+    UnknownCommand { name: String, args: String },
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(String),
     #[error("ERR syntax error")]
@@ -33,16 +39,53 @@ pub enum Error {
     NotInteger,
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    #[error("ERR invalid expire time")]
-    InvalidExpiry,
+    #[error("ERR decrement would overflow")]
+    DecrementOverflow,
+    #[error("ERR value is not a valid float")]
+    NotFloat,
+    #[error("ERR increment would produce NaN or Infinity")]
+    NotFinite,
+    #[error("ERR offset is out of range")]
+    InvalidOffset,
+    #[error("ERR bit offset is not an integer or out of range")]
+    InvalidBitOffset,
+    #[error("ERR bit is not an integer or out of range")]
+    InvalidBit,
+    #[error("ERR string exceeds maximum allowed size (8 MiB)")]
+    ValueTooLarge,
+    #[error("ERR no such key")]
+    NoSuchKey,
+    #[error("ERR source and destination objects are the same")]
+    SameKey,
+    #[error("ERR invalid expire time in '{0}' command")]
+    InvalidExpiry(String),
+    #[error("ERR Unsupported option {0}")]
+    UnsupportedOption(String),
+    #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
+    NxWithOtherOption,
+    #[error("ERR GT and LT options at the same time are not compatible")]
+    GtWithLt,
     #[error("ERR invalid cursor")]
     InvalidCursor,
-    #[error("ERR patterns support only * and ?, and must be UTF-8")]
-    UnsupportedPattern,
+    #[error("ERR unknown type name '{0}'")]
+    UnknownType(String),
+    #[error("ERR the pattern takes too long to match; use a shorter one")]
+    PatternTooCostly,
+    #[error("ERR there are too many keys for KEYS; use SCAN")]
+    TooManyKeys,
     #[error("ERR DB index is out of range")]
     UnknownDatabase,
     #[error("NOPROTO unsupported protocol version")]
     UnknownProtocol,
+    #[error("NOAUTH Authentication required.")]
+    NotAuthenticated,
+    #[error("WRONGPASS invalid username-password pair or user is disabled.")]
+    WrongPassword,
+    #[error(
+        "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+         configuration is correct?"
+    )]
+    NoPasswordConfigured,
     #[error("ERR Protocol error: {0}")]
     Protocol(String),
     #[error("ERR MULTI calls can not be nested")]
@@ -59,7 +102,9 @@ pub enum Error {
     ExecAbort,
     #[error("ERR the transaction is too large; split it")]
     TransactionTooLarge,
-    #[error("ERR the command was executed, but its reply is too large; ask for fewer keys")]
+    #[error("ERR the transaction returns or copies too much, so nothing was applied; split it")]
+    TooCostly,
+    #[error("ERR the reply is too large; ask for fewer keys")]
     ReplyTooLarge,
     #[error("ERR max number of clients reached")]
     TooManyClients,
@@ -80,18 +125,17 @@ impl Reply {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// Returns the total length of the strings.
+    /// Returns about how much memory the reply takes if it shares none.
     pub fn size(&self) -> usize {
-        match self {
+        let content = match self {
+            Self::Ok | Self::Integer(_) | Self::Null | Self::NullArray => 0,
+            Self::Status(text) => text.len(),
+            Self::Error(_) => ERROR_BYTES,
             Self::String(data) => data.len(),
             Self::Array(items) => items.iter().map(Self::size).fold(0, usize::saturating_add),
-            _ => 0,
-        }
-    }
-
-    /// Returns this reply, or an error if it is too large.
-    pub fn limit(self, bytes: usize) -> Self {
-        if self.size() <= bytes { self } else { Error::ReplyTooLarge.into() }
+            Self::Map(pairs) => pairs.iter().map(|(key, value)| key.size() + value.size()).sum(),
+        };
+        content.saturating_add(OVERHEAD_BYTES)
     }
 }
 

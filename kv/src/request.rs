@@ -2,13 +2,17 @@
 
 mod operation;
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
-use wildmatch::WildMatch;
 
 use crate::command::Operation;
+use crate::login::Credentials;
+use crate::pattern::Pattern;
 use crate::reply::{Error, Reply};
 use crate::resp::Protocol;
-use crate::word::{integer, keyword};
+use crate::scan::Scan;
+use crate::word::{MAX_QUOTE_BYTES, integer, keyword, quote};
 
 pub enum Request {
     Operation(Operation),
@@ -23,20 +27,41 @@ pub enum Request {
 
 /// A request that cannot be part of a transaction. It concerns only this server, or would hold up the log.
 pub enum Local {
-    Hello(Option<Protocol>),
+    Auth(Credentials),
+    Hello(Hello),
     Info,
-    Keys(WildMatch),
-    Scan { cursor: u64, count: usize, pattern: WildMatch },
+    Keys(Pattern),
+    Scan(Scan),
     Digest,
+}
+
+#[derive(Default)]
+pub struct Hello {
+    pub protocol: Option<Protocol>,
+    pub credentials: Option<Credentials>,
 }
 
 impl Request {
     /// Fails for an unknown name or a wrong number of arguments. As in Redis, only these errors abort a transaction.
     /// A request with any other error becomes an operation that replies with it.
     pub fn parse(name: &[u8], args: &[Bytes]) -> Result<Self, Error> {
-        let name = keyword(name);
-        check_arity(&name, args.len())?;
-        Ok(Self::parse_args(&name, args).unwrap_or_else(|error| Self::constant(error.into())))
+        let command = keyword(name);
+        let arity = arity(&command).ok_or_else(|| unknown_command(name, args))?;
+        if !arity.contains(&args.len()) {
+            return Err(Error::Arity(command));
+        }
+        let request = Self::parse_args(&command, args);
+        Ok(request.unwrap_or_else(|error| Self::constant(error.into())))
+    }
+
+    /// Returns whether only an authenticated client may send this request.
+    pub fn needs_authentication(&self) -> bool {
+        !matches!(
+            self,
+            Self::Local(Local::Auth(_) | Local::Hello(_))
+                | Self::Quit
+                | Self::Operation(Operation::Constant(Reply::Error(_)))
+        )
     }
 
     fn parse_args(name: &str, args: &[Bytes]) -> Result<Self, Error> {
@@ -47,10 +72,11 @@ impl Request {
             ("watch", keys) => Self::Watch(keys.to_vec()),
             ("unwatch", _) => Self::Unwatch,
             ("quit", _) => Self::Quit,
-            ("hello", _) => Self::Local(hello(args)?),
+            ("auth", _) => Self::Local(Local::Auth(credentials(args)?)),
+            ("hello", _) => Self::Local(Local::Hello(hello(args)?)),
             ("info", _) => Self::Local(Local::Info),
-            ("keys", [text]) => Self::Local(Local::Keys(pattern(text)?)),
-            ("scan", [cursor, options @ ..]) => Self::Local(scan(cursor, options)?),
+            ("keys", [text]) => Self::Local(Local::Keys(Pattern::parse(text)?)),
+            ("scan", [cursor, options @ ..]) => Self::Local(Local::Scan(scan(cursor, options)?)),
             ("debug", [action]) if keyword(action) == "digest" => Self::Local(Local::Digest),
             ("ping", []) => Self::constant(Reply::Status("PONG".into())),
             ("ping" | "echo", [text]) => Self::constant(Reply::String(text.clone())),
@@ -74,34 +100,66 @@ impl Request {
     }
 }
 
-fn check_arity(name: &str, count: usize) -> Result<(), Error> {
-    let is_valid = match name {
-        "dbsize" | "discard" | "exec" | "multi" | "unwatch" => count == 0,
-        "decr" | "echo" | "get" | "getdel" | "incr" | "keys" | "persist" | "pttl" | "select"
-        | "strlen" | "ttl" | "type" => count == 1,
-        "decrby" | "getset" | "incrby" | "setnx" => count == 2,
-        "psetex" | "setex" => count == 3,
-        "command" | "flushall" | "flushdb" | "hello" | "info" | "ping" | "quit" => true,
-        "client" | "config" | "debug" | "del" | "delex" | "exists" | "mget" | "scan" | "unlink"
-        | "watch" => count >= 1,
-        "expire" | "expireat" | "mset" | "msetnx" | "pexpire" | "pexpireat" | "set" => count >= 2,
-        _ => return Err(Error::UnknownCommand(name.into())),
-    };
-    if is_valid { Ok(()) } else { Err(Error::Arity(name.into())) }
+/// Returns how many arguments a command takes, or `None` if it is unknown.
+fn arity(command: &str) -> Option<RangeInclusive<usize>> {
+    const ANY: usize = usize::MAX;
+    Some(match command {
+        "dbsize" | "discard" | "exec" | "multi" | "randomkey" | "time" | "unwatch" => 0..=0,
+        "decr" | "echo" | "expiretime" | "get" | "getdel" | "incr" | "keys" | "persist"
+        | "pexpiretime" | "pttl" | "select" | "strlen" | "ttl" | "type" => 1..=1,
+        "append" | "decrby" | "getbit" | "getset" | "incrby" | "incrbyfloat" | "rename"
+        | "renamenx" | "setnx" => 2..=2,
+        "getrange" | "psetex" | "setbit" | "setex" | "setrange" | "substr" => 3..=3,
+        "command" | "flushall" | "flushdb" | "hello" | "info" | "ping" | "quit" => 0..=ANY,
+        "auth" | "client" | "config" | "debug" | "del" | "delex" | "exists" | "getex" | "mget"
+        | "scan" | "touch" | "unlink" | "watch" => 1..=ANY,
+        "copy" | "expire" | "expireat" | "mset" | "msetnx" | "pexpire" | "pexpireat" | "set" => {
+            2..=ANY
+        }
+        _ => return None,
+    })
 }
 
-fn hello(args: &[Bytes]) -> Result<Local, Error> {
-    let version = match args {
-        [] => return Ok(Local::Hello(None)),
-        [version] => version,
-        [version, option, _] if keyword(option) == "setname" => version,
-        _ => return Err(Error::Syntax),
-    };
-    match integer(version)? {
-        2 => Ok(Local::Hello(Some(Protocol::Resp2))),
-        3 => Ok(Local::Hello(Some(Protocol::Resp3))),
-        _ => Err(Error::UnknownProtocol),
+fn unknown_command(name: &[u8], args: &[Bytes]) -> Error {
+    let mut quoted = String::new();
+    for arg in args {
+        if quoted.len() >= MAX_QUOTE_BYTES {
+            break;
+        }
+        quoted += &format!("'{}' ", quote(arg));
     }
+    Error::UnknownCommand { name: quote(name), args: quoted }
+}
+
+fn credentials(args: &[Bytes]) -> Result<Credentials, Error> {
+    match args {
+        [password] => Ok(Credentials { user: None, password: password.clone() }),
+        [user, password] => {
+            Ok(Credentials { user: Some(user.clone()), password: password.clone() })
+        }
+        _ => Err(Error::Syntax),
+    }
+}
+
+fn hello(args: &[Bytes]) -> Result<Hello, Error> {
+    let mut hello = Hello::default();
+    let Some((version, mut options)) = args.split_first() else { return Ok(hello) };
+    hello.protocol = match integer(version)? {
+        2 => Some(Protocol::Resp2),
+        3 => Some(Protocol::Resp3),
+        _ => return Err(Error::UnknownProtocol),
+    };
+    while let [option, rest @ ..] = options {
+        options = match (&*keyword(option), rest) {
+            ("auth", [_, _, later @ ..]) => {
+                hello.credentials = Some(credentials(&rest[..2])?);
+                later
+            }
+            ("setname", [_, later @ ..]) => later,
+            _ => return Err(Error::Syntax),
+        };
+    }
+    Ok(hello)
 }
 
 fn config(names: &[Bytes]) -> Reply {
@@ -112,10 +170,11 @@ fn config(names: &[Bytes]) -> Reply {
     Reply::Map(found.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
 }
 
-fn scan(cursor: &[u8], options: &[Bytes]) -> Result<Local, Error> {
+fn scan(cursor: &[u8], options: &[Bytes]) -> Result<Scan, Error> {
     let cursor = String::from_utf8_lossy(cursor).parse().map_err(|_| Error::InvalidCursor)?;
     let mut count = 10;
-    let mut filter = WildMatch::new("*");
+    let mut pattern = None;
+    let mut wants_strings = true;
     for option in options.chunks(2) {
         let [name, value] = option else { return Err(Error::Syntax) };
         match &*keyword(name) {
@@ -123,17 +182,18 @@ fn scan(cursor: &[u8], options: &[Bytes]) -> Result<Local, Error> {
                 Ok(number @ 1..) => count = number,
                 _ => return Err(Error::Syntax),
             },
-            "match" => filter = pattern(value)?,
-            "type" if keyword(value) == "string" => {}
+            "match" => pattern = Some(value),
+            "type" => match &*keyword(value) {
+                "string" => wants_strings = true,
+                "hash" | "list" | "set" | "stream" | "zset" => wants_strings = false,
+                _ => return Err(Error::UnknownType(quote(value))),
+            },
             _ => return Err(Error::Syntax),
         }
     }
-    Ok(Local::Scan { cursor, count, pattern: filter })
-}
-
-fn pattern(text: &[u8]) -> Result<WildMatch, Error> {
-    match std::str::from_utf8(text) {
-        Ok(text) if !text.contains(['[', '\\']) => Ok(WildMatch::new(text)),
-        _ => Err(Error::UnsupportedPattern),
-    }
+    let pattern = match pattern {
+        Some(text) => Pattern::parse(text)?,
+        None => Pattern::all(),
+    };
+    Ok(Scan { cursor, count, pattern: wants_strings.then_some(pattern) })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
 use raft_replica::{Config, Pid, Replica, SecretKey, prometheus};
 use serde::Deserialize;
@@ -16,6 +16,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::clients::Clients;
+use crate::login::Passwords;
 use crate::store::Store;
 
 /// How long a stopping server waits until its clients have their replies.
@@ -41,6 +42,12 @@ pub struct Options {
     /// The secret key of this server, if the configuration has public keys
     #[arg(long, value_name = "FILE")]
     secret_key: Option<PathBuf>,
+    /// A file with the password that clients must send. Each further line is another valid password
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Accept clients from beyond loopback without a password
+    #[arg(long, conflicts_with = "password_file")]
+    insecure: bool,
     /// How many clients may be connected. Each takes a file descriptor and two threads
     #[arg(long, value_name = "N", default_value_t = 512)]
     max_clients: usize,
@@ -65,8 +72,8 @@ pub fn run(options: &Options) -> Result<()> {
     })?;
     let info = Info::deserialize(info)
         .with_context(|| format!("the `info` of server {pid} is invalid"))?;
-    let listener = TcpListener::bind(&info.clients)
-        .with_context(|| format!("cannot listen for clients at {}", info.clients))?;
+    let passwords = load_passwords(options)?;
+    let listener = listen(&info.clients, options)?;
     let replica = Arc::new(start_replica(options, &config, &info)?);
     let events = replica.events();
     let _endpoint = match &info.metrics {
@@ -78,7 +85,7 @@ pub fn run(options: &Options) -> Result<()> {
     };
 
     log(format_args!("server {pid} waits for clients at {}", listener.local_addr()?));
-    let clients = Arc::new(Clients::new(Arc::clone(&replica), options.max_clients));
+    let clients = Arc::new(Clients::new(Arc::clone(&replica), passwords, options.max_clients));
     let shared = Arc::clone(&clients);
     thread::Builder::new().spawn(move || accept(&listener, &shared))?;
     loop {
@@ -103,6 +110,26 @@ pub fn run(options: &Options) -> Result<()> {
     }
     log(format_args!("server {pid} has stopped"));
     Ok(())
+}
+
+fn load_passwords(options: &Options) -> Result<Option<Passwords>> {
+    let Some(file) = &options.password_file else { return Ok(None) };
+    let passwords = Passwords::load(file)
+        .with_context(|| format!("cannot use the password file {}", file.display()))?;
+    Ok(Some(passwords))
+}
+
+fn listen(address: &str, options: &Options) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address)
+        .with_context(|| format!("cannot listen for clients at {address}"))?;
+    // The bound address decides, since the configuration may have a host name.
+    let is_loopback = listener.local_addr()?.ip().to_canonical().is_loopback();
+    ensure!(
+        is_loopback || options.password_file.is_some() || options.insecure,
+        "other machines may reach {address}, and clients need no password; \
+         add --password-file FILE, or --insecure if you trust the whole network"
+    );
+    Ok(listener)
 }
 
 fn start_replica(options: &Options, config: &Config, info: &Info) -> Result<Replica<Store>> {

@@ -52,6 +52,21 @@ const REQUESTS: &[&str] = &[
     "EXPIREAT key time if",
     "PEXPIREAT key time",
     "PERSIST key",
+    "EXPIRETIME key",
+    "PEXPIRETIME key",
+    "GETEX key",
+    "GETEX key lifetime",
+    "APPEND key value",
+    "GETRANGE key offset offset",
+    "SUBSTR key offset offset",
+    "SETRANGE key offset value",
+    "GETBIT key offset",
+    "SETBIT key offset bit",
+    "RENAME key key",
+    "RENAMENX key key",
+    "COPY key key",
+    "COPY key key DB 0 REPLACE",
+    "TOUCH key key",
     "PING",
     "ECHO value",
     "SELECT 0",
@@ -65,16 +80,6 @@ const RARE_REQUESTS: &[&str] = &["FLUSHALL", "FLUSHDB ASYNC", "FLUSHDB value", "
 /// `raft-kv` rejects these in a transaction.
 const SCANS: &[&str] =
     &["KEYS pattern", "SCAN 0 COUNT 1000 MATCH pattern", "SCAN x", "SCAN 0 COUNT 0"];
-
-/// Errors of Redis that begin with the first text have the second one in `raft-kv`.
-const OTHER_WORDING: &[(&str, &str)] = &[
-    ("-ERR unknown command", "-ERR unknown command 'nonsense'"),
-    ("-ERR invalid expire time", "-ERR invalid expire time"),
-    ("-ERR decrement would overflow", "-ERR increment or decrement would overflow"),
-    ("-ERR NX and XX, GT or LT", "-ERR syntax error"),
-    ("-ERR GT and LT", "-ERR syntax error"),
-    ("-ERR Unsupported option", "-ERR syntax error"),
-];
 
 #[test]
 fn replies_equal_those_of_redis() {
@@ -121,10 +126,7 @@ fn replies_equal_those_of_redis() {
 }
 
 fn agree(ours: &str, theirs: &str) -> bool {
-    if let Some((_, text)) = OTHER_WORDING.iter().find(|(start, _)| theirs.starts_with(start)) {
-        return ours == *text;
-    }
-    // The two stores execute a request at different times. Only times to live are in this range.
+    // The two stores execute a request at different times. Only times are in this range.
     let ttl = |line: &str| {
         let number: i64 = line.strip_prefix(':')?.parse().ok()?;
         (10_000..1 << 60).contains(&number).then_some(number)
@@ -157,7 +159,10 @@ fn expand(template: &str, random: &mut Rng) -> Vec<String> {
         let choices = match word {
             "key" => "a|b|ab|c\r\n|",
             "value" => "0|1|7|-3|12|text||+1|01|-0|9223372036854775807|-9223372036854775808",
-            "pattern" => "*|a*|?|*b|x",
+            "pattern" => r"*|a*|?|*b|x|[a-b]|[^a]*|a[cb|\a?",
+            "offset" => "0|1|2|7|13|30|-1|-2|-30|x",
+            "bit" => "0|1|1|2",
+            "lifetime" => "PERSIST|EX long|PX long|EXAT late|PXAT late|PXAT 1|PERSIST EX long|NX",
             "option" => "NX|nx|XX|GET|GET|KEEPTTL|EX span|PX span|EXAT time|PXAT time",
             "if" => "NX|XX|GT|LT",
             "span" => "long|long|long|long|long|0|-5|x|9223372036854775807",
@@ -202,7 +207,9 @@ impl Client {
         let mut frame = self.0.by_ref().lines().next().expect("the server replies").unwrap();
         let children = match (&frame[..1], frame[1..].parse::<u64>()) {
             ("$", Ok(length)) => {
-                self.0.by_ref().take(length + 2).read_to_string(&mut frame).unwrap();
+                let mut data = Vec::new();
+                self.0.by_ref().take(length + 2).read_to_end(&mut data).unwrap();
+                frame += &data.escape_ascii().to_string();
                 0
             }
             ("*", Ok(count)) => count,

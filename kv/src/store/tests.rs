@@ -16,6 +16,11 @@ fn operation(text: &str) -> Operation {
     }
 }
 
+fn transaction(texts: &[&str]) -> Command {
+    let operations = texts.iter().map(|text| operation(text)).collect();
+    Command::Transaction { watched: Vec::new(), operations }
+}
+
 fn at(millis: u64) -> Entry {
     Entry { time: UNIX_EPOCH + Duration::from_millis(millis), ..Entry::default() }
 }
@@ -23,7 +28,7 @@ fn at(millis: u64) -> Entry {
 /// Applies a request one second after 1970, and returns the reply in one line.
 fn apply(store: &mut Store, text: &str) -> String {
     let mut output = Vec::new();
-    let reply = store.apply(Command::Single(operation(text)), &at(1_000));
+    let reply = store.apply(Proposal::Small(Command::Single(operation(text))), &at(1_000));
     Protocol::Resp2.encode(&reply, &mut output).unwrap();
     String::from_utf8(output).unwrap().trim_end().replace("\r\n", " ")
 }
@@ -38,13 +43,12 @@ fn check(cases: &[(&str, &str)]) -> Store {
 
 #[test]
 fn a_transaction_passes_on_full_disks_only_if_it_adds_nothing() {
-    let passes = |texts: &[&str]| {
-        let operations = texts.iter().map(|text| operation(text)).collect();
-        Store::frees_space(&Command::Transaction { watched: Vec::new(), operations })
-    };
+    let passes = |texts: &[&str]| Store::frees_space(&Proposal::Small(transaction(texts)));
     assert!(passes(&["DEL a", "UNLINK a", "GETDEL a", "DELEX a IFEQ 1", "FLUSHALL", "FLUSHDB"]));
-    assert!(passes(&["GET a", "TTL a", "EXPIRE a 1", "PING"]));
-    for write in ["SET a 1", "MSET a 1", "MSETNX a 1", "INCR a", "PERSIST a"] {
+    assert!(passes(&["GET a", "TTL a", "EXPIRE a 1", "GETEX a EX 1", "TIME", "PING"]));
+    for write in
+        ["SET a 1", "MSET a 1", "MSETNX a 1", "INCR a", "PERSIST a", "APPEND a 1", "COPY a b"]
+    {
         assert!(!passes(&["DEL a", write]), "{write}");
     }
 }
@@ -96,10 +100,15 @@ fn a_transaction_runs_only_if_its_watched_key_is_unchanged() {
             apply(&mut store, request);
         }
         let operations = vec![operation("SET done 1")];
-        store.apply(Command::Transaction { watched, operations }, &at(1_000));
+        let command = Command::Transaction { watched, operations };
+        store.apply(Proposal::Small(command), &at(1_000));
         apply(&mut store, "EXISTS done") == ":1"
     };
-    assert!(commits("present", &["SET other 1", "SET present 2 NX"]));
+    assert!(commits(
+        "present",
+        &["SET other 1", "SET present 2 NX", "GETEX present", "COPY present a"]
+    ));
+    assert!(!commits("present", &["RENAME present a", "RENAME a present"]));
     assert!(commits("absent", &["SET other 1", "DEL absent", "FLUSHALL"]));
     assert!(!commits("present", &["EXPIRE present 0"]));
     assert!(!commits("present", &["FLUSHALL", "SET present 1"]));
@@ -107,52 +116,106 @@ fn a_transaction_runs_only_if_its_watched_key_is_unchanged() {
 }
 
 #[test]
-fn the_replies_of_a_transaction_share_one_limit() {
-    let mut store = Store::default();
-    store.keys.insert("big".into(), vec![0; MAX_REPLY_BYTES / 2].into(), None);
-    let operations = ["MGET big big", "GET big", "INCR a"].map(operation).into();
-    let reply = store.apply(Command::Transaction { watched: Vec::new(), operations }, &at(0));
-    assert_eq!(reply.size(), MAX_REPLY_BYTES);
-    let Reply::Array(replies) = reply else { panic!("the transaction has failed") };
-    assert_eq!(replies[1..], [Error::ReplyTooLarge.into(), Reply::Integer(1)]);
+fn edits_renames_and_copies_keep_the_expiry_time() {
+    check(&[
+        ("SET a 1 PXAT 2500", "+OK"),
+        ("APPEND a 2", ":2"),
+        ("SETRANGE a 1 30", ":3"),
+        ("SETBIT a 23 1", ":0"),
+        ("INCRBYFLOAT a 0.5", "$5 131.5"),
+        ("RENAME a b", "+OK"),
+        ("COPY b c", ":1"),
+        ("GETRANGE c 1 -2", "$3 31."),
+        ("PEXPIRETIME c", ":2500"),
+        ("GETEX c EX 9", "$5 131.5"),
+        ("EXPIRETIME c", ":10"),
+        ("GETEX c PERSIST", "$5 131.5"),
+        ("EXPIRETIME c", ":-1"),
+        ("EXPIRETIME a", ":-2"),
+        ("TIME", "*2 $1 1 $1 0"),
+    ]);
 }
 
 #[test]
-fn a_scan_finds_each_key_once_while_others_are_added() {
+fn floats_have_double_precision_and_no_exponent() {
+    check(&[
+        ("INCRBYFLOAT a 0.1", "$3 0.1"),
+        ("INCRBYFLOAT a 0.2", "$19 0.30000000000000004"),
+        ("INCRBYFLOAT b 1e21", "$22 1000000000000000000000"),
+        ("SET c -0", "+OK"),
+        ("INCRBYFLOAT c -0", "$1 0"),
+        ("INCRBYFLOAT c inf", "-ERR increment would produce NaN or Infinity"),
+        ("INCRBYFLOAT c nan", "-ERR value is not a valid float"),
+        ("GET c", "$1 0"),
+    ]);
+}
+
+#[test]
+fn no_command_builds_a_value_beyond_the_limit() {
     let mut store = Store::default();
-    let keys: Vec<_> = (10..99).map(|number| format!("key:{number}")).collect();
-    for key in &keys {
-        apply(&mut store, &format!("SET {key} 1"));
+    store.keys.insert("full".into(), vec![0; MAX_VALUE_BYTES].into(), None);
+    for request in ["APPEND full x", "SETRANGE a 9223372036854775807 x", "SETBIT a 4294967295 1"] {
+        let command = Command::Single(operation(request));
+        let reply = store.apply(Proposal::Large(command), &at(0));
+        assert_eq!(reply, Error::ValueTooLarge.into(), "{request}");
     }
-    let mut found = Vec::new();
-    let mut cursor = 0;
-    loop {
-        apply(&mut store, &format!("SET other:{cursor} 1"));
-        let page = store.keys.scan(cursor, 7);
-        assert!(page.keys.len() <= 7);
-        found.extend(page.keys.into_iter().filter(|key| key.starts_with(b"key:")).cloned());
-        cursor = page.next;
-        if cursor == 0 {
-            break;
+}
+
+#[test]
+fn a_command_beyond_its_allowance_has_no_effect() {
+    let mut before = Store::default();
+    before.keys.insert("big".into(), vec![0; Proposal::MAX_LARGE_BYTES / 3].into(), None);
+    for request in [
+        "GET big",
+        "MGET big",
+        "GETRANGE big 1 -1",
+        "GETEX big EX 9",
+        "GETDEL big",
+        "GETSET big 1",
+        "APPEND big x",
+        "SETRANGE new 6000000 x",
+        "SETBIT big 0 1",
+        "COPY big new REPLACE",
+    ] {
+        let single = Command::Single(operation(request));
+        assert!(single.has_cost(), "{request}");
+        let too_large = transaction(&["INCR a", "GET big", "GET big", request]);
+        let mut store = before.clone();
+        for proposal in [Proposal::Small(single.clone()), Proposal::Large(too_large)] {
+            assert_eq!(store.apply(proposal, &at(0)), Error::TooCostly.into(), "{request}");
+            assert!(store == before, "{request}");
         }
+        let reply = store.apply(Proposal::Large(single), &at(0));
+        assert!(!matches!(reply, Reply::Error(_)), "{request}");
     }
-    found.sort();
-    assert_eq!(found, keys);
+}
+
+/// A connection pipelines such commands, so it could not repeat one in its place.
+#[test]
+fn a_command_without_cost_never_exceeds_its_allowance() {
+    let mut random = Rng::with_seed(1);
+    let mut store = Store::default();
+    for _ in 0..2_000 {
+        let operation = random_operation(&mut random);
+        let bytes = if Command::Single(operation.clone()).has_cost() { usize::MAX } else { 0 };
+        let reply = store.execute(operation.clone(), Timestamp(0), &mut Allowance { bytes });
+        assert_ne!(reply, Err(Error::TooCostly), "{operation:?}");
+    }
 }
 
 #[test]
 fn all_copies_stay_equal() -> Result<(), Failure> {
     Simulation::new(Store::default, |store, random| {
         if random.bool() {
-            return Command::Single(random_operation(random));
+            return Proposal::Small(Command::Single(random_operation(random)));
         }
         let watched = vec![("0".into(), store.keys.version(&"0".into()))];
         let operations = (0..3).map(|_| random_operation(random)).collect();
-        Command::Transaction { watched, operations }
+        Proposal::Small(Command::Transaction { watched, operations })
     })
-    .invariant("the deadline is the first expiry", |Store { keys }| {
-        let all = keys.scan(0, usize::MAX).keys;
-        all.iter().filter_map(|key| keys.get(key)?.expires).min() == keys.next_expiry()
+    .invariant("the deadline is the first expiry", |store| {
+        let times = store.keys.keys_from(0).filter_map(|(_, key)| store.expires(key));
+        times.min() == store.keys.next_expiry()
     })
     .run()
 }
@@ -161,7 +224,7 @@ fn random_operation(random: &mut Rng) -> Operation {
     let key = random.u8(..5);
     let other = random.u8(..5);
     let number = random.u32(..3_000);
-    operation(&match random.u8(..10) {
+    let request = match random.u8(..22) {
         0 => format!("MSET {key} {number} {other} text"),
         1 => format!("SET {key} {other} EX {number}"),
         2 => format!("SET {key} {number} IFEQ {other} GET KEEPTTL"),
@@ -171,6 +234,20 @@ fn random_operation(random: &mut Rng) -> Operation {
         6 => format!("PERSIST {key}"),
         7 => format!("PTTL {key}"),
         8 if key == 0 => "FLUSHALL".to_owned(),
+        9 => format!("INCRBYFLOAT {key} 0.{number}"),
+        10 => format!("APPEND {key} {other}"),
+        11 => format!("SETRANGE {key} {other} {number}"),
+        // This exceeds the allowance, so a transaction is rolled back.
+        12 => format!("SETRANGE {key} {} x", Proposal::MAX_SMALL_BYTES),
+        13 => format!("SETBIT {key} {other} 1"),
+        14 => format!("RENAME {key} {other}"),
+        15 => format!("RENAMENX {key} {other}"),
+        16 => format!("COPY {key} {other}"),
+        17 => format!("GETEX {key} PX {number}"),
+        18 => format!("EXPIRETIME {key}"),
+        19 => "TIME".to_owned(),
+        20 => return Operation::Query(Query::RandomKey(random.u64(..))),
         _ => format!("MGET {key} {other}"),
-    })
+    };
+    operation(&request)
 }

@@ -1,89 +1,20 @@
-//! Runs the program, and talks to it as a client.
+//! Tests the whole program, with real clients.
+
+mod harness;
+mod hostile;
 
 use std::fs;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::tempdir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_raft-kv");
-const BOUND: Duration = Duration::from_secs(60);
-
-/// The only server of a cluster.
-struct Server {
-    process: Child,
-    address: String,
-}
-
-/// How a server has ended.
-struct Exit {
-    code: Option<i32>,
-    errors: String,
-}
-
-impl Server {
-    fn start(directory: &Path, options: &[&str]) -> Self {
-        let info = json!({"clients": "127.0.0.1:0", "folder": directory.join("data")});
-        let url = format!("ipc://{}/socket", directory.display());
-        let servers = [json!({"mypid": 1, "url": url, "info": info})];
-        let config = json!({"object": {"total": 1, "Servers": servers}});
-        let file = directory.join("config.json");
-        fs::write(&file, config.to_string()).unwrap();
-
-        let mut command = Command::new(PROGRAM);
-        command.args(["--pid", "1", "--config"]).arg(file).args(options);
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().unwrap();
-
-        let mut output = BufReader::new(process.stdout.take().unwrap());
-        let mut line = String::new();
-        output.read_line(&mut line).unwrap();
-        let address = line.split_whitespace().last().unwrap_or_default().to_owned();
-        Self { process, address }
-    }
-
-    fn connect(&self) -> Client {
-        let stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(BOUND)).unwrap();
-        Client(BufReader::new(stream))
-    }
-
-    fn wait(mut self) -> Exit {
-        let errors = io::read_to_string(self.process.stderr.take().unwrap()).unwrap();
-        let code = self.process.wait().unwrap().code();
-        Exit { code, errors }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-struct Client(BufReader<TcpStream>);
-
-impl Client {
-    /// Sends requests that are separated by semicolons, as one pipeline. Returns all replies in one line.
-    fn send(&mut self, requests: &str) -> String {
-        let pipeline = format!("{requests};PING;").replace(';', "\r\n");
-        self.0.get_mut().write_all(pipeline.as_bytes()).unwrap();
-        self.receive()
-    }
-
-    fn receive(&mut self) -> String {
-        let lines = (&mut self.0).lines().map(Result::unwrap);
-        lines.take_while(|line| line != "+PONG").collect::<Vec<_>>().join(" ")
-    }
-}
+use crate::harness::{BOUND, Client, PROGRAM, Server};
 
 #[test]
 fn a_pipeline_is_executed_in_order() {

@@ -12,6 +12,8 @@ use std::{mem, thread};
 use lab::BOUND;
 use lab::waits::poll;
 
+use crate::site::PASSWORD;
+
 /// Limits each client to 200 writes per second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -97,7 +99,9 @@ impl Client {
         let connect = |subnet| TcpStream::connect(format!("10.0.{subnet}.{pid}:6379"));
         let stream = connect(0).or_else(|_| connect(1))?;
         stream.set_read_timeout(Some(BOUND))?;
-        Ok(Self(BufReader::new(stream)))
+        let mut client = Self(BufReader::new(stream));
+        assert_eq!(client.request(&["AUTH", PASSWORD])?, "+OK");
+        Ok(client)
     }
 
     /// Sends a request, and returns the first line of the reply.

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 const RUNBOOK: &str = include_str!("../../../docs/operating-a-replica.md");
 const LAB: &str = env!("CARGO_MANIFEST_DIR");
+pub const PASSWORD: &str = "the-password-of-the-clients";
 const SCRIPT_TIMEOUT: &str = "180s";
 
 /// Dropping this kills all servers.
@@ -41,6 +42,7 @@ impl Site {
         for name in ["raft-kv", "raftctl"] {
             fs::copy(programs.join(name), directory.path().join(name)).unwrap();
         }
+        fs::write(directory.path().join("password"), PASSWORD).unwrap();
         let machines = [1, 2, 3, 4].map(|pid| {
             let mut boot = Command::new(format!("{LAB}/tests/runbook/bin/boot"));
             boot.arg(directory.path().join(format!("kv-{pid}")));

@@ -1,0 +1,164 @@
+//! Clients without a password, and clients that try to exhaust the server.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::path::Path;
+
+use tempfile::tempdir;
+
+use crate::harness::Server;
+
+const NOAUTH: &str = "-NOAUTH Authentication required.";
+const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
+
+/// Creates the key `big`, with almost the largest value.
+const CREATE_BIG: &str = "SETRANGE big 7999999 x";
+
+fn start_with_password(directory: &Path, address: &str, options: &[&str]) -> Server {
+    let file = directory.join("password");
+    fs::write(&file, "secret\n").unwrap();
+    let password = ["--password-file", file.to_str().unwrap()];
+    Server::start_at(directory, address, &[&password, options].concat())
+}
+
+#[test]
+fn only_the_password_gives_access() {
+    let directory = tempdir().unwrap();
+    let server = start_with_password(directory.path(), "127.0.0.1:0", &[]);
+    let mut client = server.connect();
+    for request in ["AUTH secre", "AUTH other secret", "HELLO 3 AUTH default x"] {
+        assert_eq!(client.first_line(request), WRONGPASS);
+    }
+    for request in ["SET a 1", "GET a", "PING", "INFO", "KEYS *", "MULTI", "WATCH a", "HELLO 3"] {
+        assert_eq!(client.first_line(request), NOAUTH);
+    }
+    // The larger limits apply to the very next request of a pipeline.
+    let value = "x".repeat(10_000);
+    assert_eq!(client.send(&format!("AUTH secret;GET a;SET a {value}")), "+OK $-1 +OK");
+
+    let replies = server.connect().send("HELLO 3 SETNAME me AUTH default secret;GET b");
+    assert!(replies.starts_with("%7 ") && replies.ends_with(" _"), "{replies}");
+}
+
+#[test]
+fn a_client_without_the_password_gets_few_and_small_requests() {
+    let directory = tempdir().unwrap();
+    let server = start_with_password(directory.path(), "127.0.0.1:0", &[]);
+    let error = server.connect().first_line("*3000");
+    assert!(error.contains("unauthenticated multibulk length"), "{error}");
+
+    let mut client = server.connect();
+    for _ in 0..32 {
+        assert_eq!(client.first_line("AUTH guess"), WRONGPASS);
+    }
+    assert_eq!(client.first_line("AUTH secret"), NOAUTH);
+    assert_eq!(client.receive(), "");
+}
+
+#[test]
+fn idle_connections_without_the_password_lock_nobody_out() {
+    let directory = tempdir().unwrap();
+    let server = start_with_password(directory.path(), "127.0.0.1:0", &["--max-clients", "3"]);
+    let mut early = server.connect();
+    assert_eq!(early.send("AUTH secret"), "+OK");
+    let mut idle: Vec<_> = (0..10).map(|_| server.connect()).collect();
+    assert_eq!(server.connect().send("AUTH secret;INCR a"), "+OK :1");
+    assert_eq!(early.send("INCR a"), ":2");
+    assert_eq!(idle[0].receive(), "");
+}
+
+#[test]
+fn beyond_loopback_the_server_needs_a_password_or_insecure() {
+    const ALL_ADDRESSES: &str = "0.0.0.0:0";
+    let directory = tempdir().unwrap();
+    let refused = Server::start_at(directory.path(), ALL_ADDRESSES, &[]);
+    assert_eq!(refused.address, "");
+    let exit = refused.wait();
+    assert_eq!(exit.code, Some(1));
+    assert!(exit.errors.contains("--password-file"), "{}", exit.errors);
+
+    let insecure = Server::start_at(directory.path(), ALL_ADDRESSES, &["--insecure"]);
+    assert!(insecure.address.starts_with("0.0.0.0:"));
+    drop(insecure);
+    let protected = start_with_password(directory.path(), ALL_ADDRESSES, &[]);
+    assert!(protected.address.starts_with("0.0.0.0:"));
+}
+
+#[test]
+fn the_server_must_own_its_data_directory() {
+    let directory = tempdir().unwrap();
+    let data = directory.path().join("data");
+    // Kubernetes gives this mode to all directories of a volume with `fsGroup`.
+    fs::create_dir(&data).unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o2770)).unwrap();
+    assert_eq!(Server::start(directory.path(), &[]).connect().send("INCR a"), ":1");
+
+    if rustix::process::geteuid().is_root() {
+        chown(&data, Some(12_345), None).unwrap();
+    } else {
+        fs::remove_dir_all(&data).unwrap();
+        symlink("/", &data).unwrap();
+    }
+    let refused = Server::start(directory.path(), &[]);
+    assert_eq!(refused.address, "");
+    let exit = refused.wait();
+    assert!(exit.errors.contains("chown"), "{}", exit.errors);
+}
+
+#[test]
+fn a_costly_pattern_ends_with_an_error() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let mut client = server.connect();
+    client.send(&format!("SET {} 1", "a".repeat(60_000)));
+    let error = client.send(&format!("KEYS *{}b", "a".repeat(10_000)));
+    assert!(error.contains("takes too long"), "{error}");
+}
+
+#[test]
+fn a_large_command_is_applied_once_and_in_order() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let mut client = server.connect();
+    client.send(CREATE_BIG);
+    let replies = client.send("INCR a;MULTI;INCR a;APPEND big y;EXEC;INCR a;GETRANGE big -2 -1");
+    assert_eq!(replies, ":1 +OK +QUEUED +QUEUED *2 :2 :8000001 :3 $2 xy");
+
+    let replies = client.send("MULTI;INCR a;COPY big b;COPY big c;COPY big d;EXEC");
+    assert!(replies.ends_with("nothing was applied; split it"), "{replies}");
+    assert_eq!(client.send("GET a;DBSIZE"), "$1 3 :2");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn clients_that_never_read_take_bounded_memory_and_stop_nobody() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &[]);
+    let mut client = server.connect();
+    client.send(CREATE_BIG);
+    let before = peak_mebibytes(&server);
+
+    // The replies to the reads share the stored value. Those to the transactions are copies.
+    let pipelines = ["GET big;".repeat(8), "MULTI;GET big;GET big;EXEC;".repeat(8)];
+    let mut idle = Vec::new();
+    for pipeline in pipelines.iter().cycle().take(32) {
+        let mut client = server.connect();
+        client.write(pipeline);
+        idle.push(client);
+    }
+    assert_eq!(client.send("INCR a"), ":1");
+    // Each of these waits in line behind the others, so the server must disconnect those.
+    for _ in 0..2 {
+        assert_eq!(client.send("GETEX big").len(), "$8000000 ".len() + 8_000_000);
+    }
+    let growth = peak_mebibytes(&server) - before;
+    assert!(growth < 512, "the server has grown by {growth} MiB");
+}
+
+#[cfg(target_os = "linux")]
+fn peak_mebibytes(server: &Server) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", server.process.id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
+    let kibibytes: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
+    kibibytes / 1_024
+}
