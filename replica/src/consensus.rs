@@ -241,7 +241,7 @@ impl Raft {
                     self.handle_refusal();
                 }
             }
-            // The term does not matter: the sender has confirmed its leadership after the read began.
+            // The term does not matter: the sender knows that no later leader was elected before the read began.
             Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
             _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
             // A response of an earlier term says nothing about the sender's log in this term.

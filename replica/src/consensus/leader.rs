@@ -1,12 +1,13 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
 //!
 //! - The leader commits an index only if a quorum has it on disk, and its entry is of this term (§3.6.2).
-//! - It answers a read only after a quorum has responded to a round of heartbeats that began after the request. So no
-//!   later leader had committed anything when the request arrived (§6.4). No clock takes part in this.
+//! - It answers a read only if each member of a quorum was still in this term after the read began. So no later leader
+//!   was elected before the read (§6.4). A new round of heartbeats shows that, or
+//!   [the request itself](Leader::completes_quorum). No clock takes part in this.
 //! - It has a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
 //!
 //! A leader may be deposed without knowing it. That is safe: a quorum has a later term then, and neither acknowledges
-//! its entries nor confirms its rounds.
+//! its entries nor confirms a read that begins afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -226,16 +227,35 @@ impl Leader {
         }
     }
 
-    /// Notes the commit index for a read, which then waits for the next round of heartbeats (§6.4).
-    fn handle_read_index(&mut self, node: &Node, from: MemberId, id: ReadId) {
-        if self.reads.len() >= MAX_PENDING_READS {
-            return;
-        }
+    /// Answers a request at once if that is safe. Otherwise the read waits for the next round of heartbeats (§6.4).
+    fn handle_read_index(&mut self, node: &mut Node, from: MemberId, id: ReadId) {
+        // A new leader does not know yet which entries are committed.
         let index = node.has_committed_in_term().then_some(node.commit());
-        self.reads.push_back(PendingRead { from, id, index, round: self.round.next() });
+        match index {
+            Some(index) if self.completes_quorum(node, from) => {
+                node.send(from, Body::ReadIndexResponse { id, index });
+            }
+            _ if self.reads.len() >= MAX_PENDING_READS => return,
+            _ => self.reads.push_back(PendingRead { from, id, index, round: self.round.next() }),
+        }
         if let Some(progress) = self.followers.get_mut(&from) {
             progress.flush();
         }
+    }
+
+    /// Returns whether a `ReadIndex` of this term from a follower makes a round of heartbeats unnecessary.
+    ///
+    /// The thesis always has a round. But the follower has sent the request after its reads began, and was in this term
+    /// then. The leader still is. If the two are a quorum, a later leader needs the vote of one of them, so it was
+    /// elected after these reads began. That also holds during a membership change: the first later leader has this
+    /// membership or the one before it, and their quorums overlap.
+    ///
+    /// The request may be old or repeated, and the follower may have voted since. So it proves nothing about any other
+    /// read, and confirms no round. A follower that has lost entries proves nothing at all: it may have forgotten a vote.
+    fn completes_quorum(&self, node: &Node, from: MemberId) -> bool {
+        let Some(progress) = self.followers.get(&from) else { return false };
+        let is_quorum = node.log().membership().has_quorum(|id| id == node.id || id == from);
+        is_quorum && !progress.has_lost_entries()
     }
 
     /// Answers the reads whose round a quorum has confirmed (§6.4).

@@ -1,7 +1,7 @@
 //! The linearizable reads of this process (`ReadIndex`; §6.4).
 //!
-//! A read must see every entry that was committed before it began. A request names the last read that has begun, so the
-//! leader receives it after the start of that read and of all earlier ones. The leader's response thus holds for all of
+//! A read must see every entry that was committed before it began. A request names the last read that has begun, so it
+//! gets its term after the start of that read and of all earlier ones. The leader's response thus holds for all of
 //! them, however late it arrives. The nonce keeps it from confirming a read of a later process with the same number.
 
 use std::time::Duration;

@@ -73,8 +73,9 @@ struct Link {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Lane {
     Heartbeats,
-    /// Delivers at most once. Each copy would begin a round of heartbeats, without end.
+    /// Repeats a request only if it was answered at once. Otherwise each copy would begin a round, without end.
     ReadRequests,
+    ReadResponses,
     Other,
 }
 
@@ -83,6 +84,7 @@ impl Link {
         let lane = match envelope.body() {
             Some(Body::Heartbeat { .. } | Body::HeartbeatResponse { .. }) => Lane::Heartbeats,
             Some(Body::ReadIndex { .. }) => Lane::ReadRequests,
+            Some(Body::ReadIndexResponse { .. }) => Lane::ReadResponses,
             _ => Lane::Other,
         };
         Self { from: envelope.from.0 as u8, to: envelope.to.0 as u8, lane }
@@ -331,12 +333,17 @@ impl Model for Search {
     fn next_state(&self, state: &State, (position, action): (usize, Action)) -> Option<State> {
         let budget = state.budget.spend(action)?;
         let mut next = state.clone();
-        next.network.retain(|&InFlight { link, message }| {
-            link.lane != Lane::ReadRequests || action != Action::Receive(message)
-        });
+
         let step = Step { audit: state.audit?, server: state.servers[position], action };
         match self.outcome(step) {
             Some(Outcome { audit, server, sent }) => {
+                let has_answered = sent.iter().any(|new| new.link.lane == Lane::ReadResponses);
+                if !has_answered {
+                    next.network.retain(|old| {
+                        old.link.lane != Lane::ReadRequests
+                            || action != Action::Receive(old.message)
+                    });
+                }
                 next.audit = Some(audit);
                 next.servers[position] = server;
                 self.send(&mut next.network, sent);
@@ -411,6 +418,27 @@ fn reads_are_linearizable() {
     let budget = Budget { commands: 1, crashes: 1, ..budget };
     check(Scope { budget, ..TWO });
     check_if_large(Scope { budget: Budget { reads: 2, ..budget }, ..TWO });
+}
+
+/// No heartbeats arrive, so only the request of a follower can confirm a read.
+#[test]
+fn reads_without_a_round_are_linearizable() {
+    // A new leader may not know what is committed.
+    let budget = Budget { reads: 1, commands: 1, ..ELECTION };
+    let chain = Scope { has_heartbeats: false, ..CHAIN };
+    check(Scope { budget, ..chain });
+    // An old request meets a later read.
+    check(Scope { budget: Budget { reads: 2, ..ELECTION }, ..chain });
+    // The quorum changes while a request is on its way.
+    check(Scope { budget: Budget { reads: 1, changes: 1, ..ELECTION }, ..chain });
+}
+
+/// Three of five voters can replace a leader that still has a follower.
+#[test]
+fn two_of_five_voters_confirm_no_read() {
+    let cut = &[(1, 3), (1, 4), (1, 5), (2, 3), (2, 4), (2, 5), (4, 5)];
+    let budget = Budget { reads: 1, ..ELECTION };
+    check(Scope { servers: 5, voters: 5, budget, cut, ..CHAIN });
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Linearizable reads. The audit checks each answer.
 
 use super::SECOND;
-use super::cluster::{Cluster, id};
+use super::cluster::{Cluster, id, voters};
 use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
 use crate::consensus::{ConfirmedRead, ReadNumber};
+use crate::entry::Timestamp;
 use crate::id::Index;
+use crate::membership::Suffrage;
 
 /// Reads on a server, and returns whether there is an answer.
 fn reads(cluster: &mut Cluster, number: u64) -> bool {
@@ -31,8 +33,8 @@ fn a_late_confirmation_answers_no_later_read() {
     assert!(read > Some(cluster.at(1).confirmed_read().number));
 }
 
-#[test]
-fn a_new_leader_sees_what_was_committed_before() {
+/// Returns a cluster whose new leader, server 2, does not know that entry 2 is committed.
+fn with_uninformed_leader() -> Cluster {
     let mut cluster = Cluster::new(3);
     // Only server 1 knows that entry 2 is committed.
     cluster.loses = |body| matches!(body, Body::Heartbeat { commit: Index(2..), .. });
@@ -44,6 +46,12 @@ fn a_new_leader_sees_what_was_committed_before() {
         |body| matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty());
     cluster.elect(2);
     assert_eq!(cluster.at(2).commit(), Index(1));
+    cluster
+}
+
+#[test]
+fn a_new_leader_sees_what_was_committed_before() {
+    let mut cluster = with_uninformed_leader();
     assert!(!reads(&mut cluster, 2));
     cluster.loses = |_| false;
     cluster.pass(SECOND);
@@ -115,4 +123,112 @@ fn a_leader_keeps_a_limited_number_of_reads() {
         cluster.at(1).confirmed_read(),
         ConfirmedRead { number: last_kept.next(), index: Index(1) }
     );
+}
+
+/// Loses all heartbeats, so that no round can confirm a read.
+fn lose_heartbeats(cluster: &mut Cluster) {
+    cluster.loses = |body| matches!(body, Body::Heartbeat { .. });
+}
+
+#[test]
+fn a_request_that_completes_a_quorum_needs_no_round() {
+    for size in 2..=5 {
+        let mut cluster = Cluster::new(size);
+        lose_heartbeats(&mut cluster);
+        assert_eq!(reads(&mut cluster, 2), size <= 3, "{size} voters");
+        assert!(!reads(&mut cluster, 1), "{size} voters");
+    }
+}
+
+#[test]
+fn a_request_that_completes_a_quorum_gets_the_entries_that_were_held_back() {
+    let mut cluster = Cluster::new(3);
+    // The leader learns how long a commit takes. Then it serves only the first follower at once.
+    for _ in 0..10 {
+        cluster.propose(1);
+        cluster.tick(SECOND / 1_000);
+    }
+    let index = cluster.propose(1).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.at(1).commit(), index);
+    assert!(cluster.at(3).log().last().index < index);
+
+    let number = cluster.read(3).unwrap();
+    cluster.deliver_all();
+    cluster.deliver_all();
+    assert_eq!(cluster.at(3).confirmed_read(), ConfirmedRead { number, index });
+    assert_eq!(cluster.at(3).commit(), index);
+}
+
+#[test]
+fn a_new_leader_answers_no_follower_before_its_first_commit() {
+    let mut cluster = with_uninformed_leader();
+    cluster.pass(SECOND / 5);
+    assert_eq!(cluster.at(3).leader(), Some(id(2)));
+    assert!(!reads(&mut cluster, 3));
+    cluster.heal();
+    cluster.pass(SECOND / 5);
+    assert_eq!(cluster.at(3).confirmed_read().number, ReadNumber(1));
+}
+
+#[test]
+fn a_learner_completes_no_quorum() {
+    let mut cluster = Cluster::with_seed(3, 4, 0);
+    let mut membership = voters(&[1, 2, 3, 4]);
+    membership.members.get_mut(&id(4)).unwrap().suffrage = Suffrage::Learner;
+    cluster.act(1, |server| server.change_membership(membership, Timestamp(1)));
+    cluster.pass(SECOND / 5);
+    assert!(reads(&mut cluster, 4));
+
+    cluster.isolate(&[1, 4]);
+    cluster.elect(2);
+    assert!(cluster.at(2).commit() > cluster.at(1).commit());
+    assert!(!reads(&mut cluster, 4));
+}
+
+#[test]
+fn the_quorum_for_a_request_is_one_of_the_latest_membership() {
+    // Servers 1 and 2 are a quorum of the committed membership, but not of the next one.
+    for next in [&[1, 2, 3, 4][..], &[2, 3]] {
+        let mut cluster = Cluster::with_seed(3, 4, 0);
+        cluster.loses = |body| matches!(body, Body::Heartbeat { .. } | Body::AppendEntries { .. });
+        assert!(cluster.change(1, next));
+        assert!(!reads(&mut cluster, 2), "{next:?}");
+    }
+}
+
+#[test]
+fn a_request_of_an_earlier_term_gets_no_answer() {
+    let mut cluster = Cluster::new(3);
+    cluster.read(3);
+    let request = cluster.network.pop().unwrap();
+    cluster.isolate(&[3]);
+    cluster.elect(1);
+    assert!(cluster.at(1).is_caught_up());
+    cluster.heal();
+    cluster.deliver(request);
+    cluster.collect(1);
+    assert_eq!(cluster.network, []);
+}
+
+#[test]
+fn an_old_request_confirms_only_the_reads_before_it() {
+    let mut cluster = Cluster::new(3);
+    let early = cluster.read(3).unwrap();
+    let request = cluster.network.pop().unwrap();
+    // After its request, server 3 helps to replace the leader.
+    cluster.isolate(&[1]);
+    cluster.loses = |body| matches!(body, Body::ReadIndex { .. });
+    cluster.elect(2);
+    assert!(cluster.at(2).commit() > cluster.at(1).commit());
+    cluster.read(3);
+    cluster.read(1);
+
+    // The deposed leader gets the request twice.
+    cluster.heal();
+    cluster.loses = |body| !matches!(body, Body::ReadIndexResponse { .. });
+    cluster.network = vec![request.clone(), request];
+    cluster.settle();
+    assert_eq!(cluster.at(3).confirmed_read(), ConfirmedRead { number: early, index: Index(1) });
+    assert_eq!(cluster.at(1).confirmed_read().number, ReadNumber(0));
 }

@@ -3,7 +3,7 @@
 use super::SECOND;
 use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::message::{Body, Message};
-use crate::consensus::{Attempt, Config, Round};
+use crate::consensus::{Attempt, Config, Log, Round};
 use crate::entry::{Payload, Timestamp};
 use crate::id::{Index, LogId, Term};
 
@@ -253,6 +253,27 @@ fn a_late_snapshot_removes_no_entries() {
     cluster.act(2, |server| server.install_snapshot(snapshot));
     assert_eq!(cluster.at(2).durable(), Index(3));
     assert_eq!(cluster.at(2).leader(), Some(id(1)));
+}
+
+#[test]
+fn a_follower_that_has_the_last_entry_of_a_snapshot_keeps_its_later_entries() {
+    let mut cluster = Cluster::new(3);
+    // Server 3 acknowledges entries 2 and 3, but never learns that they are committed.
+    cluster.crash(2);
+    cluster.loses = |body| matches!(body, Body::Heartbeat { .. });
+    cluster.propose(1);
+    let last = cluster.propose(1).unwrap();
+    cluster.settle();
+    let follower = cluster.at(3);
+    assert_eq!(follower.commit(), Index(1));
+    let entry = follower.log().get(Index(2)).unwrap();
+    let snapshot = Log::after(entry.id, entry.time, follower.log().membership().clone());
+
+    assert!(!follower.needs_snapshot(snapshot.start()));
+    // The entries may also arrive while the snapshot is being written.
+    cluster.act(3, |server| server.install_snapshot(snapshot));
+    assert_eq!(cluster.at(3).log().last().index, last);
+    assert_eq!(cluster.at(3).durable(), last);
 }
 
 #[test]

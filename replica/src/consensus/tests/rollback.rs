@@ -49,6 +49,31 @@ fn a_rolled_back_follower_counts_for_nothing() {
 }
 
 #[test]
+fn the_request_of_a_rolled_back_follower_completes_no_quorum() {
+    let mut cluster = Cluster::new(3);
+    let backup = cluster.server(3).disk.clone();
+    cluster.propose(1);
+    cluster.settle();
+    cluster.isolate(&[1]);
+    cluster.elect(2);
+    assert!(cluster.at(2).commit() > cluster.at(1).commit());
+
+    // Server 3 forgets its vote for server 2, and follows the deposed leader again.
+    cluster.crash(3);
+    cluster.server(3).disk = backup;
+    cluster.audit.rolled_back = Some(id(3));
+    cluster.start(3);
+    cluster.heal();
+    cluster.isolate(&[2]);
+    cluster.pass(SECOND / 5);
+    assert!(cluster.progress(1, 3).has_lost_entries());
+    assert_eq!(cluster.at(3).leader(), Some(id(1)));
+    cluster.read(3);
+    cluster.settle();
+    assert_eq!(cluster.at(3).confirmed_read().number, ReadNumber(0));
+}
+
+#[test]
 fn a_follower_that_is_rolled_back_to_replaced_entries_commits_none() {
     let mut cluster = Cluster::with_different_logs();
     let backup = cluster.server(1).disk.clone();

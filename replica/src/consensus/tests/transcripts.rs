@@ -33,6 +33,7 @@ transcripts![
     log_repair,
     figure_8,
     reads,
+    follower_read,
     membership_change,
     leadership_transfer,
     snapshot,
@@ -45,6 +46,8 @@ struct Transcript {
     partition: BTreeSet<u64>,
     /// The network loses the messages with entries of this term.
     lost_term: Option<Term>,
+    /// The messages that the network holds back.
+    delayed: Vec<Envelope>,
     output: String,
 }
 
@@ -65,6 +68,7 @@ impl Transcript {
             cluster: Cluster::without_members(0, 0),
             partition: BTreeSet::new(),
             lost_term: None,
+            delayed: Vec::new(),
             output: String::new(),
         }
     }
@@ -101,6 +105,8 @@ impl Transcript {
             ("roll_back", &[server]) => self.roll_back(server),
             ("partition", servers) => self.partition = servers.iter().copied().collect(),
             ("lose_entries_of_term", &[term]) => self.lost_term = Some(Term(term)),
+            ("delay", []) => self.delayed.append(&mut self.cluster.network),
+            ("release", []) => self.cluster.network.append(&mut self.delayed),
             ("heal", []) => self.heal(),
             _ => return Err(format!("unknown command: {name} {numbers:?}")),
         }

@@ -112,3 +112,23 @@ fn a_follower_outside_the_quorum_needs_no_snapshot() {
     }
     assert_eq!(cluster.network.snapshot_bytes, 0);
 }
+
+/// A packet takes 5 to 15 ms, so the median of a round trip is 20 ms.
+#[test]
+fn a_follower_reads_in_one_round_trip_if_it_forms_a_quorum_with_the_leader() {
+    for (servers, round_trips) in [(3, 1), (5, 2)] {
+        let mut cluster = Scenario::new(servers);
+        cluster.network.delay = millis(10);
+        let mut times = Vec::new();
+        for id in 0..50 {
+            cluster.write(ONE, [id]);
+            let begun = cluster.now();
+            cluster.assert_reads(THREE, 0..id + 1);
+            times.push(cluster.now() - begun);
+        }
+        times.sort();
+        let median = times[times.len() / 2];
+        let expected = millis(20 * round_trips);
+        assert!(median.abs_diff(expected) < millis(5), "{median:?} with {servers} voters");
+    }
+}

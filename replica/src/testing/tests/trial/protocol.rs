@@ -61,6 +61,8 @@ struct State {
     /// The last entry on the disk, unless it is compacted.
     durable: Option<LogId>,
     membership: Arc<Membership>,
+    /// The followers that this leader knows to have lost entries.
+    rolled_back: Vec<MemberId>,
     begun_read: ReadNumber,
     confirmed_read: ReadNumber,
 }
@@ -110,6 +112,7 @@ impl State {
 
     fn of(raft: &Raft) -> Self {
         let index = raft.durable();
+        let rolled_back = raft.progress().filter(|(_, progress)| progress.has_lost_entries());
         Self {
             term: raft.term(),
             leader: raft.leader(),
@@ -118,6 +121,7 @@ impl State {
             commit: raft.commit(),
             durable: raft.log().term(index).map(|term| LogId { term, index }),
             membership: Arc::clone(raft.log().membership()),
+            rolled_back: rolled_back.map(|(id, _)| id).collect(),
             begun_read: raft.last_read(),
             confirmed_read: raft.confirmed_read().number,
         }

@@ -34,9 +34,9 @@ impl Reads {
             self.last_messages.insert((message.term, step.raft.id()), step.now);
             if let Body::ReadIndexResponse { id, index } = message.body {
                 let key = (ProcessId(id.nonce.0), id.number);
+                self.reads.get_mut(&key).expect("the read has begun").is_answered = true;
                 self.check_leadership(step, &self.reads[&key]);
                 check_index(&self.reads[&key], index);
-                self.reads.entry(key).and_modify(|read| read.is_answered = true);
             }
         }
         let ConfirmedRead { number, index } = step.raft.confirmed_read();
@@ -50,12 +50,15 @@ impl Reads {
     }
 
     /// Only a leader confirms a read, and only if a quorum was still in its term after the read began.
+    ///
+    /// Any message shows that: a response to a heartbeat, or the request. But not if its sender may have forgotten a vote.
     fn check_leadership(&self, step: &Step, read: &Read) {
         let leader = step.raft.id();
         let Some(term) = step.led_term() else { panic!("{leader} confirms a read by itself") };
         let was_in_term = |member| {
             let last_message = self.last_messages.get(&(term, member));
-            member == leader || last_message.is_some_and(|at| *at >= read.began_at)
+            let is_recent = last_message.is_some_and(|at| *at >= read.began_at);
+            member == leader || is_recent && !step.before.rolled_back.contains(&member)
         };
         assert!(step.has_quorum(was_in_term), "{leader} confirms a read without a quorum");
     }
