@@ -8,17 +8,21 @@ use anyhow::{Context, Result, ensure};
 use nix::sched::{CloneFlags, unshare};
 
 /// A child process. Dropping this kills it.
-pub struct Process(pub Child);
+pub struct Process {
+    pub child: Child,
+}
 
 impl Process {
     pub fn spawn(command: &mut Command) -> Result<Self> {
-        command.spawn().map(Self).with_context(|| format!("cannot start {command:?}"))
+        let child = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
+        Ok(Self { child })
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).expect("a child can be killed");
+        self.child.kill().expect("a child can be killed");
+        self.child.wait().expect("a killed child ends");
     }
 }
 

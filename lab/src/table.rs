@@ -67,6 +67,10 @@ impl Table {
         self.samples.push(Recorded { row: row.to_owned(), column: column.to_owned(), sample });
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.samples.is_empty()
+    }
+
     /// Returns for each row how many times as fast as the baseline the first column is.
     pub fn ratios(&self) -> Vec<(&str, f64)> {
         self.rows().into_iter().filter_map(|row| Some((row, self.ratio(row)?))).collect()
@@ -100,7 +104,9 @@ impl fmt::Display for Table {
         let mut header = self.columns();
         let baseline = self.baseline.filter(|name| header.contains(name));
         let ratio = baseline.map(|name| format!("times as fast as {name}"));
-        header.extend(ratio.as_deref());
+        if let Some(ratio) = &ratio {
+            header.push(ratio);
+        }
         writeln!(f, "| | {} |\n|---|{}", header.join(" | "), "---|".repeat(header.len()))?;
         for row in self.rows() {
             write!(f, "| {row} |")?;

@@ -50,7 +50,8 @@ impl Worker {
 
     /// Calls `handle` in another thread for each value that the worker passes to [`notify`].
     pub fn subscribe<T: DeserializeOwned>(&mut self, handle: impl Fn(T) + Send + 'static) {
-        let output = BufReader::new(self.process.0.stdout.take().expect("there is one subscriber"));
+        let output =
+            BufReader::new(self.process.child.stdout.take().expect("there is one subscriber"));
         self.subscriber = Some(thread::spawn(move || {
             for notification in serde_json::Deserializer::from_reader(output).into_iter() {
                 match notification {
@@ -78,21 +79,21 @@ impl Worker {
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill(Pid::from_raw(self.process.0.id().try_into()?), signal)?)
+        Ok(kill(Pid::from_raw(self.process.child.id().try_into()?), signal)?)
     }
 
     /// Kills the worker. Fails if it has already ended, so that a kill cannot hide a failure.
     pub fn kill(&mut self) -> Result<()> {
-        self.process.0.kill()?;
-        let status = self.process.0.wait()?;
+        self.process.child.kill()?;
+        let status = self.process.child.wait()?;
         ensure!(status.signal() == Some(Signal::SIGKILL as i32), "a worker ended with {status}");
         Ok(())
     }
 
     /// Waits until the worker ends successfully.
     pub fn join(mut self) -> Result<()> {
-        try_poll("a worker to end", || Ok(self.process.0.try_wait()?), Option::is_some)?;
-        let status = self.process.0.wait()?;
+        try_poll("a worker to end", || Ok(self.process.child.try_wait()?), Option::is_some)?;
+        let status = self.process.child.wait()?;
         ensure!(status.success(), "a worker ended with {status}");
         Ok(())
     }
@@ -101,7 +102,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         if let Some(subscriber) = self.subscriber.take() {
-            self.process.0.kill().expect("a child can be killed");
+            self.process.child.kill().expect("a child can be killed");
             subscriber.join().expect("the subscriber does not panic");
         }
     }

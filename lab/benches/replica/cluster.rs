@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lab::disk::durable_directory;
+use lab::network::Machine;
 use lab::servers::Servers;
 use lab::waits::try_poll;
 use lab::worker::Worker;
@@ -18,6 +19,13 @@ use crate::server::{Library, Options, Request, Setup, Tuning};
 pub struct Cluster {
     workers: Vec<Worker>,
     _directory: TempDir,
+}
+
+/// The server in whose process the clients run.
+#[derive(Clone, Copy)]
+pub enum Target {
+    Leader,
+    Follower,
 }
 
 impl Cluster {
@@ -37,7 +45,21 @@ impl Cluster {
         )
     }
 
-    pub fn start(
+    /// Starts `raft-replica` with one server on each machine.
+    pub fn on_machines(
+        machines: &[Machine],
+        options: Options,
+        command_bytes: usize,
+    ) -> Result<Self> {
+        let servers = Servers::at(machines.iter().map(Machine::url));
+        let spawn = |setup: &Setup| {
+            let machine = &machines[setup.pid as usize - 1];
+            machine.namespace.enter(|| Worker::spawn(setup))
+        };
+        Self::start(Library::RaftReplica, options, Tuning::Defaults, command_bytes, &servers, spawn)
+    }
+
+    fn start(
         library: Library,
         options: Options,
         tuning: Tuning,
@@ -62,11 +84,25 @@ impl Cluster {
         Ok(Self { workers, _directory: root })
     }
 
-    /// Runs a load at the leader, and checks that all servers apply exactly the answered writes.
+    /// Runs a load at the leader.
     pub fn measure(&mut self, load: Load, duration: Duration) -> Result<Outcome> {
+        self.measure_at(Target::Leader, load, duration)
+    }
+
+    /// Runs a load, and checks that all servers apply exactly the answered writes.
+    pub fn measure_at(
+        &mut self,
+        target: Target,
+        load: Load,
+        duration: Duration,
+    ) -> Result<Outcome> {
         let leader = self.await_leader()?;
+        let at = match target {
+            Target::Leader => leader,
+            Target::Follower => (leader + 1) % self.workers.len(),
+        };
         let before = self.await_applied()?;
-        let outcome: Outcome = self.workers[leader].call(&Request::Run(load, duration))?;
+        let outcome: Outcome = self.workers[at].call(&Request::Run(load, duration))?;
         let applied = self.await_applied()? - before;
         let written = if let Load::Readers(_) = load { 0 } else { outcome.answered };
         ensure!(applied == written, "{load:?}: {written} writes were answered, {applied} applied");

@@ -1,4 +1,4 @@
-//! The clients. They run in the leader's process, and are the same for both libraries.
+//! The clients. They run in the process of a server, and are the same for both libraries.
 
 use std::thread;
 use std::time::{Duration, Instant};

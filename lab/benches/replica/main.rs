@@ -1,6 +1,7 @@
 //! Compares `raft-replica` with openraft. `lab/README.md` describes the method.
 
 mod cluster;
+mod followers;
 mod load;
 #[cfg(feature = "openraft")]
 mod openraft;
@@ -56,6 +57,10 @@ enum Part {
     Failover,
     /// Writes over a round trip of 100 ms, beside plain TCP. Needs root
     Wan,
+    /// Calls at a follower, beside calls at the leader
+    Followers,
+    /// The same over a round trip of 2 ms. Needs root
+    Zones,
 }
 
 type Figures = Vec<(&'static str, Sample)>;
@@ -76,7 +81,7 @@ fn main() -> Result<()> {
                     Part::Small => small_commands(library, args.options, duration)?,
                     Part::Large => large_commands(library, args.options, duration)?,
                     Part::Failover => failover(library, args.options)?,
-                    Part::Wan => continue,
+                    Part::Wan | Part::Followers | Part::Zones => continue,
                 };
                 for (row, sample) in &figures {
                     table.record(row, library.name(), *sample);
@@ -85,7 +90,7 @@ fn main() -> Result<()> {
         }
         libraries.rotate_left(1);
     }
-    if args.parts != [Part::Wan] {
+    if !table.is_empty() {
         println!("{table}");
     }
     if let Some(path) = &args.plot {
@@ -93,6 +98,12 @@ fn main() -> Result<()> {
     }
     if args.parts.contains(&Part::Wan) {
         println!("{}", wan::measure(args.rounds, args.options, duration)?);
+    }
+    if args.parts.contains(&Part::Followers) {
+        println!("{}", followers::measure_on_loopback(args.rounds, args.options, duration)?);
+    }
+    if args.parts.contains(&Part::Zones) {
+        println!("{}", followers::measure_across_zones(args.rounds, args.options, duration)?);
     }
     Ok(())
 }

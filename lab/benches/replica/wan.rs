@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use lab::network::{self, Machine};
-use lab::servers::Servers;
 use lab::table::{Sample, Table};
-use lab::worker::Worker;
 
 use crate::LARGE_BYTES;
 use crate::cluster::Cluster;
 use crate::load::Load;
-use crate::server::{Library, Options, Setup, Tuning};
+use crate::server::Options;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
@@ -43,17 +41,7 @@ pub fn measure(rounds: usize, options: Options, duration: Duration) -> Result<Ta
 
 /// Returns the bytes per second of answered writes.
 fn replicate(machines: &[Machine], options: Options, duration: Duration) -> Result<f64> {
-    let servers = Servers::at(machines.iter().map(Machine::url));
-    let spawn =
-        |setup: &Setup| machines[setup.pid as usize - 1].namespace.enter(|| Worker::spawn(setup));
-    let mut cluster = Cluster::start(
-        Library::RaftReplica,
-        options,
-        Tuning::Defaults,
-        LARGE_BYTES,
-        &servers,
-        spawn,
-    )?;
+    let mut cluster = Cluster::on_machines(machines, options, LARGE_BYTES)?;
     let load = Load::Outstanding(256);
     cluster.measure(load, WARM_UP)?;
     Ok(cluster.measure(load, duration)?.per_second * LARGE_BYTES as f64)
@@ -63,7 +51,10 @@ fn replicate(machines: &[Machine], options: Options, duration: Duration) -> Resu
 fn stream(from: &Machine, to: &Machine, duration: Duration) -> Result<f64> {
     let listener = to.namespace.enter(|| Ok(TcpListener::bind((to.address, 0))?))?;
     let mut socket = from.namespace.enter(|| Ok(TcpStream::connect(listener.local_addr()?)?))?;
-    let receiver = thread::spawn(move || io::copy(&mut listener.accept()?.0, &mut io::sink()));
+    let receiver = thread::spawn(move || {
+        let (mut socket, _) = listener.accept()?;
+        io::copy(&mut socket, &mut io::sink())
+    });
     let mut send_for = |duration| -> Result<f64> {
         let started = Instant::now();
         let mut bytes = 0;

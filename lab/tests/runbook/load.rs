@@ -119,7 +119,8 @@ impl Client {
                 ["MGET"].into_iter().chain(keys.iter().map(String::as_str)).collect();
             assert_eq!(self.request(&words).unwrap(), format!("*{}", keys.len()));
             for key in keys {
-                let value = (self.line().unwrap() != "$-1").then(|| self.line().unwrap());
+                let is_nil = self.line().unwrap() == "$-1";
+                let value = if is_nil { None } else { Some(self.line().unwrap()) };
                 assert_eq!(value.as_deref(), Some("1"), "key {key}");
             }
         }

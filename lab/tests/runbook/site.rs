@@ -134,5 +134,7 @@ pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
 
 fn procedure(heading: &str) -> String {
     let found = procedures().find(|(name, _)| *name == heading);
-    found.unwrap_or_else(|| panic!("the runbook has no commands for {heading:?}")).1
+    let (_, script) =
+        found.unwrap_or_else(|| panic!("the runbook has no commands for {heading:?}"));
+    script
 }
