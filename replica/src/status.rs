@@ -175,8 +175,8 @@ pub enum Problem {
     DiskStalled,
     /// The log cannot be written for this reason, such as a full disk. The server keeps trying.
     WriteFailed(String),
-    /// The state machine restores a snapshot.
-    Restoring,
+    /// The state machine loads a snapshot, with [`State::restore`](crate::State::restore).
+    LoadingSnapshot,
     /// The state machine applies no entries: one of its methods, or a closure that reads it, does not return.
     StateMachineStalled,
     /// Commands wait for a slow snapshot, mostly because the log is full. A failed one is a
@@ -350,7 +350,7 @@ impl fmt::Display for Problem {
             }
             Self::DiskStalled => f.write_str("the disk is very slow, or hangs; check it"),
             Self::WriteFailed(cause) => write!(f, "cannot write the log, and keeps trying: {cause}"),
-            Self::Restoring => f.write_str("the state machine restores a snapshot"),
+            Self::LoadingSnapshot => f.write_str("the state machine loads a snapshot"),
             Self::StateMachineStalled => f.write_str(
                 "the state machine is blocked: `apply`, `snapshot` or a read closure does not return",
             ),

@@ -140,7 +140,7 @@ impl Problems {
             let is_slow = self.is_snapshot_overdue() && !snapshots.are_failing();
             is_slow.then_some(Problem::SnapshotOverdue)
         } else if applying.is_loading_snapshot() {
-            Some(Problem::Restoring)
+            Some(Problem::LoadingSnapshot)
         } else {
             Some(Problem::StateMachineStalled)
         }

@@ -40,7 +40,7 @@ impl StatusLog {
         }
         match &now.problem {
             problem if *problem == before.problem => {}
-            Some(problem @ (Problem::Joining | Problem::Restoring)) => {
+            Some(problem @ (Problem::Joining | Problem::LoadingSnapshot)) => {
                 info!(target: TARGET, "{problem}");
             }
             Some(problem) => warn!(target: TARGET, "{problem}"),

@@ -7,7 +7,7 @@ use crate::id::Index;
 /// What a server has shown that it can do with a recent entry of the leader. Each capability includes the ones
 /// before it.
 ///
-/// A server that has the entries is not necessarily useful. Its state machine may hang, or may fail to restore a
+/// A server that has the entries is not necessarily useful. Its state machine may hang, or may fail to load a
 /// snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -29,7 +29,7 @@ pub enum Warning {
     /// unknown whether the server can start from it.
     SnapshotUnchecked,
     /// The last snapshot of this process has turned `Some(None)` or `Some(())` into `None`, within this field or type.
-    /// A server that restores the snapshot has another state than the others.
+    /// A server that loads the snapshot has another state than the others.
     SnapshotChangesValue(String),
     /// The disk of this server is close to its reserve. The server takes snapshots more often.
     DiskLow,
@@ -47,7 +47,8 @@ pub enum Warning {
         /// How far the time is ahead, rounded to minutes.
         minutes: u64,
     },
-    /// Two processes run with a pid that had another url before the last [restore](crate::backup::restore). Probably
+    /// Two processes run with a pid that had another url before the last [restore of a backup](crate::backup::restore).
+    /// Probably
     /// the old machine has returned. If its process has started last, the member with this pid is not heard.
     Survivor {
         /// The pid of both processes.

@@ -31,7 +31,7 @@ pub(super) struct Server {
     pub disk_delay: Duration,
     /// How long the state machine takes for a job.
     pub apply_delay: Duration,
-    /// How much longer it takes to write or to restore a snapshot.
+    /// How much longer it takes to write or to load a snapshot.
     pub snapshot_delay: Duration,
     /// How long the engine takes to wake up. The inputs of that time share a turn.
     pub turn_delay: Duration,

@@ -26,11 +26,11 @@ type Invariant<M> = (&'static str, Box<dyn Fn(&M) -> bool>);
 
 pub(super) struct Copies<'a, M> {
     subject: &'a Subject<M>,
-    /// Applies each entry, and never restores a snapshot.
+    /// Applies each entry, and never loads a snapshot.
     original: M,
-    /// Begins each entry as a new machine that has restored a snapshot.
+    /// Begins each entry as a new machine that has loaded a snapshot.
     restarted: M,
-    /// Applies nothing, and restores each snapshot.
+    /// Applies nothing, and loads each snapshot.
     lagging: M,
     old: Option<Box<dyn OldVersion<M>>>,
     /// The requests that have changed the state.
@@ -84,7 +84,7 @@ impl<'a, M: Comparable> Copies<'a, M> {
         repetition
     }
 
-    /// Restores the original into the other copies. `earlier` was taken before the entry.
+    /// Loads a snapshot of the original into the other copies. `earlier` was taken before the entry.
     fn check_snapshots(&mut self, earlier: Snapshot) -> Result<(), Finding> {
         let original = ("original", &self.original);
         self.restarted = (self.subject.machine)();
@@ -175,7 +175,7 @@ fn handle_command<M: Comparable>(
     Ok(Effect { response: Some(Response { bytes, text }), deadline: machine.deadline() })
 }
 
-/// Writes a snapshot, and restores it. An error fails the given check.
+/// Writes a snapshot, and loads it. An error fails the given check.
 pub(super) fn restore(
     machine: &mut impl State,
     snapshot: Snapshot,

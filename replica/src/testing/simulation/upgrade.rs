@@ -20,7 +20,7 @@ pub(super) fn old_version<M: Comparable, Old: Comparable>(
 
 struct OldCopies<Old> {
     original: Old,
-    /// Restores the snapshots of the new version.
+    /// Loads the snapshots of the new version.
     rolled_back: Old,
 }
 

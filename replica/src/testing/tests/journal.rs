@@ -42,7 +42,7 @@ pub(super) struct Content {
 pub(super) enum Quirk {
     #[default]
     None,
-    FailsToRestore,
+    FailsToLoadSnapshot,
     /// The responses have this pid, so they differ from those of all other servers.
     Responds(Pid),
 }
@@ -107,7 +107,7 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
         }
         let quirk = match *self.content.quirk.lock() {
             Quirk::Responds(pid) => Some(pid),
-            Quirk::None | Quirk::FailsToRestore => None,
+            Quirk::None | Quirk::FailsToLoadSnapshot => None,
         };
         Response { position: self.content.ids.len(), quirk }
     }
@@ -137,7 +137,7 @@ impl<const VERSION: u32> State for Journal<VERSION> {
 
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
         let quirk = Arc::clone(&self.content.quirk);
-        if *quirk.lock() == Quirk::FailsToRestore {
+        if *quirk.lock() == Quirk::FailsToLoadSnapshot {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.content.restore(file)?;

@@ -181,7 +181,7 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: 
     }
     let machine = Journal::factory(record);
     let mut cluster = Cluster::with_file(&file, random.u64(..), settings, machine);
-    // A read error lets the state machine fail to restore a snapshot.
+    // A read error lets the state machine fail to load a snapshot.
     cluster.expects_machine_failures = true;
     cluster.network.delay = Duration::from_micros(100 << random.u8(..9));
     if random.u8(..4) == 0 {

@@ -28,7 +28,7 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
         load(&mut cluster, 1);
         cluster.server(THREE).snapshot_delay = seconds(20);
         load(&mut cluster, 10);
-        assert_eq!(cluster.problem(THREE), Some(Problem::Restoring));
+        assert_eq!(cluster.problem(THREE), Some(Problem::LoadingSnapshot));
         cluster.server(THREE).snapshot_delay = seconds(4);
         load(&mut cluster, 30);
         let sent = cluster.network.snapshot_bytes;

@@ -34,7 +34,7 @@ fn a_server_gets_its_vote_only_after_a_slow_restore() {
     cluster.server(TWO).snapshot_delay = seconds(40);
     cluster.reconfigure(ONE, [ONE, TWO]);
     cluster.run(seconds(15));
-    assert_eq!(cluster.problem(TWO), Some(Problem::Restoring));
+    assert_eq!(cluster.problem(TWO), Some(Problem::LoadingSnapshot));
     assert_eq!(cluster.raft(ONE).unwrap().log().membership().voters().count(), 1);
     cluster.run(seconds(30));
     cluster.wait_for_promotion(TWO);

@@ -4,7 +4,7 @@ use super::*;
 use crate::id::{Index, Term};
 
 #[test]
-fn a_snapshot_is_restored_before_the_next_one_arrives() {
+fn a_snapshot_is_loaded_before_the_next_one_arrives() {
     let mut cluster = Scenario::with_small_log(3);
     cluster.server(THREE).apply_delay = FOREVER;
     for round in 0..3 {

@@ -1,4 +1,4 @@
-//! State machines that cannot restore a snapshot, or that are not deterministic.
+//! State machines that cannot load a snapshot, or that are not deterministic.
 
 use super::*;
 use crate::status::Problem;
@@ -7,7 +7,7 @@ use crate::testing::tests::journal::{self, Quirk};
 /// The servers notice a different response within this time.
 const DETECTION: Duration = Duration::from_secs(17);
 
-/// Machines that fail to restore a snapshot, as if their memory were too small.
+/// Machines that fail to load a snapshot, as if their memory were too small.
 pub(super) struct SmallMachines {
     pids: Vec<Pid>,
 }
@@ -27,7 +27,7 @@ impl SmallMachines {
 
     pub(super) fn step(&self, cluster: &Journals) {
         for &pid in &self.pids {
-            set_quirk(cluster, pid, Quirk::FailsToRestore);
+            set_quirk(cluster, pid, Quirk::FailsToLoadSnapshot);
         }
     }
 
@@ -87,7 +87,7 @@ fn await_mark(site: &mut Site, faulty: Pid) {
     if membership.voters().count() < 3 || membership.member_at(faulty).is_none() {
         return;
     }
-    // A restored snapshot begins a window of checksums that no other server has.
+    // A loaded snapshot begins a window of checksums that no other server has.
     site.cluster.run(DETECTION);
     if site.cluster.process(faulty).is_none() {
         return;
