@@ -24,6 +24,7 @@ mod error;
 pub(crate) mod forgery;
 mod format;
 mod info;
+mod manifest;
 mod new_cluster;
 mod source;
 mod validator;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use super::format::{self, Manifest, Reader};
+use super::format::{self, Reader};
+use super::manifest::Manifest;
 use crate::entry::{Batch, LogEntry, Payload, Timestamp};
 use crate::id::{Index, Term};
 use crate::machine::Header;

@@ -6,20 +6,17 @@
 //! 4. Each entry after the snapshot, up to the last one that the manifest names.
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_cluster::Pid;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
+use super::manifest::Manifest;
 use super::validator::Validator;
 use super::{BackupError, BackupInfo};
 use crate::encoding::Slice;
-use crate::entry::{LogEntry, Timestamp};
-use crate::id::{LogId, MemberId};
+use crate::entry::LogEntry;
 use crate::machine::Header;
-use crate::membership::Membership;
 use crate::storage::record::{self, Record};
 
 const MAGIC: &[u8] = b"RAFTBACK";
@@ -31,19 +28,6 @@ const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
 
 /// More than the largest command. A damaged size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
-
-/// Says where a backup comes from, and what holds after its last entry.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub pid: Option<Pid>,
-    pub member: MemberId,
-    pub snapshot: Option<LogId>,
-    pub last: LogId,
-    pub time: Timestamp,
-    pub membership: Arc<Membership>,
-    pub version: u32,
-    pub damage: Option<String>,
-}
 
 /// Writes a backup. `snapshot` is the content of the one that the manifest names.
 pub(super) fn write(
@@ -90,10 +74,11 @@ impl<R: Read> Reader<R> {
             _ => return Err(BackupError::NotABackup),
         }
         let mut records = Records::new(stream);
-        let manifest: Manifest = match records.read()? {
-            VERSION => records.read()?,
-            version => return Err(BackupError::UnknownFormat(version)),
-        };
+        let version = records.read()?;
+        if version != VERSION {
+            return Err(BackupError::UnknownFormat(version));
+        }
+        let manifest: Manifest = records.read()?;
         Ok(Self {
             records,
             has_blocks: manifest.snapshot.is_some(),

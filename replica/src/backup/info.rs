@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::format::Manifest;
+use super::manifest::Manifest;
 use crate::entry::{MAX_TIME_AHEAD, Timestamp};
 use crate::id::{Index, MemberId};
 use crate::membership::Member;

@@ -2,7 +2,8 @@
 
 use std::io::{Read, Write};
 
-use super::format::{Manifest, Reader};
+use super::format::Reader;
+use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::entry::{HardState, LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
 use crate::id::{ClusterId, Index, LogId, Term};

@@ -4,7 +4,8 @@ use std::io::{self, ErrorKind, Write};
 
 use raft_cluster::Pid;
 
-use super::format::{self, Manifest};
+use super::format;
+use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
 use crate::entry::LogEntry;

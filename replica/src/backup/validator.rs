@@ -1,7 +1,7 @@
 //! Checks that a server can start from the content of a backup. Checksums show only that it is unchanged.
 
 use super::BackupError;
-use super::format::Manifest;
+use super::manifest::Manifest;
 use crate::entry::{LogEntry, Payload, Timestamp};
 use crate::id::{Index, Term};
 use crate::machine::Header;

@@ -6,6 +6,7 @@
 mod clock;
 mod copies;
 mod difference;
+mod effect;
 mod failure;
 mod log;
 #[cfg(test)]
@@ -25,6 +26,9 @@ use crate::machine::StateMachine;
 
 /// How often a shrunk log is tried. Two instances of a `HashMap` can have the same order by chance.
 const ATTEMPTS: usize = 16;
+
+/// The log of a failure that no entry has caused.
+const NO_ENTRIES: &[Step] = &[];
 
 /// Applies random commands to several copies of a state machine, and compares them after each entry.
 ///
@@ -172,7 +176,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         let mut log = Vec::new();
         while log.len() < self.entries {
             let step = generator.next(&log, copies.state(), &self.command, self.may_repeat);
-            let step = step.map_err(|finding| Failure::new(seed, &[], finding))?;
+            let step = step.map_err(|finding| Failure::new(seed, NO_ENTRIES, finding))?;
             let result = copies.apply(&step);
             log.push(step);
             if let Err(finding) = result {

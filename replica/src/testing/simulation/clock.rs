@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use fastrand::Rng;
 
-use super::copies::{Comparable, Effect, apply};
+use super::effect::{Comparable, Effect, apply};
 use super::failure::{Check, Failure, Finding, catch};
 use super::log::Step;
 

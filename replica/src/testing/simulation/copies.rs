@@ -1,18 +1,12 @@
 //! Applies a log to several copies of a state machine, and compares them.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Debug};
-use std::time::SystemTime;
 
+use super::effect::{Comparable, Effect, apply, handle_command, handle_deadline, load_snapshot};
 use super::failure::{Check, Finding, catch};
 use super::log::{self, Step};
 use super::upgrade::OldVersion;
-use crate::machine::{Entry, Snapshot, State, StateMachine, codec};
-
-/// A state machine that can be compared and shown.
-pub(super) trait Comparable: StateMachine<Response: Debug> + PartialEq + Debug {}
-
-impl<M: StateMachine<Response: Debug> + PartialEq + Debug> Comparable for M {}
+use crate::machine::Snapshot;
 
 /// The user's code under test.
 pub(super) struct Subject<M> {
@@ -39,7 +33,9 @@ pub(super) struct Copies<'a, M> {
 
 impl<'a, M: Comparable> Copies<'a, M> {
     pub(super) fn new(subject: &'a Subject<M>) -> Self {
-        let [original, restarted, lagging] = [(); 3].map(|()| (subject.machine)());
+        let original = (subject.machine)();
+        let restarted = (subject.machine)();
+        let lagging = (subject.machine)();
         let old = subject.old.as_ref().map(|machine| machine());
         Self { subject, original, restarted, lagging, old, effective: BTreeSet::new() }
     }
@@ -88,14 +84,14 @@ impl<'a, M: Comparable> Copies<'a, M> {
     fn check_snapshots(&mut self, earlier: Snapshot) -> Result<(), Finding> {
         let original = ("original", &self.original);
         self.restarted = (self.subject.machine)();
-        restore(&mut self.restarted, self.original.snapshot(), Check::Restore)?;
+        load_snapshot(&mut self.restarted, self.original.snapshot(), Check::Restore)?;
         Check::Restore.compare(original, ("restored", &self.restarted))?;
 
         let mut written = (self.subject.machine)();
-        restore(&mut written, earlier, Check::Restore)?;
+        load_snapshot(&mut written, earlier, Check::Restore)?;
         Check::Isolation.compare(("when taken", &self.lagging), ("when written", &written))?;
 
-        restore(&mut self.lagging, self.original.snapshot(), Check::Restore)?;
+        load_snapshot(&mut self.lagging, self.original.snapshot(), Check::Restore)?;
         Check::RestoreIntoUsed.compare(original, ("restored", &self.lagging))
     }
 
@@ -107,81 +103,4 @@ impl<'a, M: Comparable> Copies<'a, M> {
             None => Ok(()),
         }
     }
-}
-
-/// The results of an entry, apart from the state.
-#[derive(Debug, PartialEq)]
-pub(super) struct Effect {
-    response: Option<Response>,
-    deadline: Option<SystemTime>,
-}
-
-/// Compares by the encoding, as the servers do.
-struct Response {
-    bytes: Vec<u8>,
-    text: String,
-}
-
-impl PartialEq for Response {
-    fn eq(&self, other: &Self) -> bool {
-        self.bytes == other.bytes
-    }
-}
-
-impl Debug for Response {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-/// Applies an entry of a log that begins at `start`, as a server does.
-pub(super) fn apply(
-    machine: &mut impl Comparable,
-    step: &Step,
-    start: SystemTime,
-) -> Result<Effect, Finding> {
-    let entry = step.entry(start);
-    handle_deadline(machine, &entry)?;
-    handle_command(machine, step, &entry)
-}
-
-fn handle_deadline<M: Comparable>(machine: &mut M, entry: &Entry) -> Result<(), Finding> {
-    let is_due = |machine: &M| machine.deadline().is_some_and(|time| time <= entry.time);
-    if is_due(machine) {
-        machine.on_deadline(&Entry { seed: !entry.seed, ..*entry });
-        if is_due(machine) {
-            return Err(Check::Deadline.failed(format_args!("{entry:?}\n{machine:#?}")));
-        }
-    }
-    Ok(())
-}
-
-fn handle_command<M: Comparable>(
-    machine: &mut M,
-    step: &Step,
-    entry: &Entry,
-) -> Result<Effect, Finding> {
-    let Some(command) = step.request.as_ref().and_then(|it| it.command.commands().next()) else {
-        return Ok(Effect { response: None, deadline: machine.deadline() });
-    };
-    let command =
-        codec::decode_command(command).map_err(|error| Check::RequiredVersion.failed(error))?;
-    let response = machine.apply(command, entry);
-    let text = format!("{response:?}");
-    let invalid = |error| Check::Encoding.failed(format_args!("{text}: {error}"));
-    let mut bytes = Vec::new();
-    codec::encode_response(&response, &mut bytes).map_err(invalid)?;
-    codec::decode_response::<M::Response>(&bytes).map_err(invalid)?;
-    Ok(Effect { response: Some(Response { bytes, text }), deadline: machine.deadline() })
-}
-
-/// Writes a snapshot, and loads it. An error fails the given check.
-pub(super) fn restore(
-    machine: &mut impl State,
-    snapshot: Snapshot,
-    check: Check,
-) -> Result<(), Finding> {
-    let mut file = Vec::new();
-    let result = snapshot.write_to(&mut file).and_then(|_| machine.restore(&mut &file[..]));
-    result.map_err(|error| check.failed(format_args!("the snapshot cannot be restored: {error}")))
 }

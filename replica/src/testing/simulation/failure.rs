@@ -5,7 +5,6 @@ use std::fmt::{self, Debug, Display};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::difference::difference;
-use super::log::Step;
 
 /// A failed check of a [`Simulation`](super::Simulation). `Display` and `Debug` print the whole report:
 ///
@@ -32,11 +31,15 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(seed: u64, log: &[Step], Finding { check, details }: Finding) -> Self {
+    pub(super) fn new(
+        seed: u64,
+        log: &[impl Display],
+        Finding { check, details }: Finding,
+    ) -> Self {
         Self {
             seed,
             check: check.to_string(),
-            entries: log.iter().map(Step::to_string).collect(),
+            entries: log.iter().map(ToString::to_string).collect(),
             details,
         }
     }

@@ -1,6 +1,6 @@
 //! Compares a state machine with its older version.
 
-use super::copies::{Comparable, Effect, apply, restore};
+use super::effect::{Comparable, Effect, apply, load_snapshot};
 use super::failure::{Check, Finding};
 use super::log::{self, Step};
 
@@ -38,9 +38,9 @@ impl<M: Comparable, Old: Comparable> OldVersion<M> for OldCopies<Old> {
     ) -> Result<(), Finding> {
         let old_effect = apply(&mut self.original, step, log::start())?;
         Check::Upgrade.compare(("old version", &old_effect), ("new version", effect))?;
-        restore(&mut upgraded, self.original.snapshot(), Check::Upgrade)?;
+        load_snapshot(&mut upgraded, self.original.snapshot(), Check::Upgrade)?;
         Check::Upgrade.compare(("from an old snapshot", &upgraded), ("new version", new))?;
-        restore(&mut self.rolled_back, new.snapshot(), Check::Upgrade)?;
+        load_snapshot(&mut self.rolled_back, new.snapshot(), Check::Upgrade)?;
         Check::Upgrade
             .compare(("old version", &self.original), ("from a new snapshot", &self.rolled_back))
     }

@@ -13,6 +13,7 @@ mod damage;
 mod durability;
 mod faults;
 mod history;
+mod interceptor;
 mod machines;
 mod members;
 mod operator;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::durability::Durability;
 use super::history::History;
+use super::interceptor::Interceptor;
 use super::members::Members;
 use super::promotions::Promotions;
 use super::protocol::Protocol;
 use super::retries::Retries;
 use super::safety::Safety;
-use super::storm::Interceptor;
 use super::*;
 use crate::engine::packet::{Packet, PeerIdentity};
 use crate::engine::{Call, Until};

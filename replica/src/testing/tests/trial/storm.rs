@@ -4,16 +4,13 @@
 //! messages. So a storm provokes an event, waits for its packet, and then strikes the sender or the receiver. This
 //! causes many short terms and divergent logs. The victim also gets old packets again, of any term and any process.
 
-mod interceptor;
-
 use std::cell::RefMut;
 use std::time::Duration;
 
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-pub(super) use self::interceptor::Interceptor;
-use self::interceptor::{End, Kind, Loss, Recording, Trap};
+use super::interceptor::{End, Interceptor, Kind, Loss, Recording, Trap};
 use super::site::Site;
 use super::{Journals, trace};
 

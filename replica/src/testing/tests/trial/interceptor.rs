@@ -6,11 +6,11 @@ use std::time::Duration;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
+use super::Journals;
 use crate::consensus::{Body, Round, VoteKind};
 use crate::engine::packet::{Content, Packet};
 use crate::entry::{LogEntry, Payload};
 use crate::membership::Key;
-use crate::testing::tests::trial::Journals;
 
 /// How many packets of each kind the interceptor keeps for each receiver.
 const MAX_COPIES: usize = 4;
@@ -145,7 +145,7 @@ pub(super) struct Recording {
     pub packet: Packet,
 }
 
-pub(in crate::testing::tests::trial) struct Interceptor {
+pub(super) struct Interceptor {
     random: Rng,
     trap: Option<Trap>,
     /// The victim of the last trap, once that has sprung.
@@ -184,7 +184,7 @@ impl Interceptor {
     }
 
     /// Handles the packets that are about to leave a server. A trap can spring between any two of them.
-    pub(in crate::testing::tests::trial) fn intercept(
+    pub(super) fn intercept(
         &mut self,
         cluster: &Journals,
         pid: Pid,

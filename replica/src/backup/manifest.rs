@@ -1,0 +1,23 @@
+//! The record that describes a backup.
+
+use std::sync::Arc;
+
+use raft_cluster::Pid;
+use serde::{Deserialize, Serialize};
+
+use crate::entry::Timestamp;
+use crate::id::{LogId, MemberId};
+use crate::membership::Membership;
+
+/// Says where a backup comes from, and what holds after its last entry.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub pid: Option<Pid>,
+    pub member: MemberId,
+    pub snapshot: Option<LogId>,
+    pub last: LogId,
+    pub time: Timestamp,
+    pub membership: Arc<Membership>,
+    pub version: u32,
+    pub damage: Option<String>,
+}
