@@ -113,6 +113,9 @@ impl Options {
                  if something else protects that address, pass --insecure"
             )));
         }
+        if !is_loopback && self.secret_key.is_none() {
+            tracing::warn!("the servers have no keys, so anyone who reaches their urls can change the state");
+        }
         let access = match &self.tokens {
             Some(file) => Access::Tokens(Tokens::load(file)?),
             // With TLS, a browser itself refuses a name that the certificate lacks.

@@ -38,13 +38,14 @@ impl Target {
 
     /// Checks that honest clients are served. Returns the most memory that the process has ever had.
     fn check(&self, situation: &str) -> u64 {
+        let connections = self.count_connections();
         let begun = Instant::now();
         for request in [get("/live"), get("/ready"), restock("other", 1), query(&stock())] {
             assert_eq!(authorized(request).send(&self.url).status, 200, "{situation}");
         }
         let time = begun.elapsed();
         let peak = self.process.peak_mebibytes();
-        println!("{situation}: four honest requests took {time:.0?}, and the peak is {peak} MiB");
+        println!("{situation}: {connections} open, {time:.0?} for four requests, peak {peak} MiB");
         peak
     }
 
@@ -55,7 +56,7 @@ impl Target {
         self.check(attack);
         // A crowded server lets 2,048 connections stay idle for a minute.
         let begun = Instant::now();
-        while !self.has_only_one_connection() {
+        while self.count_connections() > 1 {
             assert!(begun.elapsed() < Duration::from_secs(90), "connections stay open");
             thread::sleep(Duration::from_millis(500));
         }
@@ -63,9 +64,9 @@ impl Target {
         drop(stalled);
     }
 
-    fn has_only_one_connection(&self) -> bool {
-        let metrics = authorized(get("/metrics")).send(&self.url).body;
-        String::from_utf8(metrics).unwrap().contains("\nraft_service_connections 1\n")
+    /// On a slow machine, the first connections of an attack time out before the last ones open.
+    fn count_connections(&self) -> u64 {
+        authorized(get("/metrics")).send(&self.url).metric("raft_service_connections")
     }
 
     /// Returns a query whose answer has about 100 kB.

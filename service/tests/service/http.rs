@@ -107,6 +107,13 @@ impl Response {
         serde_json::from_slice(&self.body).unwrap()
     }
 
+    /// Returns the value of a series, or 0 if it is missing.
+    pub fn metric(&self, series: &str) -> u64 {
+        let text = String::from_utf8_lossy(&self.body);
+        let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.map_or(0, |value| value.parse().unwrap())
+    }
+
     #[track_caller]
     pub fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{}", String::from_utf8_lossy(&self.body));
@@ -171,11 +178,8 @@ impl Connection {
     }
 }
 
-/// Returns the value of a series, or 0 if it is missing.
 pub fn metric(url: &str, series: &str) -> u64 {
-    let text = String::from_utf8(get("/metrics").send(url).body).unwrap();
-    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-    value.map_or(0, |value| value.parse().unwrap())
+    get("/metrics").send(url).metric(series)
 }
 
 /// Repeats a request of its own until a condition holds.
