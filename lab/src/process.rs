@@ -44,11 +44,20 @@ pub fn shell(script: &str) -> Command {
 
 /// Builds `raft-kv` and `raftctl`, and returns their directory. `PROGRAMS` can name another one.
 pub fn programs() -> Result<PathBuf> {
+    build("-p raft-kv -p raftctl")
+}
+
+/// Builds the example `bookings` of `raft-service`, and returns its path. With `PROGRAMS`, it is in `examples/` there.
+pub fn bookings() -> Result<PathBuf> {
+    Ok(build("-p raft-service --example bookings")?.join("examples/bookings"))
+}
+
+fn build(targets: &str) -> Result<PathBuf> {
     if let Some(directory) = env::var_os("PROGRAMS") {
         return Ok(fs::canonicalize(directory)?);
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let arguments = "build --profile test -p raft-kv -p raftctl --target-dir target";
+    let arguments = format!("build --profile test {targets} --target-dir target");
     run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&root))?;
     Ok(root.join("target/debug"))
 }

@@ -114,7 +114,9 @@ impl Options {
             )));
         }
         if !is_loopback && self.secret_key.is_none() {
-            tracing::warn!("the servers have no keys, so anyone who reaches their urls can change the state");
+            tracing::warn!(
+                "the servers have no keys, so anyone who reaches their urls can change the state"
+            );
         }
         let access = match &self.tokens {
             Some(file) => Access::Tokens(Tokens::load(file)?),

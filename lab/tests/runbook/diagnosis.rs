@@ -9,7 +9,7 @@ use crate::site::Site;
 fn status_names_the_server_that_a_first_start_lacks() {
     Site::with(|site| {
         site.run(
-            "for pid in 1 2; do set_up_machine $pid; ssh kv-$pid systemctl start raft-kv; done",
+            "for pid in 1 2; do set_up_machine $pid; ssh server-$pid systemctl start raft-kv; done",
         );
         await_diagnosis(site, "no answer from server 3; a new cluster needs all");
     });
@@ -22,7 +22,7 @@ fn status_names_a_lost_majority() {
         site.lose_disk(2);
         site.lose_disk(3);
         await_diagnosis(site, "no connection with server 2, server 3");
-        site.run("for pid in 2 3; do ssh kv-$pid systemctl start raft-kv; done");
+        site.run("for pid in 2 3; do ssh server-$pid systemctl start raft-kv; done");
         await_diagnosis(site, "server 3 has lost its data");
     });
 }
@@ -36,7 +36,7 @@ fn status_names_a_rejected_key() {
         site.run(
             r#"./raftctl member update 3 --key $(new_key 3) --config config.json --file-only
             copy_config
-            ssh kv-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
+            ssh server-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
         );
         await_diagnosis(site, "their key is not listed");
     });
@@ -45,9 +45,9 @@ fn status_names_a_rejected_key() {
 #[test]
 fn status_names_a_full_disk() {
     Site::with(|site| {
-        site.run("ssh kv-3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
+        site.run("ssh server-3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
         site.follow("First start");
-        site.run("ssh kv-3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
+        site.run("ssh server-3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
         // The log has preallocated some space.
         fill(48 << 20);
         let _load = Load::start();
@@ -61,10 +61,10 @@ fn status_names_a_cloned_server() {
         site.follow("First start");
         site.run(
             r#"set_up_machine 4
-            ssh kv-3 systemctl stop raft-kv
-            ssh kv-3 tar -c /etc/raft-kv /var/lib/raft-kv | ssh kv-4 tar -x
-            ssh kv-4 sed -i s/10.0.0.3/10.0.0.4/g $config
-            for pid in 3 4; do ssh kv-$pid systemctl start raft-kv; done"#,
+            ssh server-3 systemctl stop raft-kv
+            ssh server-3 tar -c /etc/raft-kv /var/lib/raft-kv | ssh server-4 tar -x
+            ssh server-4 sed -i s/10.0.0.3/10.0.0.4/g $config
+            for pid in 3 4; do ssh server-$pid systemctl start raft-kv; done"#,
         );
         await_diagnosis(site, "server 3 is cloned");
     });

@@ -1,9 +1,10 @@
 //! Runs the shell blocks of `docs/operating-a-replica.md` against `raft-kv`, while clients write.
 //!
-//! The tests build `raft-kv` and `raftctl`, unless `PROGRAMS` is a directory that has them.
+//! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory that has them.
 
 mod diagnosis;
 mod failed_copies;
+mod http;
 mod large_backup;
 mod load;
 mod site;
@@ -30,6 +31,7 @@ fn only_a_restore_loses_answered_writes() {
         for heading in ["Lost disk", "New addresses", "Keys", "Rotate a key", "Diagnose"] {
             trial.follow_and_check(heading);
         }
+        trial.follow_and_check("Certificates and tokens");
         // No command of raft-kv panics, so this only has the same effect: all servers are down.
         for pid in 1..=3 {
             site.crash(pid);
@@ -53,7 +55,7 @@ fn deleting_keys_cures_full_disks() {
     Site::with(|site| {
         for pid in 1..=3 {
             site.run(&format!(
-                "ssh kv-{pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
+                "ssh server-{pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
             ));
         }
         let mut trial = Trial::new(site);

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::{fs, thread};
 
 use lab::network::Namespace;
-use lab::process::programs;
+use lab::process::{programs, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -24,36 +24,39 @@ pub struct Site {
 }
 
 impl Site {
-    /// Runs a test with machines on which nothing is installed.
+    /// Runs a test of raft-kv, with machines on which nothing is installed.
     pub fn with(test: impl FnOnce(&Self)) {
-        let programs = programs().unwrap();
+        let prepare = format!(
+            r#""$GENERATE" raft-kv 6379 '--password-file clients/password'
+            echo {PASSWORD} >clients/password"#
+        );
+        Self::with_program(&programs().unwrap().join("raft-kv"), &prepare, test);
+    }
+
+    /// Runs a test of any program. The script `prepare` calls `$GENERATE`, and fills the folder `clients`.
+    pub fn with_program(program: &Path, prepare: &str, test: impl FnOnce(&Self)) {
+        let directory = working_directory(program, prepare);
         let network = Namespace::new().unwrap();
         // On the loopback interface, this adds every address of the subnet.
         network.run("ip address add 10.0.0.254/23 dev lo").unwrap();
         let result = network.enter(|| {
-            test(&Self::new(&programs));
+            test(&Self::new(directory));
             Ok(())
         });
         result.unwrap();
     }
 
-    fn new(programs: &Path) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        for name in ["raft-kv", "raftctl"] {
-            fs::copy(programs.join(name), directory.path().join(name)).unwrap();
-        }
-        fs::write(directory.path().join("password"), PASSWORD).unwrap();
+    fn new(directory: TempDir) -> Self {
         let machines = [1, 2, 3, 4].map(|pid| {
             let mut boot = Command::new(format!("{LAB}/tests/runbook/bin/boot"));
-            boot.arg(directory.path().join(format!("kv-{pid}")));
+            boot.arg(directory.path().join(format!("server-{pid}")));
             boot.stdin(Stdio::piped()).spawn().unwrap()
         });
         let site = Self { directory, machines };
         site.run(
-            r#"cp "$LAB"/../kv/deploy/{config.json,raft-kv.service} .
-            for machine in kv-{1..4}; do
+            "for machine in server-{1..4}; do
                 until ssh $machine systemctl is-system-running --wait; do sleep 0.2; done
-            done"#,
+            done",
         );
         site
     }
@@ -61,13 +64,13 @@ impl Site {
     /// Kills a server, and keeps systemd from restarting it.
     pub fn crash(&self, pid: u32) {
         self.run(&format!(
-            "ssh kv-{pid} 'systemctl kill -s KILL raft-kv && systemctl stop raft-kv'"
+            "ssh server-{pid} \"systemctl kill -s KILL $name && systemctl stop $name\""
         ));
     }
 
     pub fn lose_disk(&self, pid: u32) {
         self.crash(pid);
-        self.run(&format!("ssh kv-{pid} rm -r $data"));
+        self.run(&format!("ssh server-{pid} rm -r $data"));
     }
 
     /// Runs the commands below a heading of the runbook.
@@ -111,8 +114,8 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if thread::panicking() {
-            let script = "set +e; cat kv-?/boot.log
-                for pid in $(pids); do ssh kv-$pid journalctl -n 15; ctl $pid status; done";
+            let script = "set +e; cat server-?/boot.log
+                for pid in $(pids); do ssh server-$pid journalctl -n 15; ctl $pid status; done";
             println!("{}", String::from_utf8_lossy(&self.execute(script).stdout));
         }
         for machine in &mut self.machines {
@@ -120,6 +123,19 @@ impl Drop for Site {
             machine.wait().unwrap();
         }
     }
+}
+
+/// Follows the first section of `deploy/README.md`.
+fn working_directory(program: &Path, prepare: &str) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for program in [program, &programs().unwrap().join("raftctl")] {
+        fs::copy(program, directory.path().join(program.file_name().unwrap())).unwrap();
+    }
+    fs::create_dir(directory.path().join("clients")).unwrap();
+    let mut script = Command::new("bash");
+    script.args(["-ec", prepare]).env("GENERATE", format!("{LAB}/../deploy/generate"));
+    run(script.current_dir(&directory)).unwrap();
+    directory
 }
 
 /// Returns each heading of the runbook that has shell blocks, with these blocks as one script.

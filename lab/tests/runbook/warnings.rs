@@ -10,7 +10,7 @@ use crate::site::Site;
 pub fn break_snapshots(site: &Site) {
     site.run(
         r#"for pid in $(pids); do
-            for notes in kv-$pid$data/*.notes; do
+            for notes in server-$pid$data/*.notes; do
                 for number in {0..99}; do ln -s /missing/file "${notes%.notes}-$number.new"; done
             done
             if ctl $pid snapshot; then exit 1; fi
@@ -23,12 +23,12 @@ pub fn set_clocks_ahead_for_a_while(site: &Site) {
     site.run(
         r#"cc -shared -fPIC -o clock_ahead.so "$LAB"/tests/runbook/clock_ahead.c
         for pid in $(pids); do
-            scp clock_ahead.so kv-$pid:/etc/raft-kv/
-            ssh kv-$pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so
+            scp clock_ahead.so server-$pid:/etc/raft-kv/
+            ssh server-$pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so
         done"#,
     );
     site.follow("Rolling restart");
-    site.run("for pid in $(pids); do ssh kv-$pid systemctl unset-environment LD_PRELOAD; done");
+    site.run("for pid in $(pids); do ssh server-$pid systemctl unset-environment LD_PRELOAD; done");
     site.follow("Rolling restart");
 }
 
