@@ -75,7 +75,7 @@ use self::timer::ElectionTimer;
 pub(crate) use self::violation::Violation;
 use self::voter::{Answer, VoteRequest};
 pub(crate) use self::writes::{Write, WriteNumber};
-use crate::entry::{HardState, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload, Timestamp};
 use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
 
@@ -105,6 +105,15 @@ pub(crate) struct Output {
     pub write: Option<Write>,
     /// A violation to report to the operator.
     pub violation: Option<Violation>,
+}
+
+/// Compacted entries that a follower needs now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WantedEntries {
+    pub follower: MemberId,
+    pub after: Index,
+    /// About how many bytes of entries fit into the follower's window.
+    pub bytes: usize,
 }
 
 /// The start, and the state.
@@ -598,8 +607,25 @@ impl Raft {
     }
 }
 
-/// Snapshots (§5.1). The caller writes and transfers them.
+/// Snapshots (§5.1), and the entries that they replace. The caller writes, reads and transfers them.
 impl Raft {
+    /// Returns the compacted entries that followers need. Pass each result to [`Self::handle_compacted_entries`].
+    pub(crate) fn wanted_entries(&self) -> impl Iterator<Item = WantedEntries> {
+        let bytes = self.node.config.max_inflight_bytes / 2;
+        self.progress().filter_map(move |(follower, progress)| {
+            let after = progress.wants_entries_after(&self.node)?;
+            Some(WantedEntries { follower, after, bytes })
+        })
+    }
+
+    /// Sends the entries that the disk has had for a follower. If there are none, the follower needs a snapshot.
+    pub(crate) fn handle_compacted_entries(&mut self, wanted: WantedEntries, entries: &[LogEntry]) {
+        if entries.is_empty() {
+            self.node.forget_up_to(wanted.after);
+        }
+        self.with_leader(|leader, node| leader.send_compacted(node, wanted.follower, entries));
+    }
+
     /// Notes that a follower has installed a snapshot up to an index.
     pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         let index = index.min(self.commit());

@@ -77,7 +77,7 @@ use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Applied, Checksum, Deadline, StoredSnapshot};
 use crate::membership::Servers;
 use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
-use crate::storage::Recovered;
+use crate::storage::{Recovered, Retention};
 
 /// For how many election timeouts an evicted server waits until its disk has the mark.
 const MAX_RETIREMENT: u32 = 20;
@@ -104,6 +104,8 @@ pub(crate) struct Engine {
     inquiries: Inquiries,
     /// The leader that the last event has named.
     reported_leader: Option<Pid>,
+    /// The retention that the log has got.
+    retention: Option<Retention>,
     /// The output of this turn so far.
     output: Output,
 }
@@ -125,7 +127,7 @@ impl Engine {
         let mut applying = ApplyQueue::default();
         let mut output = Output::default();
         if let Some(snapshot) = snapshot {
-            log = snapshot.empty_log();
+            log = snapshot.empty_log().with_compacted(snapshot.header.terms.clone());
             applying.handle_snapshot(&snapshot);
             output.apply.push(ApplyJob::LoadSnapshot(snapshot));
         }
@@ -163,6 +165,7 @@ impl Engine {
             faults: Faults::new(&settings),
             inquiries: Inquiries::new(settings.clone(), session.nonce),
             reported_leader: None,
+            retention: None,
             settings,
             raft,
             router,
@@ -175,6 +178,7 @@ impl Engine {
         &self.settings
     }
 
+    #[cfg(feature = "testing")]
     pub(crate) fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -550,6 +554,9 @@ impl Engine {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
             }
             SnapshotReport::Unreadable => self.snapshots.handle_unreadable(),
+            SnapshotReport::EntriesRead { wanted, entries } => {
+                self.snapshots.handle_entries_read(wanted, entries, &mut self.raft, output);
+            }
             SnapshotReport::ChunkRead { to, chunk, data } => {
                 self.snapshots.handle_chunk_read(to, chunk, data, &mut self.router, output);
             }
@@ -628,6 +635,7 @@ impl Engine {
         self.poll_calls();
         self.poll_members();
         self.poll_space();
+        self.poll_retention();
         self.output.gate = self.proposer.poll_gate(self.refusal());
         self.send_proposals();
         self.poll_inquiries();
@@ -705,6 +713,21 @@ impl Engine {
         }
         if let Some(successor) = self.space.poll_successor(&self.raft, self.applying.sessions()) {
             self.raft.transfer_leadership(successor);
+        }
+    }
+
+    /// Tells the log how many old segments stay. They go first when space is scarce.
+    fn poll_retention(&mut self) {
+        // A quota shows only in errors, so these count as a shortage too.
+        let has_error = self.problems.has_write_error() || self.snapshots.are_failing();
+        let retention = if self.space.is_short() || has_error {
+            Retention::NOTHING
+        } else {
+            self.snapshots.retention(self.raft.log().membership())
+        };
+        if self.retention != Some(retention) {
+            self.retention = Some(retention);
+            self.output.log.push(LogJob::Retain(retention));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The entries of the replicated log.
 
 mod batch;
+mod terms;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -8,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::batch::{Batch, INDEX_OVERHEAD, OpenBatch};
+pub(crate) use self::terms::Terms;
 use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership};
 
@@ -117,6 +119,18 @@ impl LogEntry {
     /// Returns the index of the entry before this one.
     pub(crate) fn previous_index(&self) -> Index {
         self.id.index.saturating_sub(self.payload.width())
+    }
+
+    /// Adds this entry to the terms of the committed log.
+    ///
+    /// A restored cluster forgets the entries of its backup. A follower would take their members, addresses and keys.
+    pub(crate) fn add_to(&self, terms: &mut Terms) {
+        match &self.payload {
+            Payload::Membership(membership) if membership.origin.index == self.id.index => {
+                *terms = Terms::only(self.id);
+            }
+            _ => terms.push(self.id),
+        }
     }
 
     /// Returns whether a member waits for the commit of this entry.

@@ -89,11 +89,6 @@ impl Index {
     pub(crate) fn saturating_sub(self, count: u64) -> Self {
         Self(self.0.saturating_sub(count))
     }
-
-    /// Returns how many indexes this is after another one, or zero.
-    pub(crate) fn ahead_of(self, other: Self) -> u64 {
-        self.0.saturating_sub(other.0)
-    }
 }
 
 impl Add<u64> for Index {

@@ -365,8 +365,9 @@
 //! **Never copy a data directory, and never restore one**, not even by a snapshot of a virtual machine. The
 //! cluster cannot always recognize an old directory, and could lose answered commands. Delete it instead.
 //!
-//! The disk needs room for four times the size of a snapshot, and 300 MB. The log is also in memory. It usually
-//! takes up to 80 MB or a quarter of a snapshot. While a follower catches up, it can grow by one more snapshot.
+//! The disk needs room for five times the size of a snapshot, and 600 MB. That includes old entries, with which a server
+//! catches up after an outage: up to 256 MiB, or the size of a snapshot if that is more. So deleted data stays on the disk
+//! for a while. The entries since the last snapshot are also in memory: usually up to 80 MB, or a quarter of a snapshot.
 //! [Request ids](Replica::propose_once) add up to about 45 MB to a snapshot.
 //!
 //! # Full disks

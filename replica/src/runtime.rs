@@ -12,7 +12,8 @@
 //! | engine | runs the engine. It never waits for a disk or the state machine |
 //! | log | writes the log, with one `fdatasync` for all entries that have gathered |
 //! | apply | runs the state machine |
-//! | snapshots | writes, verifies, reads and receives snapshots |
+//! | snapshots | writes, verifies and receives snapshots |
+//! | reader | reads old entries and snapshots for followers that are behind |
 //! | upkeep | allocates, deletes and checks the files of the log, and measures the free space |
 //! | admin | serves the admin socket, with one more thread for each request |
 //!
@@ -59,9 +60,10 @@ pub(crate) use self::stack::DropOnLargeStack;
 use self::stop::Failure;
 pub(crate) use self::wait_group::WaitGroup;
 use self::workers::{
-    ApplyResult, ApplyWorker, LogResult, LogWorker, Parts, SnapshotWorker, UpkeepResult, run_upkeep,
+    ApplyResult, ApplyWorker, LogResult, LogWorker, Parts, ReadWorker, SnapshotWorker,
+    UpkeepResult, run_upkeep,
 };
-use crate::engine::output::{ApplyJob, LogJob, Report, SnapshotJob};
+use crate::engine::output::{ApplyJob, LogJob, ReadJob, Report, SnapshotJob};
 use crate::storage::{Directory, Files, Upkeep};
 
 /// The pause before the log tries a delayed write again.
@@ -84,7 +86,7 @@ impl Threads {
         network: Network,
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
-        let Parts { engine, log, upkeep, mut apply, mut snapshots } = parts;
+        let Parts { engine, log, upkeep, mut apply, mut snapshots, mut reader } = parts;
         let (shared, inputs) =
             Shared::new(pid, engine.settings().clone(), snapshots.files().clone());
         let mut threads = Self {
@@ -97,7 +99,13 @@ impl Threads {
         let (log_sender, log_jobs) = unbounded();
         let (apply_sender, apply_jobs) = unbounded();
         let (snapshot_sender, snapshot_jobs) = unbounded();
-        let jobs = Jobs { log: log_sender, apply: apply_sender, snapshots: snapshot_sender };
+        let (read_sender, read_jobs) = unbounded();
+        let jobs = Jobs {
+            log: log_sender,
+            apply: apply_sender,
+            snapshots: snapshot_sender,
+            reader: read_sender,
+        };
         let lanes = Arc::clone(network.lanes());
         // The log thread holds the sender, so the upkeep learns of its end.
         let (logging, log_ended) = bounded::<()>(0);
@@ -115,6 +123,10 @@ impl Threads {
         })?;
         threads.spawn_with(stack::large(), "snapshots", snapshot_jobs, move |jobs, shared| {
             handle_snapshots(&mut snapshots, jobs, shared);
+            Ok(())
+        })?;
+        threads.spawn("reader", read_jobs, move |jobs, shared| {
+            read_files(&mut reader, jobs, shared);
             Ok(())
         })?;
         Ok(threads)
@@ -222,6 +234,18 @@ fn handle_snapshots<F: Files>(
         }
         let report = snapshots.run(job, shared.stopped.as_atomic());
         shared.report(report);
+    }
+}
+
+/// Does the jobs of the read worker.
+fn read_files<F: Files>(reader: &mut ReadWorker<F>, jobs: &Receiver<ReadJob>, shared: &Shared) {
+    for job in jobs {
+        if shared.stopped.is_set() {
+            return;
+        }
+        if let Some(report) = reader.run(job) {
+            shared.report(report);
+        }
     }
 }
 

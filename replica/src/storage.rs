@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
-//! | `ID-00000001.log` … | the [segments](segment) of the log, which consist of [batches](batch) |
+//! | `ID-00000001.log` … | the [segments](segment) of the log, which consist of [batches](batch). Old ones are the [history] |
 //! | `ID-000000000700-3.snapshot` | the [snapshot](snapshot_file) up to entry 700, which has term 3 |
 //! | `ID.notes` | how far the log was synced: see [`notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
@@ -20,6 +20,7 @@ mod batch;
 mod directory;
 mod error;
 mod files;
+mod history;
 mod identity;
 mod import;
 mod inspect;
@@ -43,11 +44,12 @@ mod wal;
 pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::{DiskSpace, Files};
+pub(crate) use history::{History, Retention};
 pub(crate) use import::Import;
 pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
-pub(crate) use snapshots::{IncomingSnapshot, Snapshots, Verified};
+pub(crate) use snapshots::{IncomingSnapshot, SnapshotFile, Snapshots, Verified};
 pub(crate) use upkeep::Upkeep;
 pub(crate) use wal::Wal;

@@ -16,6 +16,7 @@ use super::message::{Body, ReadId, Round};
 use super::node::Node;
 use super::progress::Progress;
 use super::thrift::Thrift;
+use crate::entry::LogEntry;
 use crate::id::{Index, MemberId};
 
 /// The leader drops further `ReadIndex` requests. Their senders retry.
@@ -129,6 +130,12 @@ impl Leader {
     pub(super) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         if let Some(progress) = self.followers.get_mut(&id) {
             progress.handle_snapshot_sent(index);
+        }
+    }
+
+    pub(super) fn send_compacted(&mut self, node: &mut Node, id: MemberId, entries: &[LogEntry]) {
+        if let Some(progress) = self.followers.get_mut(&id) {
+            progress.send_compacted(node, id, entries);
         }
     }
 

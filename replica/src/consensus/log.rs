@@ -3,6 +3,7 @@
 //! - Each entry begins where the one before it ends, and terms never fall along the log. So a binary search finds an
 //!   index or a term.
 //! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
+//! - `compacted` has the ids of the latest of them. The disk may still have these entries, for followers that are behind.
 //! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
 //!   before it.
 //!
@@ -12,7 +13,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload, Terms, Timestamp};
 use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
 
@@ -21,6 +22,8 @@ pub(crate) struct Log {
     /// The entry before the first one in memory.
     start: LogId,
     start_time: Timestamp,
+    /// The ids up to `start`, as far back as the disk may have the entries after them.
+    compacted: Terms,
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
     size: usize,
@@ -45,7 +48,31 @@ impl Log {
     /// Returns a log without entries that continues after a snapshot.
     pub(crate) fn after(start: LogId, time: Timestamp, membership: Arc<Membership>) -> Self {
         let memberships = vec![IndexedMembership { index: start.index, membership }];
-        Self { start, start_time: time, entries: VecDeque::new(), size: 0, memberships }
+        Self {
+            start,
+            start_time: time,
+            compacted: Terms::only(start),
+            entries: VecDeque::new(),
+            size: 0,
+            memberships,
+        }
+    }
+
+    /// Adds the ids up to the start. They are useful only if this member's own disk has had the entries.
+    pub(crate) fn with_compacted(mut self, compacted: Terms) -> Self {
+        if compacted.last() == self.start.index && compacted.contains(self.start) {
+            self.compacted = compacted;
+        }
+        self
+    }
+
+    pub(crate) fn compacted(&self) -> &Terms {
+        &self.compacted
+    }
+
+    /// Notes that the disk lacks the entry after an index. The earlier ones are useless then.
+    pub(super) fn forget_up_to(&mut self, index: Index) {
+        self.compacted.forget_before(index.next());
     }
 
     pub(crate) fn start(&self) -> LogId {
@@ -55,15 +82,6 @@ impl Log {
     /// Returns about how many bytes the entries take.
     pub(crate) fn size(&self) -> usize {
         self.size
-    }
-
-    /// Estimates how many bytes the entries after an index take, from the mean size of the entries in memory.
-    pub(crate) fn size_after(&self, index: Index) -> usize {
-        let in_memory = self.last().index.ahead_of(self.start.index);
-        let mean = self.size as u64 / in_memory.max(1);
-        let later = self.last().index.ahead_of(index);
-        let size = later.saturating_mul(mean);
-        usize::try_from(size).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn last(&self) -> LogId {
@@ -85,6 +103,11 @@ impl Log {
     /// Returns the id of an entry, or `None` if it is not in memory.
     pub(super) fn id(&self, index: Index) -> Option<LogId> {
         self.term(index).map(|term| LogId { term, index })
+    }
+
+    /// Returns the id of an entry, if a follower that has it can continue without a snapshot.
+    pub(super) fn known_id(&self, index: Index) -> Option<LogId> {
+        if index < self.start.index { self.compacted.id(index) } else { self.id(index) }
     }
 
     /// Returns whether the log has an entry of a leader. Compacted entries are committed, so they match
@@ -174,6 +197,7 @@ impl Log {
             }
             self.start = first.id;
             self.start_time = first.time;
+            first.add_to(&mut self.compacted);
             self.size -= first.size();
             self.entries.pop_front();
         }
@@ -235,7 +259,6 @@ mod tests {
         log.compact(Index(4), 3 * entry);
         assert_eq!(log.start().index, Index(2));
         assert_eq!(log.size(), 3 * entry);
-        assert_eq!([1, 3, 9].map(|index| log.size_after(Index(index))), [4 * entry, 2 * entry, 0]);
     }
 
     #[test]

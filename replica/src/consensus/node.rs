@@ -155,6 +155,11 @@ impl Node {
         let to = to.min(self.commit).min(self.writes.submitted());
         self.log.compact(to, keep_bytes);
     }
+
+    /// Notes that the disk lacks the compacted entry after an index.
+    pub(super) fn forget_up_to(&mut self, index: Index) {
+        self.log.forget_up_to(index);
+    }
 }
 
 /// The membership.

@@ -3,6 +3,9 @@
 //! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
 //! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
 //!
+//! A follower that is behind the log in memory gets compacted entries, which the caller reads from the disk. They share
+//! the window and the probes with all other entries. Only if the disk lacks them does the follower need a snapshot.
+//!
 //! Only `matched` and `round` affect safety, since the leader counts them for commits and reads. `matched` rises only
 //! to an entry of the leader's log that the follower has reported as durable in this term. Neither falls, unless the
 //! follower has provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
@@ -13,7 +16,7 @@ use super::inflights::Inflights;
 use super::message::{Attempt, Body, Round};
 use super::node::Node;
 use super::thrift::MAX_DELAY;
-use crate::entry::LogEntry;
+use crate::entry::{LogEntry, Terms};
 use crate::id::{Index, LogId, MemberId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -47,7 +50,7 @@ enum State {
     Probe,
     /// The leader sends entries as they come.
     Replicate,
-    /// The follower needs compacted entries.
+    /// The follower needs entries that are gone.
     Snapshot,
     /// The follower has lost entries that it had acknowledged. It gets only heartbeats, and counts for nothing.
     RolledBack,
@@ -136,7 +139,7 @@ impl Progress {
             }
             Body::HeartbeatResponse { round, durable } => {
                 self.round = self.round.max(round);
-                if node.log().id(durable.index) == Some(durable) {
+                if node.log().known_id(durable.index) == Some(durable) {
                     self.acknowledge(node, durable.index, durable);
                 }
             }
@@ -159,30 +162,60 @@ impl Progress {
         }
     }
 
+    /// Returns the index after which the follower needs compacted entries, if its window is at most half full.
+    pub(super) fn wants_entries_after(&self, node: &Node) -> Option<Index> {
+        let is_compacted = self.sent < node.log().start().index;
+        let has_room = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;
+        (self.state == State::Replicate && is_compacted && has_room).then_some(self.sent)
+    }
+
+    /// Sends compacted entries, as far as they are committed and continue the last message.
+    ///
+    /// The last one may exceed the window. Otherwise it would have to be read again.
+    pub(super) fn send_compacted(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
+        let mut rest = entries;
+        while self.state == State::Replicate {
+            let compacted = node.log().compacted();
+            let Some(previous) = compacted.id(self.sent) else { return };
+            // The follower commits each entry that it gets, since the commit index is further.
+            let unsent = continuation(previous, rest, compacted);
+            let entries = self.take_entries(node, unsent, usize::MAX);
+            if entries.is_empty() {
+                return;
+            }
+            rest = &rest[entries.len()..];
+            let append = self.append_entries(node, previous, entries);
+            node.send(to, append);
+        }
+    }
+
     /// Returns the next `AppendEntries` to send.
     fn poll_append(&mut self, node: &Node) -> Option<Body> {
-        if self.sent < node.log().start().index && !self.has_lost_entries() {
+        let log = node.log();
+        let previous = log.known_id(self.sent);
+        if previous.is_none() && self.sent < log.start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }
-        // Probes continue during a snapshot. The follower may have more entries than the leader knows.
-        let previous = node.log().id(self.sent).unwrap_or(node.log().start());
-        let entries =
-            if self.state == State::Replicate { self.take_entries(node) } else { Vec::new() };
+        let mut entries = Vec::new();
+        if self.state == State::Replicate && self.sent >= log.start().index {
+            let room = node.config.max_inflight_bytes.saturating_sub(self.inflights.bytes());
+            entries = self.take_entries(node, log.entries_from(self.sent.next()), room);
+        }
         if entries.is_empty() && !self.is_probe_due() {
             return None;
         }
+        // Probes continue during a snapshot. The follower may have more entries than the leader knows.
+        Some(self.append_entries(node, previous.unwrap_or(log.start()), entries))
+    }
+
+    fn append_entries(&mut self, node: &Node, previous: LogId, entries: Vec<LogEntry>) -> Body {
         // A message with entries reveals an earlier loss just as a probe does.
         self.until_probe = node.config.heartbeat_interval();
         self.sent_commit = node.commit();
         if self.sent == node.log().last().index {
             self.until_flush = None;
         }
-        Some(Body::AppendEntries {
-            attempt: self.attempt,
-            previous,
-            entries,
-            commit: node.commit(),
-        })
+        Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit() }
     }
 
     /// Sends a heartbeat. Unlike in the thesis, it is no `AppendEntries`, so it can overtake entries on a busy link.
@@ -245,7 +278,7 @@ impl Progress {
         if !possible.contains(&received) || !is_own_entry {
             return;
         }
-        if received >= self.sent && node.log().id(received).is_some() {
+        if received >= self.sent && node.log().known_id(received).is_some() {
             self.state = State::Replicate;
             self.sent = received;
         }
@@ -262,9 +295,10 @@ impl Progress {
     /// Goes back to the last entry at which the logs can agree. Both sides skip whole terms in this search (§3.5).
     fn handle_rejection(&mut self, node: &Node, hint: LogId) {
         let before = self.sent;
-        let can_agree = node.log().find_conflict(hint).map_or(Index::ZERO, |id| id.index);
-        self.rewind(can_agree.min(before));
-        if node.log().id(self.sent) == Some(hint) {
+        let log = node.log();
+        let can_agree = log.find_conflict(hint).or_else(|| log.compacted().find_conflict(hint));
+        self.rewind(can_agree.map_or(Index::ZERO, |id| id.index).min(before));
+        if log.known_id(self.sent) == Some(hint) {
             // The follower has named this very entry, so no probe is needed.
             self.state = State::Replicate;
         } else if self.sent < before {
@@ -280,14 +314,19 @@ impl Progress {
         self.inflights.remove_after(self.sent);
     }
 
-    /// Returns the entries for the next message, and records them as in flight.
-    fn take_entries(&mut self, node: &Node) -> Vec<LogEntry> {
-        let room = node.config.max_inflight_bytes.saturating_sub(self.inflights.bytes());
+    /// Returns as many of the unsent entries as fit into the next message, and records them as in flight. The
+    /// window has `room` bytes left.
+    fn take_entries<'a>(
+        &mut self,
+        node: &Node,
+        unsent: impl Iterator<Item = &'a LogEntry>,
+        room: usize,
+    ) -> Vec<LogEntry> {
         // The first entry may exceed the limit for a message. On an idle link, it may exceed the window too.
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { room };
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for entry in node.log().entries_from(self.sent.next()) {
+        for entry in unsent {
             if bytes + entry.size() > limit {
                 break;
             }
@@ -302,4 +341,17 @@ impl Progress {
         }
         entries
     }
+}
+
+/// Returns the first entries, as long as they are committed and follow `previous` without a gap.
+fn continuation<'a>(
+    mut previous: LogId,
+    entries: &'a [LogEntry],
+    committed: &Terms,
+) -> impl Iterator<Item = &'a LogEntry> {
+    entries.iter().take_while(move |entry| {
+        let follows = entry.previous_index() == previous.index;
+        previous = entry.id;
+        follows && committed.contains(entry.id)
+    })
 }

@@ -226,10 +226,11 @@ mod tests {
     #[test]
     fn a_rejection_ends_unless_it_is_repeated() {
         let membership = voters(&[1, 2]);
+        let rejection = Fault::Peer(Pid::new(9), PeerFault::NotListed);
         let mut faults = Faults::new(&Settings::default());
-        faults.handle_transport_fault(TransportFault::Rejected(Fault::UnlistedKey));
+        faults.handle_transport_fault(TransportFault::Rejected(rejection));
         faults.tick(MIN_REJECTION_LIFETIME - INSTANT);
-        assert_eq!(faults.current(&membership), [Fault::UnlistedKey]);
+        assert_eq!(faults.current(&membership), [rejection]);
         faults.tick(INSTANT);
         assert_eq!(faults.current(&membership), []);
     }

@@ -8,14 +8,14 @@ use raft_cluster::Pid;
 use super::packet::{Chunk, ChunkResult, Packet};
 use super::refusal::GateChange;
 use super::settings::Settings;
-use crate::consensus::{ReadNumber, WriteNumber};
-use crate::entry::{HardState, LogEntry};
+use crate::consensus::{ReadNumber, WantedEntries, WriteNumber};
+use crate::entry::{HardState, LogEntry, Terms};
 use crate::event::Event;
 use crate::id::{ClusterId, LogId, MemberId, SnapshotId};
 use crate::machine::{Applied, CapturedSnapshot, ChangedValue, StoredSnapshot};
 use crate::membership::Servers;
 use crate::status::{CheckError, ClusterStatus, ReconfigureError};
-use crate::storage::{DiskSpace, Verified};
+use crate::storage::{DiskSpace, Retention, Verified};
 
 /// The result of a turn. Each list is in order.
 #[derive(Debug, Default)]
@@ -27,6 +27,7 @@ pub(crate) struct Output {
     pub log: Vec<LogJob>,
     pub apply: Vec<ApplyJob>,
     pub snapshots: Vec<SnapshotJob>,
+    pub file_reads: Vec<ReadJob>,
     /// The reads up to this number may run.
     pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
@@ -55,8 +56,10 @@ pub(crate) struct Answer {
 #[derive(Debug)]
 pub(crate) enum LogJob {
     Write(LogWrite),
-    /// Deletes the entries that a durable snapshot replaces.
+    /// Releases the segments that a durable snapshot replaces.
     Compact(LogId),
+    /// Says how many of the released segments stay.
+    Retain(Retention),
     /// Deletes the files of former members, since this one has its listed role in the cluster.
     DeleteFormerFiles(ClusterId),
     /// Makes the next process start as a new member.
@@ -86,8 +89,18 @@ pub(crate) enum ApplyJob {
 pub(crate) enum SnapshotJob {
     Write(CapturedSnapshot),
     Verify { snapshot: SnapshotId, offset: u64 },
-    ReadChunk { to: MemberId, chunk: Chunk, length: u64 },
     WriteChunk { from: MemberId, chunk: Chunk, data: Bytes },
+}
+
+/// Reads files for a follower that is behind.
+#[derive(Debug)]
+pub(crate) enum ReadJob {
+    /// Reads compacted entries from the segments.
+    Entries { wanted: WantedEntries, committed: Terms },
+    /// Reads a part of a snapshot. The file stays open.
+    Chunk { to: MemberId, chunk: Chunk, length: u64 },
+    /// Closes a snapshot that no follower receives any more.
+    Close(SnapshotId),
 }
 
 /// The result of a job.
@@ -118,6 +131,10 @@ pub(crate) enum SnapshotReport {
     },
     /// A backup could not read the latest snapshot.
     Unreadable,
+    EntriesRead {
+        wanted: WantedEntries,
+        entries: io::Result<Vec<LogEntry>>,
+    },
     ChunkRead {
         to: MemberId,
         chunk: Chunk,

@@ -86,6 +86,10 @@ impl Problems {
         };
     }
 
+    pub(super) fn has_write_error(&self) -> bool {
+        self.write_error.is_some()
+    }
+
     pub(super) fn handle_written(&mut self) {
         self.write_error = None;
     }
@@ -114,9 +118,10 @@ impl Problems {
         if !self.next_transfer.fire(self.settings.peer_timeout()) {
             return None;
         }
-        // A follower that waits for the snapshot cannot take over.
+        // A follower that waits for the files of this server cannot take over.
+        let start = raft.log().start().index;
         let followers =
-            || raft.progress().filter(|(_, peer)| !peer.needs_snapshot()).map(|(id, _)| id);
+            || raft.progress().filter(|(_, peer)| peer.matched() >= start).map(|(id, _)| id);
         self.successor =
             followers().filter(|id| Some(*id) > self.successor).min().or(followers().min());
         self.successor

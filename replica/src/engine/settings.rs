@@ -34,6 +34,9 @@ pub(crate) struct Settings {
     pub snapshot_after_bytes: usize,
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
     pub trailing_bytes: usize,
+    /// How many bytes of old segments stay on the disk for followers that are further behind, or the size of the last
+    /// snapshot if that is more.
+    pub history_bytes: u64,
     /// How many bytes of a snapshot travel in one packet.
     pub chunk_bytes: u64,
     /// How many bytes of responses a server keeps for each session.
@@ -72,6 +75,7 @@ impl Default for Settings {
             raft: consensus::Config::default(),
             snapshot_after_bytes: 64 << 20,
             trailing_bytes: 16 << 20,
+            history_bytes: 256 << 20,
             chunk_bytes: 256 << 10,
             response_bytes: 16 << 20,
             requests: RequestLimits::default(),

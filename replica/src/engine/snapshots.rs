@@ -1,6 +1,7 @@
-//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1).
+//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Followers get compacted entries instead, if possible.
 
 mod compaction;
+mod history;
 mod receiver;
 mod scrub;
 mod sender;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub(super) use self::compaction::Compaction;
+use self::history::HistoryReader;
 use self::receiver::SnapshotReceiver;
 use self::scrub::Scrub;
 use self::sender::{SnapshotSender, Transferred};
@@ -18,16 +20,17 @@ use super::output::{ApplyJob, LogJob, Output, Receipt, SnapshotJob, WrittenSnaps
 use super::packet::{Chunk, ChunkResult, Content};
 use super::routing::Router;
 use super::settings::Settings;
-use crate::consensus::{Progress, Raft};
+use crate::consensus::{Progress, Raft, WantedEntries};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::event::Event;
 use crate::id::{Index, MemberId, SnapshotId};
 use crate::machine::CapturedSnapshot;
+use crate::membership::Membership;
 use crate::status::Warning;
-use crate::storage::Verified;
+use crate::storage::{Retention, Verified};
 
-/// For how many election timeouts the leader keeps its log for a silent follower.
+/// For how many election timeouts the leader waits for a silent follower.
 const MAX_ABSENCE: u32 = 60;
 
 /// Carries out the decisions of the parts in this module.
@@ -38,6 +41,7 @@ pub(super) struct Snapshots {
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
     scrub: Scrub,
+    history: HistoryReader,
     /// The last snapshot that this process has written.
     written: Option<WrittenSnapshot>,
     /// Why the last attempt has failed, if it has.
@@ -51,6 +55,7 @@ impl Snapshots {
             sender: SnapshotSender::new(settings.clone()),
             receiver: SnapshotReceiver::default(),
             scrub: Scrub::new(&settings),
+            history: HistoryReader::default(),
             written: None,
             failure: None,
             settings,
@@ -86,14 +91,20 @@ impl Snapshots {
         warnings
     }
 
-    /// Tells whether a full log or a follower waits until this server has written or read a snapshot. If so, returns a
+    /// Tells whether a full log or a follower waits until this server has written or read its files. If so, returns a
     /// number that changes with each progress.
     pub(super) fn awaited(&self, raft: &Raft) -> Option<u64> {
         let is_busy = self.sendable().is_none() || self.sender.is_reading();
         let is_awaited = is_busy && self.followers(raft).any(Progress::needs_snapshot)
+            || self.history.is_reading()
             || self.compaction.blocks(raft.log())
             || raft.log().begins_before_origin();
-        is_awaited.then(|| self.sender.chunks_read())
+        is_awaited.then(|| self.sender.chunks_read() + self.history.completed())
+    }
+
+    /// Returns how many old segments stay, if this server has enough space.
+    pub(super) fn retention(&self, membership: &Membership) -> Retention {
+        history::retention(&self.compaction, membership, &self.settings)
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
@@ -107,8 +118,8 @@ impl Snapshots {
         self.compaction.request();
     }
 
-    /// Takes a snapshot early, since space is scarce. That waits while a follower receives the latest one, because its
-    /// transfer would begin again.
+    /// Takes a snapshot early, since space is scarce. That waits while a follower receives one, because an open file
+    /// keeps its space.
     pub(super) fn hurry(&mut self) {
         if !self.sender.is_advancing() {
             self.compaction.hurry();
@@ -179,18 +190,34 @@ impl Snapshots {
         output: &mut Output,
     ) {
         self.sender.handle_read();
-        // A newer snapshot may have replaced the file.
+        let error = match data {
+            Ok(data) => return router.send(to, Content::InstallSnapshot(chunk, Slice(data))),
+            Err(error) => error,
+        };
+        let ended = self.sender.handle_response(to, chunk, ChunkResult::Damaged);
+        // A newer snapshot may have replaced the file before it was opened. The next transfer takes that one.
         if self.compaction.latest() != Some(chunk.snapshot) {
             return;
         }
-        match data {
-            Ok(data) => router.send(to, Content::InstallSnapshot(chunk, Slice(data))),
+        if ended.is_some() {
+            self.scrub.suspect();
+        }
+        output.events.push(Event::SnapshotFailed(error.to_string()));
+    }
+
+    pub(super) fn handle_entries_read(
+        &mut self,
+        wanted: WantedEntries,
+        entries: io::Result<Vec<LogEntry>>,
+        raft: &mut Raft,
+        output: &mut Output,
+    ) {
+        self.history.handle_read(wanted.follower);
+        match entries {
+            Ok(entries) => raft.handle_compacted_entries(wanted, &entries),
             Err(error) => {
-                let ended = self.sender.handle_response(to, chunk, ChunkResult::Damaged);
-                if ended.is_some() {
-                    self.scrub.suspect();
-                }
-                output.events.push(Event::SnapshotFailed(error.to_string()));
+                raft.handle_compacted_entries(wanted, &[]);
+                output.events.push(Event::OldEntriesUnreadable(error.to_string()));
             }
         }
     }
@@ -286,11 +313,10 @@ impl Snapshots {
         if raft.log().begins_before_origin() {
             self.compact_backup(dispatched, raft);
         }
-        let slowest = self.followers(raft).map(Progress::matched).min();
-        let lag_bytes = slowest.map_or(0, |index| raft.log().size_after(index));
-        if self.compaction.poll_capture(lag_bytes) {
+        if self.compaction.poll_capture() {
             output.apply.push(ApplyJob::Capture);
         }
+        output.file_reads.extend(self.history.poll_reads(raft));
         self.send(raft, router, output);
     }
 
@@ -308,11 +334,12 @@ impl Snapshots {
     fn send(&mut self, raft: &Raft, router: &mut Router, output: &mut Output) {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
-        self.sender.retain(&behind, self.compaction.latest());
+        let patience = self.settings.election_timeouts(MAX_ABSENCE);
+        self.sender.retain(&behind, self.compaction.latest(), patience);
         if let Some(snapshot) = self.sendable() {
             self.sender.begin(&behind, snapshot);
         }
-        output.snapshots.extend(self.sender.poll_reads());
+        output.file_reads.extend(self.sender.poll_reads());
         for (to, chunk) in self.sender.poll_probes() {
             router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
         }

@@ -13,7 +13,7 @@ use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
 use crate::encoding::{decode, encode};
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload, Terms, Timestamp};
 use crate::id::{LogId, SnapshotId};
 use crate::membership::Membership;
 use crate::storage::{Files, Snapshots};
@@ -114,6 +114,8 @@ pub(crate) struct Header {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
+    /// Tells the committed entries in old segments from the overwritten ones.
+    pub terms: Terms,
     pub(super) responses: Responses,
     /// Only the applier advances this and the responses. Tools without a state machine leave them as they are.
     pub(super) requests: Requests,
@@ -124,6 +126,7 @@ impl Header {
     pub(crate) fn apply(&mut self, entry: &LogEntry) -> bool {
         self.last = entry.id;
         self.time = entry.time;
+        entry.add_to(&mut self.terms);
         if let Payload::Membership(membership) = &entry.payload {
             self.membership = Arc::clone(membership);
         }

@@ -122,9 +122,13 @@ impl<M: StateMachine> Builder<M> {
     ///
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. The server always
     /// waits for a quarter of the size of its last snapshot.
+    ///
+    /// Four times as many bytes of older entries stay on the disk, or the size of the last snapshot if that is more. A
+    /// server that has missed no more than that catches up without a snapshot.
     pub fn snapshot_after(mut self, bytes: u64) -> Self {
         self.settings.snapshot_after_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.settings.trailing_bytes = self.settings.snapshot_after_bytes / 4;
+        self.settings.history_bytes = bytes.saturating_mul(4);
         self
     }
 

@@ -15,7 +15,7 @@ use super::stop::Failure;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
-use crate::engine::output::{ApplyJob, LogJob, SnapshotJob};
+use crate::engine::output::{ApplyJob, LogJob, ReadJob, SnapshotJob};
 use crate::engine::{Engine, GateChange, Link, Refusal, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::PeerFault;
@@ -42,6 +42,7 @@ pub(super) struct Jobs {
     pub log: Sender<LogJob>,
     pub apply: Sender<ApplyJob>,
     pub snapshots: Sender<SnapshotJob>,
+    pub reader: Sender<ReadJob>,
 }
 
 /// The input that has woken the thread, if any. It comes first among those of its kind.
@@ -169,6 +170,9 @@ impl EngineThread {
         }
         for job in output.snapshots {
             deliver(&self.jobs.snapshots, job);
+        }
+        for job in output.file_reads {
+            deliver(&self.jobs.reader, job);
         }
         shared.reads.complete(output.ready_reads);
         Ok(())

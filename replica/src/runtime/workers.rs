@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_cluster::Pid;
 
 use crate::engine::output::{
-    ApplyJob, LogJob, LogWrite, Receipt, Report, SnapshotJob, SnapshotReport, WrittenSnapshot,
+    ApplyJob, LogJob, LogWrite, ReadJob, Receipt, Report, SnapshotJob, SnapshotReport,
+    WrittenSnapshot,
 };
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
@@ -19,7 +21,8 @@ use crate::machine::{
     StoredSnapshot,
 };
 use crate::storage::{
-    DiskSpace, Files, IncomingSnapshot, Opened, Snapshots, Upkeep, Wal, WriteError,
+    DiskSpace, Files, History, IncomingSnapshot, Opened, SnapshotFile, Snapshots, Upkeep, Wal,
+    WriteError,
 };
 
 /// The time between two runs of the upkeep.
@@ -32,6 +35,7 @@ pub(crate) struct Parts<F: Files> {
     pub upkeep: Upkeep<F>,
     pub apply: Box<dyn ApplyWorker>,
     pub snapshots: SnapshotWorker<F>,
+    pub reader: ReadWorker<F>,
 }
 
 impl<F: Files> Parts<F> {
@@ -41,7 +45,7 @@ impl<F: Files> Parts<F> {
         machine: Arc<SharedMachine<M>>,
         check: CheckPolicy,
     ) -> io::Result<Self> {
-        let Opened { wal, upkeep, snapshots, recovered } = opened;
+        let Opened { wal, upkeep, snapshots, history, recovered } = opened;
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let response_bytes = setup.settings.response_bytes;
@@ -52,6 +56,7 @@ impl<F: Files> Parts<F> {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
             apply: Box::new(applier),
+            reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
             snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: Index::ZERO },
             engine,
         })
@@ -82,6 +87,8 @@ impl<F: Files> LogWorker<F> {
                 write.then.extend(next.then);
                 write.is_awaited |= next.is_awaited;
             }
+            // This must not wait behind a write that lacks space.
+            (_, LogJob::Retain(retention)) => self.wal.retain(retention),
             // A retired member promises nothing more.
             (_, LogJob::Retire) => self.jobs = VecDeque::from([LogJob::Retire]),
             (_, job) => self.jobs.push_back(job),
@@ -100,6 +107,7 @@ impl<F: Files> LogWorker<F> {
             match job {
                 LogJob::Write(write) => return self.write(write).map(Some),
                 LogJob::Compact(last) => self.wal.compact(last),
+                LogJob::Retain(retention) => self.wal.retain(retention),
                 LogJob::DeleteFormerFiles(cluster) => self.wal.delete_former_files(cluster),
                 LogJob::Retire => {
                     self.wal.retire()?;
@@ -183,6 +191,43 @@ impl<M: StateMachine> ApplyWorker for Applier<M> {
     }
 }
 
+/// Reads old entries and snapshots for followers. It has its own thread, so they need not wait for a new snapshot.
+pub(crate) struct ReadWorker<F: Files> {
+    history: History<F>,
+    snapshots: Snapshots<F>,
+    /// The snapshots that followers receive.
+    open: Vec<SnapshotFile<F>>,
+}
+
+impl<F: Files> ReadWorker<F> {
+    pub(crate) fn run(&mut self, job: ReadJob) -> Option<Report> {
+        let report = match job {
+            ReadJob::Entries { wanted, committed } => {
+                let entries = self.history.read(wanted.after, &committed, wanted.bytes);
+                SnapshotReport::EntriesRead { wanted, entries }
+            }
+            ReadJob::Chunk { to, chunk, length } => {
+                SnapshotReport::ChunkRead { to, chunk, data: self.read_chunk(chunk, length) }
+            }
+            ReadJob::Close(id) => {
+                self.open.retain(|file| file.id() != id);
+                return None;
+            }
+        };
+        Some(Report::Snapshot(report))
+    }
+
+    fn read_chunk(&mut self, chunk: Chunk, length: u64) -> io::Result<Bytes> {
+        let file = match self.open.iter().position(|file| file.id() == chunk.snapshot) {
+            Some(position) => self.open.swap_remove(position),
+            None => self.snapshots.open_file(chunk.snapshot)?,
+        };
+        let data = file.read_chunk(chunk.offset, length)?;
+        self.open.push(file);
+        Ok(data)
+    }
+}
+
 /// Says when the application's check of a new snapshot runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CheckPolicy {
@@ -191,7 +236,7 @@ pub(crate) enum CheckPolicy {
     IfItFits(fn(u64) -> bool),
 }
 
-/// Writes, reads and receives the files of snapshots.
+/// Writes, verifies and receives the files of snapshots.
 pub(crate) struct SnapshotWorker<F: Files> {
     snapshots: Snapshots<F>,
     pub check: CheckPolicy,
@@ -214,10 +259,6 @@ impl<F: Files> SnapshotWorker<F> {
             SnapshotJob::Verify { snapshot, offset } => {
                 let result = self.snapshots.verify_part(snapshot, offset);
                 SnapshotReport::Verified { snapshot, offset, result }
-            }
-            SnapshotJob::ReadChunk { to, chunk, length } => {
-                let data = self.snapshots.read_chunk(chunk.snapshot, chunk.offset, length);
-                SnapshotReport::ChunkRead { to, chunk, data }
             }
             SnapshotJob::WriteChunk { from, chunk, data } => {
                 SnapshotReport::ChunkWritten { from, chunk, result: self.write_chunk(chunk, &data) }

@@ -22,12 +22,13 @@
 //!
 //! Any other unreadable batch is damaged.
 
+use std::io;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::files::SECTOR;
+use super::files::{File, SECTOR};
 use super::record;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, LogId, MemberId};
@@ -62,6 +63,14 @@ pub(super) struct Batch {
     pub header: Header,
     pub checksum: u64,
     pub range: Range<usize>,
+}
+
+/// The entries of a batch in a file.
+#[derive(Debug)]
+pub(super) struct StoredEntries {
+    pub entries: Vec<LogEntry>,
+    /// The size of the whole batch in bytes.
+    pub size: u64,
 }
 
 /// Says what a complete batch looks like. It has these numbers and 4 bytes of their XXH3-64, in little-endian.
@@ -111,6 +120,37 @@ pub(super) fn decode(
     let batch =
         Batch { header: header.value, checksum: entries.checksum, range: start..start + size };
     Some((batch, entries.value))
+}
+
+/// Reads the batch at an offset of a segment, if it is intact.
+pub(super) fn read(
+    file: &impl File,
+    offset: u64,
+    member: MemberId,
+) -> io::Result<Option<StoredEntries>> {
+    let front = read_at_most(file, offset, FRAME as u64)?;
+    let Some(frame) = Frame::decode(&front, member) else { return Ok(None) };
+    let bytes = read_at_most(file, offset, frame.size)?;
+    let Some((_, entries)) = decode(&bytes, 0, member) else { return Ok(None) };
+    Ok(Some(StoredEntries { entries, size: frame.size }))
+}
+
+/// Reads only the header of the batch at an offset of a segment, if it is intact.
+pub(super) fn read_header(
+    file: &impl File,
+    offset: u64,
+    member: MemberId,
+) -> io::Result<Option<Header>> {
+    let bytes = read_at_most(file, offset + FRAME as u64, MAX_HEADER as u64)?;
+    Ok(record::read(&bytes, member.0))
+}
+
+fn read_at_most(file: &impl File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+    let rest = file.size()?.saturating_sub(offset);
+    if rest == 0 {
+        return Ok(Vec::new());
+    }
+    file.read_range(offset, length.min(rest))
 }
 
 /// Returns whether a power cut explains the bytes after the last intact batch, which begin at `offset`.

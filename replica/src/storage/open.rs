@@ -13,6 +13,7 @@ use raft_cluster::Pid;
 use super::batch::{self, Header};
 use super::error::{Damage, OpenError, is_shortage};
 use super::files::{File, Files};
+use super::history::History;
 use super::identity::{IDENTITY, Identity, Members};
 use super::names::{MemberFiles, Name};
 use super::notes::{self, Note};
@@ -46,6 +47,7 @@ pub(crate) struct Opened<F: Files> {
     pub wal: Wal<F>,
     pub upkeep: Upkeep<F>,
     pub snapshots: Snapshots<F>,
+    pub history: History<F>,
     pub recovered: Recovered,
 }
 
@@ -180,7 +182,8 @@ fn resume<F: Files>(
     ignore_shortage(upkeep.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);
-    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), recovered })
+    let history = History::new(files.clone());
+    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), history, recovered })
 }
 
 fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {

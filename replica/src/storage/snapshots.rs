@@ -57,14 +57,10 @@ impl<F: Files> Snapshots<F> {
         Ok(None)
     }
 
-    /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
-    pub(crate) fn read_chunk(&self, id: SnapshotId, offset: u64, length: u64) -> io::Result<Bytes> {
+    /// Opens the file of a snapshot for a transfer. It stays readable when another snapshot replaces it.
+    pub(crate) fn open_file(&self, id: SnapshotId) -> io::Result<SnapshotFile<F>> {
         let file = self.files.open(Name::Snapshot(id.last))?;
-        match file.size()? {
-            size if size != id.size => Err(self.files.damage(Name::Snapshot(id.last), size).into()),
-            size if offset.saturating_add(length) > size => Err(ErrorKind::UnexpectedEof.into()),
-            _ => file.read_range(offset, length).map(Bytes::from),
-        }
+        Ok(SnapshotFile { files: self.files.clone(), id, file })
     }
 
     /// Verifies a part of the file. `offset` is 0, or the end of the part before.
@@ -92,6 +88,32 @@ impl<F: Files> Snapshots<F> {
             _ => self.files.create(name)?,
         };
         Ok(IncomingSnapshot { files: self.files.clone(), id, file: Appender::new(file)? })
+    }
+}
+
+/// The open file of a snapshot.
+#[derive(Debug)]
+pub(crate) struct SnapshotFile<F: Files> {
+    files: MemberFiles<F>,
+    id: SnapshotId,
+    file: F::File,
+}
+
+impl<F: Files> SnapshotFile<F> {
+    pub(crate) fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
+    pub(crate) fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
+        let size = self.file.size()?;
+        if size != self.id.size {
+            return Err(self.files.damage(Name::Snapshot(self.id.last), size).into());
+        }
+        if offset.saturating_add(length) > size {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.file.read_range(offset, length).map(Bytes::from)
     }
 }
 

@@ -5,6 +5,7 @@ mod damage;
 mod directory;
 mod disk_errors;
 mod fuzz;
+mod history;
 mod members;
 mod read_errors;
 mod snapshots;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::batch::Batch;
+use super::history::{History, Retention};
 use super::names::{MemberFiles, Name};
 use super::segment::Content;
 use super::simulated::Unsynced;
@@ -175,14 +177,16 @@ struct Server {
     wal: Wal<SimulatedFiles>,
     upkeep: Upkeep<SimulatedFiles>,
     snapshots: Snapshots<SimulatedFiles>,
+    history: History<SimulatedFiles>,
     state: HardState,
 }
 
 impl Server {
     fn start(disk: &SimulatedDisk) -> Result<(Self, Recovered), OpenError> {
-        let Opened { wal, upkeep, snapshots, recovered } =
+        let Opened { mut wal, upkeep, snapshots, history, recovered } =
             open(disk.start_process(), &owner(disk.changes()))?;
-        Ok((Self { wal, upkeep, snapshots, state: recovered.state }, recovered))
+        wal.retain(Retention::NOTHING);
+        Ok((Self { wal, upkeep, snapshots, history, state: recovered.state }, recovered))
     }
 
     /// Starts a server on a new disk.
@@ -243,7 +247,7 @@ fn snapshot_file(at: LogId) -> (SnapshotId, Bytes) {
     let files = MemberFiles::new(&SimulatedDisk::new(0).start_process(), MemberId(9));
     let snapshots = Snapshots::new(files);
     let id = create_snapshot(&snapshots, at).unwrap();
-    (id, snapshots.read_chunk(id, 0, id.size).unwrap())
+    (id, snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap())
 }
 
 /// Receives a snapshot from another server, in small chunks.

@@ -3,11 +3,12 @@
 //! # Invariants
 //!
 //! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`Progress::oldest`] after the snapshot
-//!   has its name, and never beyond the segment with its last synced batch.
+//!   has its name, and never beyond the segment with its last synced batch. They go oldest first, as far as the
+//!   [`Retention`] demands.
 //! - **The files of a former member stay while they may be the last copy.** They go when the cluster has promoted its
 //!   successor, which then has all committed entries. The files of another cluster stay for good.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::error::WriteError;
 use super::files::{DiskSpace, File, Files};
+use super::history::Retention;
 use super::identity::IDENTITY;
 use super::names::{MemberFiles, Name};
 use super::notes::{Note, Notes};
@@ -29,10 +31,18 @@ pub(crate) struct Upkeep<F: Files> {
     identity: F::File,
     notes: Notes<F>,
     shared: Arc<Shared<F>>,
-    /// The oldest segment that may exist.
-    oldest: u64,
+    /// The segments that the log no longer needs, the oldest first.
+    released: VecDeque<Released>,
+    /// The segment after them.
+    oldest_needed: u64,
     /// The former members whose files wait for the promotion.
     former: BTreeSet<MemberId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Released {
+    number: u64,
+    bytes: u64,
 }
 
 /// The state that the log shares with its upkeep.
@@ -51,6 +61,7 @@ pub(super) struct Progress<F: Files> {
     pub segment: Arc<Segment<F>>,
     /// The oldest segment that the log needs.
     pub oldest: u64,
+    pub retention: Retention,
     /// The cluster that has committed the promotion of this member.
     pub promoted_in: Option<ClusterId>,
 }
@@ -61,11 +72,19 @@ impl<F: Files> Upkeep<F> {
         shared: Arc<Shared<F>>,
         former: BTreeSet<MemberId>,
     ) -> io::Result<Self> {
-        let oldest = shared.progress.lock().oldest;
-        files.remove_if(|name| matches!(name, Name::Segment(number) if number < oldest))?;
+        let oldest_needed = shared.progress.lock().oldest;
+        let mut released = VecDeque::new();
+        for name in files.list()? {
+            match name {
+                Name::Segment(number) if number < oldest_needed => {
+                    released.push_back(Released::measure(&files, number));
+                }
+                _ => {}
+            }
+        }
         let identity = files.directory.open(IDENTITY)?;
         let notes = Notes::open(&files)?;
-        Ok(Self { files, identity, notes, shared, oldest, former })
+        Ok(Self { files, identity, notes, shared, released, oldest_needed, former })
     }
 
     /// Does a part of the work. Returns whether there is more to do now.
@@ -105,10 +124,17 @@ impl<F: Files> Upkeep<F> {
 
     /// Deletes an old segment, or the files of a former member. Returns `false` if there are none.
     fn delete_next(&mut self, progress: &Progress<F>) -> io::Result<bool> {
-        if self.oldest < progress.oldest {
-            assert!(self.oldest < progress.segment.number, "the log still writes this segment");
-            self.files.remove(Name::Segment(self.oldest))?;
-            self.oldest += 1;
+        while self.oldest_needed < progress.oldest {
+            assert!(
+                self.oldest_needed < progress.segment.number,
+                "the log still writes this segment"
+            );
+            self.released.push_back(Released::measure(&self.files, self.oldest_needed));
+            self.oldest_needed += 1;
+        }
+        if let Some(oldest) = self.surplus(progress.retention) {
+            self.files.remove(Name::Segment(oldest))?;
+            self.released.pop_front();
             return Ok(true);
         }
         let Some(own) = progress.promoted_in else { return Ok(false) };
@@ -119,5 +145,23 @@ impl<F: Files> Upkeep<F> {
         }
         self.former.remove(&id);
         Ok(true)
+    }
+
+    /// Returns the oldest released segment, if it has to go.
+    fn surplus(&self, retention: Retention) -> Option<u64> {
+        let oldest = self.released.front()?.number;
+        let bytes: u64 = self.released.iter().map(|segment| segment.bytes).sum();
+        let lacks_space = |space: DiskSpace| space.free_bytes < retention.min_free_bytes;
+        (bytes > retention.max_bytes || self.disk_space().is_some_and(lacks_space))
+            .then_some(oldest)
+    }
+}
+
+impl Released {
+    fn measure(files: &MemberFiles<impl Files>, number: u64) -> Self {
+        let size = files.open(Name::Segment(number)).and_then(|file| file.size());
+        // A lack of file descriptors must not prevent the deletion. Even an empty file has to count.
+        let bytes = size.unwrap_or(files.directory.segment_size()).max(1);
+        Self { number, bytes }
     }
 }

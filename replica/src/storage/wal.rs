@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use super::batch::{self, Header};
 use super::error::{StickyError, WriteError};
 use super::files::{File, Files};
+use super::history::Retention;
 use super::names::{MemberFiles, Name};
 use super::notes::Note;
 use super::recovery::Found;
@@ -34,7 +35,7 @@ const MAX_BUFFER: usize = 8 << 20;
 /// A batch is small if this many of its size fit into a padded one.
 const MIN_BATCHES_PER_PADDING: u64 = 4;
 
-/// The log frees its page cache in steps of this many bytes. Only the next process reads the files.
+/// The log frees its page cache in steps of this many bytes. The files are rarely read.
 const CACHE_STEP: u64 = 2 << 20;
 
 /// The write-ahead log. It syncs each batch before it writes the next one.
@@ -76,7 +77,14 @@ impl<F: Files> Wal<F> {
         let snapshot = found.compacted();
         let note = Note { batch: header.number, snapshot, checksum, cluster: header.cluster };
         let oldest = found.segments.first().map_or(number, |first| first.number);
-        let progress = Progress { note, segment: Arc::clone(&segment), oldest, promoted_in: None };
+        let progress = Progress {
+            note,
+            segment: Arc::clone(&segment),
+            oldest,
+            // The history must survive until the engine has decided.
+            retention: Retention::EVERYTHING,
+            promoted_in: None,
+        };
         let spare = Mutex::new(Spare::new(files.clone(), number + 1));
         Ok(Self {
             files,
@@ -205,6 +213,11 @@ impl<F: Files> Wal<F> {
             progress.oldest = self.needed[first].number;
             self.needed.drain(..first);
         }
+    }
+
+    /// Tells the upkeep how many of the released segments stay.
+    pub(crate) fn retain(&mut self, retention: Retention) {
+        self.shared.progress.lock().retention = retention;
     }
 
     /// Durably marks the member as removed, so that the next process is a new member.

@@ -11,10 +11,10 @@ use crossbeam_channel::Receiver;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::engine::output::{ApplyJob, LogJob, Output, Report, SnapshotJob};
+use crate::engine::output::{ApplyJob, LogJob, Output, ReadJob, Report, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
-use crate::entry::Timestamp;
+use crate::entry::{Terms, Timestamp};
 use crate::id::{Index, MemberId};
 use crate::machine::{MachineError, Outcomes, SharedMachine, StateMachine};
 use crate::membership::{Key, Servers};
@@ -31,11 +31,13 @@ pub(super) enum Worker {
     Log,
     Apply,
     Snapshots,
+    Reader,
     Upkeep,
 }
 
 impl Worker {
-    pub(super) const ALL: [Self; 4] = [Self::Log, Self::Apply, Self::Snapshots, Self::Upkeep];
+    pub(super) const ALL: [Self; 5] =
+        [Self::Log, Self::Apply, Self::Snapshots, Self::Reader, Self::Upkeep];
 }
 
 /// Why a process has ended.
@@ -90,7 +92,8 @@ pub(super) struct Process {
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
-    is_busy: [bool; 4],
+    read_jobs: VecDeque<ReadJob>,
+    is_busy: [bool; Worker::ALL.len()],
 }
 
 /// The result of a job.
@@ -158,7 +161,8 @@ impl Process {
             log_jobs: Vec::new(),
             apply_jobs: VecDeque::new(),
             snapshot_jobs: VecDeque::new(),
-            is_busy: [false; 4],
+            read_jobs: VecDeque::new(),
+            is_busy: [false; Worker::ALL.len()],
         })
     }
 
@@ -208,6 +212,7 @@ impl Process {
         self.log_jobs.append(&mut output.log);
         self.apply_jobs.extend(output.apply.drain(..));
         self.snapshot_jobs.extend(output.snapshots.drain(..));
+        self.read_jobs.extend(output.file_reads.drain(..));
         output
     }
 
@@ -225,6 +230,7 @@ impl Process {
             }
             Worker::Apply => !self.apply_jobs.is_empty(),
             Worker::Snapshots => !self.snapshot_jobs.is_empty(),
+            Worker::Reader => !self.read_jobs.is_empty(),
             Worker::Upkeep => true,
         };
         self.is_busy[worker as usize]
@@ -233,7 +239,7 @@ impl Process {
     /// Returns whether the job of a worker writes or reads the whole state.
     pub(super) fn copies_state(&self, worker: Worker) -> bool {
         match worker {
-            Worker::Log | Worker::Upkeep => false,
+            Worker::Log | Worker::Reader | Worker::Upkeep => false,
             Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::LoadSnapshot(_))),
             Worker::Snapshots => matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Write(_))),
         }
@@ -290,6 +296,16 @@ impl Process {
                 let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
                 let has_stopped = AtomicBool::new(false);
                 report = self.parts.snapshots.run(job, &has_stopped);
+            }
+            Worker::Reader => {
+                let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
+                if let ReadJob::Entries { committed, .. } = &mut job {
+                    // Even the last segment can have compacted entries. Scenarios without a history rely on snapshots.
+                    if self.parts.engine.settings().history_bytes == 0 {
+                        *committed = Terms::default();
+                    }
+                }
+                return Ok(self.parts.reader.run(job));
             }
             Worker::Upkeep => {
                 let upkeep = run_upkeep(&mut self.parts.upkeep).map_err(disk_failed)?;

@@ -33,11 +33,12 @@ fn run_all(seeds: Range<u64>, run: impl Fn(u64) + RefUnwindSafe + Sync) {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
-/// Returns settings with which servers take many snapshots.
+/// Returns settings with which servers take many snapshots, and send one to each follower that is behind.
 fn small_log() -> Settings {
     Settings {
         snapshot_after_bytes: 4_000,
         trailing_bytes: 1_000,
+        history_bytes: 0,
         chunk_bytes: 1_000,
         reserve_bytes_per_member: 1_000,
         ..Settings::default()

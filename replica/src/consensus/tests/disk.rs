@@ -68,6 +68,16 @@ impl Disk {
         }
     }
 
+    /// Returns up to `count` entries, if the disk has the one after an index.
+    pub(super) fn entries_after(&self, index: Index, count: usize) -> Vec<LogEntry> {
+        let later = self.entries.range(index.next()..).map(|(_, entry)| entry);
+        let entries: Vec<LogEntry> = later.take(count).cloned().collect();
+        match entries.first() {
+            Some(first) if first.previous_index() == index => entries,
+            _ => Vec::new(),
+        }
+    }
+
     /// Loses the last entry, although it was synced.
     pub(super) fn lose_entry(&mut self) {
         self.entries.pop_last();

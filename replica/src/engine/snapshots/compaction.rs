@@ -124,16 +124,10 @@ impl Compaction {
         self.committed_bytes += bytes;
     }
 
-    /// Returns whether a snapshot begins now. The slowest follower lacks `lag_bytes` of entries.
-    ///
-    /// A follower that catches up needs the old snapshot and the entries after it. So the leader waits for it, until
-    /// the additional entries are larger than a snapshot.
-    pub(super) fn poll_capture(&mut self, lag_bytes: usize) -> bool {
-        let delay =
-            if lag_bytes > self.settings.trailing_bytes { self.snapshot_bytes() } else { 0 };
-        let is_due = self.committed_bytes > self.interval_bytes().saturating_add(delay);
+    /// Returns whether a snapshot begins now.
+    pub(super) fn poll_capture(&mut self) -> bool {
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
-        let begins = is_ready && (is_due || self.is_requested);
+        let begins = is_ready && (self.is_due() || self.is_requested);
         if begins {
             self.state = State::Writing;
             self.is_requested = false;
@@ -172,10 +166,10 @@ impl Compaction {
         self.max_log_bytes().saturating_add(reserve + reserve / 2)
     }
 
-    /// After the latest moment for a snapshot, the log has room for one more interval.
-    fn max_log_bytes(&self) -> usize {
+    /// When a snapshot is due, the log has room for one more interval.
+    pub(super) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
-        intervals.saturating_add(self.settings.trailing_bytes).saturating_add(self.snapshot_bytes())
+        intervals.saturating_add(self.settings.trailing_bytes)
     }
 
     pub(in crate::engine) fn interval_bytes(&self) -> usize {
@@ -225,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_grows_with_the_state_and_for_a_lagging_follower() {
-        for (size, lag, interval) in [(40, 10, 100), (800, 10, 200), (800, 11, 1_000)] {
+    fn the_interval_grows_with_the_state() {
+        for (size, interval) in [(40, 100), (800, 200)] {
             let mut compaction = after(snapshot(1, size));
             for (bytes, begins) in [(interval, false), (1, true), (interval, false)] {
                 compaction.handle_committed(bytes);
-                assert_eq!(compaction.poll_capture(lag), begins);
+                assert_eq!(compaction.poll_capture(), begins);
             }
         }
     }
@@ -238,7 +232,7 @@ mod tests {
     #[test]
     fn a_follower_with_a_full_log_accepts_no_entries_until_the_next_snapshot() {
         let mut compaction = after(snapshot(1, 40));
-        for (bytes, accepts) in [(280, true), (1, false)] {
+        for (bytes, accepts) in [(240, true), (1, false)] {
             compaction.handle_committed(bytes);
             assert_eq!(compaction.accepts_entries(&Log::default()), accepts);
         }
@@ -250,11 +244,11 @@ mod tests {
     fn a_failed_snapshot_is_written_again_after_a_pause() {
         let mut compaction = after(snapshot(2, 40));
         compaction.request();
-        assert!(compaction.poll_capture(0));
+        assert!(compaction.poll_capture());
         compaction.handle_failed();
         for (time, begins) in [(election_timeouts(RETRY) - INSTANT, false), (INSTANT, true)] {
             compaction.tick(time);
-            assert_eq!(compaction.poll_capture(0), begins);
+            assert_eq!(compaction.poll_capture(), begins);
         }
         compaction.handle_written(snapshot(2, 40), 0);
         assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));

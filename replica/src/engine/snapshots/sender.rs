@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::engine::output::SnapshotJob;
+use crate::engine::output::ReadJob;
 use crate::engine::packet::{Chunk, ChunkResult};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
@@ -13,10 +13,15 @@ use crate::id::{MemberId, SnapshotId};
 const WINDOW: u64 = 4;
 
 /// Sends chunks with a sliding window. It retransmits only when the follower reports a gap (go-back-N).
+///
+/// A transfer continues when a newer snapshot replaces its own, since the file stays open. The follower then catches up
+/// from the old segments.
 #[derive(Debug)]
 pub(super) struct SnapshotSender {
     settings: Settings,
     transfers: BTreeMap<MemberId, Transfer>,
+    /// The snapshots from which chunks were requested, until they are closed.
+    open: Vec<SnapshotId>,
     chunks_requested: u64,
     chunks_read: u64,
 }
@@ -27,8 +32,8 @@ struct Transfer {
     /// How many bytes the follower has. The first probe asks for that, so an interrupted transfer resumes.
     received: Option<u64>,
     probe: Timer,
-    /// Expires if the follower stores no further bytes.
-    advance: Timer,
+    /// The time since the follower has stored further bytes, or `None` before its first response.
+    stalled_for: Option<Duration>,
 }
 
 /// How a transfer has ended.
@@ -40,7 +45,13 @@ pub(super) enum Transferred {
 
 impl SnapshotSender {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, transfers: BTreeMap::new(), chunks_requested: 0, chunks_read: 0 }
+        Self {
+            settings,
+            transfers: BTreeMap::new(),
+            open: Vec::new(),
+            chunks_requested: 0,
+            chunks_read: 0,
+        }
     }
 
     pub(super) fn chunks_read(&self) -> u64 {
@@ -53,13 +64,16 @@ impl SnapshotSender {
 
     /// Returns whether a follower has recently stored a further chunk.
     pub(super) fn is_advancing(&self) -> bool {
-        self.transfers.values().any(|transfer| !transfer.advance.has_expired())
+        let limit = self.settings.peer_timeout();
+        self.transfers.values().any(|transfer| transfer.has_advanced_within(limit))
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         for transfer in self.transfers.values_mut() {
             transfer.probe.tick(elapsed);
-            transfer.advance.tick(elapsed);
+            if let Some(time) = &mut transfer.stalled_for {
+                *time = time.saturating_add(elapsed);
+            }
         }
     }
 
@@ -67,20 +81,23 @@ impl SnapshotSender {
     pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
         for &id in followers {
             let next = Chunk { snapshot, attempt: 0, offset: 0 };
-            let transfer = Transfer {
-                next,
-                received: None,
-                probe: Timer::default(),
-                advance: Timer::default(),
-            };
+            let transfer =
+                Transfer { next, received: None, probe: Timer::default(), stalled_for: None };
             self.transfers.entry(id).or_insert(transfer);
         }
     }
 
-    /// Ends the transfers to other followers, and of other snapshots.
-    pub(super) fn retain(&mut self, followers: &[MemberId], snapshot: Option<SnapshotId>) {
+    /// Ends the transfers to other followers. A replaced snapshot takes space while it is open, so its transfers also
+    /// end if they have not advanced within `patience`.
+    pub(super) fn retain(
+        &mut self,
+        followers: &[MemberId],
+        latest: Option<SnapshotId>,
+        patience: Duration,
+    ) {
         self.transfers.retain(|id, transfer| {
-            followers.contains(id) && Some(transfer.next.snapshot) == snapshot
+            let is_latest = Some(transfer.next.snapshot) == latest;
+            followers.contains(id) && (is_latest || transfer.has_advanced_within(patience))
         });
     }
 
@@ -103,7 +120,7 @@ impl SnapshotSender {
                 let before = transfer.received;
                 transfer.handle_received(chunk, bytes.min(chunk.snapshot.size));
                 if transfer.received > before {
-                    transfer.advance = Timer::after(self.settings.peer_timeout());
+                    transfer.stalled_for = Some(Duration::ZERO);
                 }
                 return None;
             }
@@ -112,20 +129,31 @@ impl SnapshotSender {
         Some(end)
     }
 
-    /// Returns the chunks to read and send.
-    pub(super) fn poll_reads(&mut self) -> Vec<SnapshotJob> {
+    /// Returns the chunks to read and send, and the snapshots to close.
+    pub(super) fn poll_reads(&mut self) -> Vec<ReadJob> {
         let chunk_bytes = self.settings.chunk_bytes;
         let mut jobs = Vec::new();
         for (&to, Transfer { next, received, probe, .. }) in &mut self.transfers {
             let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
                 let length = chunk_bytes.min(next.snapshot.size - next.offset);
-                jobs.push(SnapshotJob::ReadChunk { to, chunk: *next, length });
+                jobs.push(ReadJob::Chunk { to, chunk: *next, length });
+                if !self.open.contains(&next.snapshot) {
+                    self.open.push(next.snapshot);
+                }
                 next.offset += length;
                 *probe = Timer::after(self.settings.heartbeat_interval());
             }
         }
         self.chunks_requested += jobs.len() as u64;
+        self.open.retain(|&snapshot| {
+            let is_used =
+                self.transfers.values().any(|transfer| transfer.next.snapshot == snapshot);
+            if !is_used {
+                jobs.push(ReadJob::Close(snapshot));
+            }
+            is_used
+        });
         jobs
     }
 
@@ -144,6 +172,10 @@ impl SnapshotSender {
 }
 
 impl Transfer {
+    fn has_advanced_within(&self, limit: Duration) -> bool {
+        self.stalled_for.is_some_and(|time| time < limit)
+    }
+
     fn handle_received(&mut self, chunk: Chunk, bytes: u64) {
         if chunk.attempt != self.next.attempt {
             return;
@@ -184,7 +216,7 @@ mod tests {
             ChunkResult::Received(received),
         );
         let summarize = |job| match job {
-            SnapshotJob::ReadChunk { chunk, length, .. } => (chunk.offset, length),
+            ReadJob::Chunk { chunk, length, .. } => (chunk.offset, length),
             other => panic!("unexpected {other:?}"),
         };
         sender.poll_reads().into_iter().map(summarize).collect()
@@ -196,6 +228,21 @@ mod tests {
         assert_eq!(respond(&mut sender, 0, 20), [(20, 10), (30, 10), (40, 10), (50, 10)]);
         assert_eq!(respond(&mut sender, 20, 30), [(60, 5)]);
         assert_eq!(respond(&mut sender, 30, u64::MAX), []);
+    }
+
+    #[test]
+    fn a_replaced_snapshot_stays_open_only_while_its_transfer_advances() {
+        let patience = Duration::from_secs(30);
+        let newer = Some(SnapshotId { size: 1, ..SNAPSHOT });
+        let mut sender = sender();
+        respond(&mut sender, 0, 0);
+        sender.tick(patience / 2);
+        sender.retain(&[FOLLOWER], newer, patience);
+        assert_eq!(respond(&mut sender, 0, 10), [(40, 10)]);
+        sender.tick(patience);
+        sender.retain(&[FOLLOWER], newer, patience);
+        assert!(matches!(sender.poll_reads()[..], [ReadJob::Close(SNAPSHOT)]));
+        assert!(sender.poll_reads().is_empty());
     }
 
     #[test]

@@ -57,7 +57,8 @@ fn entries_are_written_before_a_snapshot_replaces_their_log() {
     let written = receive_snapshot(&mut engine, 9);
     commit(&mut engine, Payload::Noop);
     engine.handle_report(written);
-    let jobs = engine.poll_output().log;
+    let mut jobs = engine.poll_output().log;
+    jobs.retain(|job| !matches!(job, LogJob::Retain(_)));
     assert!(matches!(jobs[..], [LogJob::Write(_), LogJob::Compact(_)]), "{jobs:?}");
 }
 

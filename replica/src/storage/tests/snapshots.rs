@@ -88,7 +88,7 @@ fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
             writer.write_all(&[byte; BLOCK]).unwrap();
         }
         let id = writer.finish().unwrap();
-        snapshots.read_chunk(id, 0, id.size).unwrap()
+        snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap()
     };
     let first = create([1, 2]);
     let second = create([2, 1]);
@@ -131,7 +131,7 @@ fn an_ignored_read_error_fails_later_reads() {
 fn a_damaged_snapshot_can_be_written_again() {
     let (disk, server) = Server::new(1024);
     let id = create_snapshot(&server.snapshots, at(1, 50)).unwrap();
-    let read = |offset, length| server.snapshots.read_chunk(id, offset, length);
+    let read = |offset, length| server.snapshots.open_file(id).unwrap().read_chunk(offset, length);
     assert_eq!(read(1, u64::MAX).unwrap_err().kind(), ErrorKind::UnexpectedEof);
     disk.damage(&Name::Snapshot(id.last).of(FIRST), |content| content.truncate(20));
     assert_eq!(read(1, 2).unwrap_err().kind(), ErrorKind::InvalidData);

@@ -4,6 +4,7 @@ mod addresses;
 mod availability;
 mod backups;
 mod bootstrap;
+mod catch_up;
 mod conditional_changes;
 mod damage;
 mod deadlines;

@@ -168,6 +168,7 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: 
         },
         snapshot_after_bytes: random.usize(300..6_000),
         trailing_bytes: random.usize(..1_000),
+        history_bytes: 1 << random.u8(8..18),
         chunk_bytes: random.u64(100..1_000),
         response_bytes: 1 << random.u8(6..14),
         requests: RequestLimits { max_ids, max_response_bytes: 1 << random.u8(6..14) },

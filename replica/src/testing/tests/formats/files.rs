@@ -203,6 +203,6 @@ fn a_large_snapshot_keeps_its_encoding() {
     postcard::to_io(&outcomes, &mut writer).unwrap();
     io::copy(&mut io::repeat(7).take(600_000), &mut writer).unwrap();
     let id = writer.finish().unwrap();
-    let hash = xxh3_64(&snapshots.read_chunk(id, 0, id.size).unwrap());
+    let hash = xxh3_64(&snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap());
     assert_frozen("large-snapshot.xxh3", format!("{hash:016x}\n"));
 }

@@ -11,7 +11,10 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
     let load =
         |cluster: &mut Scenario, time| cluster.assert_available(&[ONE], seconds(time), millis(100));
     for absence in [40, 43, 46] {
-        let mut cluster = Scenario::with(3, small_log(), large);
+        let mut settings = Settings { history_bytes: 2_000_000, ..small_log() };
+        // As with the defaults, the window is smaller than the log in memory.
+        settings.raft.max_inflight_bytes = 50_000;
+        let mut cluster = Scenario::with(3, settings, large);
         cluster.write(THREE, 1..100);
         cluster.kill(THREE);
         cluster.network.rate = Some(100_000);
@@ -33,7 +36,8 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
         load(&mut cluster, 30);
         let sent = cluster.network.snapshot_bytes;
         assert!(sent < STATE_BYTES * 13 / 10, "{sent} bytes were sent");
-        assert!(cluster.count(THREE) + 50 > cluster.count(ONE));
+        let lag = cluster.count(ONE) - cluster.count(THREE);
+        assert!(lag < 50, "{lag} commands are missing");
         assert_eq!(cluster.term(ONE), Term(1));
     }
 }

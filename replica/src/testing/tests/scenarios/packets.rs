@@ -115,7 +115,7 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
 /// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly way.
 fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
     let mut packets = process.turn(now, Timestamp::after_epoch(EPOCH + now)).packets;
-    for worker in [Worker::Log, Worker::Apply, Worker::Snapshots] {
+    for worker in [Worker::Log, Worker::Apply, Worker::Snapshots, Worker::Reader] {
         process.begin_work(worker);
         packets.extend(process.end_work(worker).ok()?.packets);
         while process.begin_work(worker) {

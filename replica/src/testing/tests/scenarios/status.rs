@@ -119,7 +119,7 @@ fn a_server_that_is_behind_can_stop_and_is_ready_only_after_it_has_caught_up() {
     assert!(cluster.ready(THREE).is_err());
     assert_eq!(
         cluster.cluster_status(TWO).servers[2].lag,
-        Some(cluster.committed(ONE).ahead_of(applied))
+        Some(cluster.committed(ONE).0 - applied.0)
     );
     assert_eq!(cluster.can_stop(THREE), Ok(()));
     cluster.server(THREE).apply_delay = millis(1);
