@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
-use std::process;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::{env, process};
 
 use anyhow::Result;
 use raft_cluster::{Builder, Config, Mailbox, Pid, SecretKey, Server, ServerEntry};
@@ -35,6 +35,11 @@ impl Servers {
     /// Gives each server its [`secret_key`].
     pub fn with_keys(self) -> Self {
         Self { has_keys: true, ..self }
+    }
+
+    /// Gives each server its [`secret_key`] if the environment variable `LAB_KEYS` is set.
+    pub fn with_keys_on_request(self) -> Self {
+        if env::var_os("LAB_KEYS").is_some() { self.with_keys() } else { self }
     }
 
     pub fn url(&self, pid: Pid) -> &str {

@@ -90,3 +90,6 @@ impl Waker for Arc<mio::Waker> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

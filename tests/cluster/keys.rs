@@ -89,19 +89,7 @@ fn messages_of_all_sizes_arrive() {
     }
 }
 
-/// No timer is due within the bound, so only the events of the socket can move the messages.
-#[test]
-fn a_full_socket_continues_when_it_has_room() {
-    let cluster = Cluster::new(2).with_keys();
-    let [(one, server_one), (two, _server_two)] =
-        cluster.start_all_with(|builder| builder.heartbeat(DAY / 3));
-    for _ in 0..5 {
-        one.outbox.send(Envelope::to(TWO, vec![7; 1 << 20])).unwrap();
-        assert_eq!(receive(&two).msg.len(), 1 << 20);
-    }
-    assert_eq!(server_one.stats_of(TWO).unwrap().resent, 0);
-}
-
+/// No timer is due within the bound.
 #[test]
 fn a_crash_is_noticed_on_an_idle_connection() {
     for cluster in [Cluster::new(2).with_keys(), Cluster::over_tcp(2).with_keys()] {

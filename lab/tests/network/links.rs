@@ -105,6 +105,24 @@ fn no_icmp_error_ends_the_process() -> Result<()> {
     pair.exchange()
 }
 
+/// Neither server sees the address that the other one is listed with.
+#[test]
+fn servers_behind_nat_connect_again_after_resets() -> Result<()> {
+    let machines = network::machines(2)?;
+    for (host, machine) in (1..).zip(&machines) {
+        machine.namespace.run(&format!(
+            "ip address add 10.0.0.10{host}/24 dev eth0
+            iptables -w -t nat -A POSTROUTING -p tcp -j SNAT --to-source 10.0.0.10{host}"
+        ))?;
+    }
+    let pair = Pair::start_on(machines)?;
+    for at in [0, 1].repeat(5) {
+        pair.exchange()?;
+        assert!(pair.machines[at].reset_connections(&pair.machines[1 - at])? > 0);
+    }
+    pair.exchange()
+}
+
 /// Starts two servers with keys, with or without `LAB_KEYS`.
 fn start_with_keys() -> Result<Pair> {
     let machines = network::machines(2)?;

@@ -6,8 +6,6 @@ mod links;
 mod names;
 mod ports;
 
-use std::env;
-
 use anyhow::Result;
 use lab::BOUND;
 use lab::servers::Servers;
@@ -26,8 +24,7 @@ impl From<(Mailbox, Server)> for Running {
 }
 
 fn servers_at(urls: impl IntoIterator<Item: ToString>) -> Servers {
-    let servers = Servers::at(urls);
-    if env::var_os("LAB_KEYS").is_some() { servers.with_keys() } else { servers }
+    Servers::at(urls).with_keys_on_request()
 }
 
 /// Sends 100 messages of 10 kB and their replies, and checks their order.

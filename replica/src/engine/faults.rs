@@ -72,8 +72,11 @@ impl Faults {
             }
             TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
-                // The failure may be older than the connection.
-                peer.connection = (peer.link != Link::Up).then_some(fault);
+                // The failure may be older than the connection, or than the goodbye.
+                let is_stale = peer.link == Link::Up || peer.connection == Some(PeerFault::Left);
+                if !is_stale {
+                    peer.connection = Some(fault);
+                }
             }
         }
     }
@@ -203,6 +206,15 @@ mod tests {
 
     const TWO: Pid = Pid::new(2);
     const FAILED: TransportFault = TransportFault::ConnectionFailed(TWO, PeerFault::Handshake);
+
+    #[test]
+    fn a_refusal_during_the_shutdown_of_a_peer_does_not_hide_its_goodbye() {
+        let mut faults = Faults::new(&Settings::default());
+        for fault in [PeerFault::Left, PeerFault::Refused] {
+            faults.handle_transport_fault(TransportFault::ConnectionFailed(TWO, fault));
+        }
+        assert_eq!(faults.current(&voters(&[1, 2])), [Fault::Peer(TWO, PeerFault::Left)]);
+    }
 
     #[test]
     fn a_failed_connection_counts_only_until_the_link_is_up() {

@@ -86,7 +86,7 @@ impl fmt::Display for Fault {
                 "unauthenticated connections are rejected, since their key is not listed or was revoked"
             }
             Self::OwnKeyRejected => {
-                "this server's key is rejected by a peer that lists another one for it"
+                "this server's key is rejected by a peer that does not list it"
             }
             Self::MissingKey => "unauthenticated connections are rejected, since they use no keys",
             Self::ClusterName => {

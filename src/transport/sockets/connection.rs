@@ -170,6 +170,6 @@ impl Connection for TlsConnection {
         sent
     }
 
-    /// The kernel still sends what it has taken. The backlog is lost.
+    /// The kernel still sends the bytes in the socket. The backlog is lost.
     fn close(self: Box<Self>, _linger: Duration) {}
 }

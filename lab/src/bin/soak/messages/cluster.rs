@@ -69,7 +69,8 @@ impl Cluster {
         for peer in &mut peers[..at] {
             peer.is_by_name = true;
         }
-        let servers = Servers::at((0..SERVERS).map(|peer| self.url(peer, peers[peer])));
+        let urls = (0..SERVERS).map(|peer| self.url(peer, peers[peer]));
+        let servers = Servers::at(urls).with_keys_on_request();
         let role = Role::Messages(Setup { servers, index: at, generation });
         let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&role))?;
         let reports = Arc::clone(&self.reports);

@@ -1,0 +1,106 @@
+//! Two transports on Unix sockets, without links. So no retransmission hides a missing event.
+
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::fixtures::{OWN, PEER, header, single};
+use crate::key::SecretKey;
+use crate::link::frame::Frame;
+use crate::transport::ConnectionEvent;
+
+/// The longest wait for an event.
+const BOUND: Duration = Duration::from_secs(60);
+
+/// The size of a frame's body. A socket has room for only a few of them.
+const BODY_BYTES: usize = 100_000;
+
+/// An outlet that is connected to an inlet. The test plays all threads, except that of the attempt.
+struct Pair {
+    sender: Binding,
+    outlet: Box<dyn Outlet>,
+    receiver: Binding,
+    _folder: TempDir,
+}
+
+impl Pair {
+    fn connect() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let url = |pid| format!("ipc://{}/{pid}", folder.path().display());
+        let secret = SecretKey::generate().unwrap();
+        let peers = [(PEER, vec![secret.public_key()])].into();
+        let keys = Arc::new(Keyring { secret, peers });
+        let sender = listen(&url(OWN), &keys, Limits::TEST).unwrap();
+        let mut receiver = listen(&url(PEER), &keys, Limits::TEST).unwrap();
+
+        let mut outlet = sender.dialer.outlet(PEER, &url(PEER), Some(&keys));
+        outlet.connect();
+        while sender.notified.try_recv().is_err() {
+            receiver.inlet.wait(Some(Duration::from_millis(1))).unwrap();
+        }
+        assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));
+        Self { sender, outlet, receiver, _folder: folder }
+    }
+
+    fn send(&mut self, frames: usize) {
+        for _ in 0..frames {
+            let frame = Frame { header: header(1), payload: single(&[7; BODY_BYTES]) };
+            self.outlet.send(frame).unwrap();
+        }
+    }
+
+    /// Receives frames until the output thread is no longer woken. Returns their number.
+    fn receive_all(&mut self) -> usize {
+        let mut frames = 0;
+        loop {
+            self.receiver.inlet.rearm().unwrap();
+            while let Some(received) = self.receiver.inlet.receive().unwrap() {
+                assert!(received.frame.unwrap().payload.body == [7; BODY_BYTES][..]);
+                frames += 1;
+            }
+            self.sender.inlet.rearm().unwrap();
+            if self.sender.notified.try_recv().is_err() {
+                return frames;
+            }
+            assert_eq!(self.outlet.poll(Duration::ZERO), None);
+        }
+    }
+}
+
+#[test]
+fn room_in_a_full_socket_wakes_the_output_thread() {
+    let mut pair = Pair::connect();
+    pair.send(10);
+    assert_eq!(pair.outlet.poll_timeout(), None, "no timer retries");
+    assert_eq!(pair.receive_all(), 10);
+}
+
+#[test]
+fn a_full_backlog_drops_whole_frames_and_keeps_the_connection() {
+    let mut pair = Pair::connect();
+    pair.send(100);
+    let fitting = Limits::TEST.max_held() / BODY_BYTES;
+    let received = pair.receive_all();
+    assert!((fitting..100).contains(&received), "{received}");
+    pair.send(1);
+    assert_eq!(pair.receive_all(), 1);
+}
+
+#[test]
+fn a_closed_connection_wakes_the_output_thread() {
+    let Pair { mut sender, mut outlet, receiver, _folder } = Pair::connect();
+    drop(receiver);
+    sender.inlet.wait(Some(BOUND)).unwrap();
+    sender.notified.try_recv().unwrap();
+    assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Lost));
+}
+
+#[test]
+fn frames_are_received_although_their_connection_has_closed() {
+    let Pair { mut outlet, mut receiver, .. } = Pair::connect();
+    outlet.send(Frame { header: header(1), payload: single(b"goodbye") }).unwrap();
+    outlet.close(Duration::ZERO);
+    receiver.inlet.wait(Some(BOUND)).unwrap();
+    assert!(receiver.inlet.receive().unwrap().is_some());
+}
