@@ -131,7 +131,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
     fn on_deadline(&mut self, _entry: &Entry) {}
 }
 
-/// A state that can be written to a snapshot, and restored from it.
+/// A state that can be written to a snapshot, and loaded from it.
 ///
 /// Every type that is `Clone`, `Serialize` and `Deserialize` has this trait. The server clones the state, and another
 /// thread encodes the clone. So clones must share nothing mutable, such as an `Arc<Mutex<_>>`. Commands wait for the
@@ -219,9 +219,9 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     ///
-    /// In a cluster that [starts from a backup](crate::backup::restore), it continues at the nanoseconds since 1970, so it stays a valid
-    /// [fencing token](crate::backup::restore#fencing-tokens) if the restoring machines have correct clocks. Such a
-    /// number fits into an `i64`, but not into an `f64`.
+    /// In a cluster that [starts from a backup](crate::backup::restore), it continues at the nanoseconds since 1970. So it
+    /// stays a valid [fencing token](crate::backup::restore#fencing-tokens) if the restoring machines have correct clocks.
+    /// Such a number fits into an `i64`, but not into an `f64`.
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///

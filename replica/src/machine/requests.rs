@@ -1,7 +1,7 @@
 //! The table of request ids. It lets a client repeat a command on any server.
 //!
-//! **Each id that was ever recorded is in the table, or is at or below its floor.** Only the other ids count
-//! as new, so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
+//! **Each id that was ever recorded is in the table, or is at or below its floor.** Only the other ids count as new,
+//! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
 //! command when it returns, however late that is. Only [`Requests::reset_time`] gives this up, for the ids that it drops.
 //!
 //! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
