@@ -26,7 +26,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// For how long a server holds a long poll.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A server with thousands of busy watchers may queue a long poll for 5 s, before its wait begins.
+/// After the wait, a server may need 5 s to confirm that its copy is current.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// The state that the clones of a client share. No lock is held during an attempt.

@@ -75,8 +75,8 @@
 //!
 //! # Limits
 //!
-//! - The service remembers the last 262,144 ids, for at most an hour. An older id gets the code `expired`. The command is
-//!   then not applied again, but its outcome stays unknown.
+//! - The service remembers the last 262,144 ids, for at most an hour. Once it has forgotten an id, that one and all
+//!   older ones get the code `expired`. The command is then not applied again, but its outcome stays unknown.
 //! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
 //!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.
 //! - A response may have 256 MiB.
