@@ -1,7 +1,7 @@
 //! Runs other programs.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{self, Child, Command};
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
@@ -64,9 +64,15 @@ fn build(targets: &str) -> Result<PathBuf> {
 
 /// Returns the peak resident memory of this process.
 pub fn peak_memory_bytes() -> Result<usize> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-    Ok(kib.context("the kernel does not report VmHWM")?.trim().parse::<usize>()? << 10)
+    Ok(status_field(process::id(), "VmHWM")? << 10)
+}
+
+/// Returns a number from the status of a process, such as `Threads`. Sizes are in KiB.
+pub fn status_field(process_id: u32, name: &str) -> Result<usize> {
+    let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let value = value.with_context(|| format!("the kernel does not report {name}"))?;
+    Ok(value.trim_end_matches("kB").trim().parse()?)
 }
 
 /// Restricts further mounts to this thread and its children. They vanish with the last of these.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum Sample {
     PerSecond(f64),
     Time(Duration),
+    Count(usize),
 }
 
 impl Sample {
@@ -18,12 +19,13 @@ impl Sample {
         match self {
             Self::PerSecond(rate) => rate,
             Self::Time(time) => time.as_secs_f64() * 1e3,
+            Self::Count(count) => count as f64,
         }
     }
 
     fn times_as_fast_as(self, other: Self) -> f64 {
         match self {
-            Self::PerSecond(_) => self.value() / other.value(),
+            Self::PerSecond(_) | Self::Count(_) => self.value() / other.value(),
             Self::Time(_) => other.value() / self.value(),
         }
     }
@@ -37,6 +39,7 @@ impl fmt::Display for Sample {
             Self::PerSecond(rate @ 1e3..) => (rate / 1e3, " k"),
             Self::PerSecond(rate) => (rate, ""),
             Self::Time(_) => (self.value(), " ms"),
+            Self::Count(count) => return write!(f, "{count}"),
         };
         let decimals = (2.0 - value.log10().floor()).clamp(0.0, 4.0) as usize;
         write!(f, "{value:.decimals$}{unit}")
@@ -81,10 +84,23 @@ impl Table {
         Some(median(self.columns()[0])?.times_as_fast_as(median(self.baseline?)?))
     }
 
+    /// Returns the lowest and the highest ratio of a single turn.
+    fn ratio_range(&self, row: &str) -> Option<[f64; 2]> {
+        let turns = self.samples(row, self.columns()[0]).zip(self.samples(row, self.baseline?));
+        let mut ratios: Vec<_> =
+            turns.map(|(ours, theirs)| ours.times_as_fast_as(theirs)).collect();
+        ratios.sort_by(f64::total_cmp);
+        Some([*ratios.first()?, *ratios.last()?])
+    }
+
+    fn samples(&self, row: &str, column: &str) -> impl Iterator<Item = Sample> {
+        let is_in_cell = move |it: &&Recorded| it.row == row && it.column == column;
+        self.samples.iter().filter(is_in_cell).map(|recorded| recorded.sample)
+    }
+
     /// Returns the lowest sample, the median and the highest one.
     fn cell(&self, row: &str, column: &str) -> Option<[Sample; 3]> {
-        let samples = self.samples.iter().filter(|cell| cell.row == row && cell.column == column);
-        let mut samples: Vec<_> = samples.map(|cell| cell.sample).collect();
+        let mut samples: Vec<_> = self.samples(row, column).collect();
         samples.sort_by(|a, b| a.value().total_cmp(&b.value()));
         Some([*samples.first()?, samples[samples.len() / 2], *samples.last()?])
     }
@@ -98,7 +114,7 @@ impl Table {
     }
 }
 
-/// Prints the median and the range of each cell.
+/// Prints the median and the range of each cell, and the ratio of the medians with the range of the turns' ratios.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut header = self.columns();
@@ -117,8 +133,8 @@ impl fmt::Display for Table {
                     None => write!(f, " |")?,
                 }
             }
-            match self.ratio(row) {
-                Some(ratio) => writeln!(f, " {ratio:.2} |")?,
+            match self.ratio(row).zip(self.ratio_range(row)) {
+                Some((ratio, [low, high])) => writeln!(f, " {ratio:.2} ({low:.2} to {high:.2}) |")?,
                 None => writeln!(f)?,
             }
         }
@@ -144,10 +160,13 @@ mod tests {
     #[test]
     fn ratios_compare_medians_and_are_above_one_for_the_faster() {
         let mut table = Table::with_baseline("theirs");
-        for (column, value) in [("ours", 90), ("theirs", 2), ("ours", 1), ("ours", 4)] {
+        for (column, value) in
+            [("ours", 90), ("theirs", 2), ("ours", 1), ("ours", 4), ("theirs", 2)]
+        {
             table.record("rate", column, Sample::PerSecond(value as f64));
             table.record("time", column, Sample::Time(Duration::from_secs(value)));
         }
         assert_eq!(table.ratios(), [("rate", 2.0), ("time", 0.5)]);
+        assert_eq!(table.ratio_range("rate"), Some([0.5, 45.0]));
     }
 }

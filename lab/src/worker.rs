@@ -36,14 +36,19 @@ pub struct Worker {
 impl Worker {
     /// Starts a worker. It ends with the calling thread at the latest.
     pub fn spawn(role: &impl Serialize) -> Result<Self> {
+        Self::spawn_with(role, &["worker", "--ignored", "--nocapture"], Stdio::piped())
+    }
+
+    /// Starts a worker that parses its arguments, and has an output other than notifications.
+    pub fn spawn_with(role: &impl Serialize, arguments: &[&str], output: Stdio) -> Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_read_timeout(Some(2 * BOUND))?;
         let process = Process::spawn(
             Command::new("/proc/self/exe")
-                .args(["worker", "--ignored", "--nocapture"])
+                .args(arguments)
                 .env(ROLE, serde_json::to_string(role)?)
                 .stdin(OwnedFd::from(remote))
-                .stdout(Stdio::piped()),
+                .stdout(output),
         )?;
         Ok(Self { process, socket: BufReader::new(socket), subscriber: None })
     }
@@ -78,8 +83,12 @@ impl Worker {
         Ok(serde_json::from_str(&line)?)
     }
 
+    pub fn process_id(&self) -> u32 {
+        self.process.child.id()
+    }
+
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill(Pid::from_raw(self.process.child.id().try_into()?), signal)?)
+        Ok(kill(Pid::from_raw(self.process_id().try_into()?), signal)?)
     }
 
     /// Kills the worker. Fails if it has already ended, so that a kill cannot hide a failure.

@@ -1,10 +1,14 @@
 //! Runs servers under load and random faults, and checks their guarantees.
 
 mod console;
+mod counters;
+mod history;
 mod messages;
 mod replica;
 mod role;
+mod service;
 
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -13,13 +17,14 @@ use fastrand::Rng;
 use lab::worker;
 
 use crate::console::log;
+use crate::counters::Counters;
 use crate::role::Role;
 
 /// Runs servers under load and random faults, and checks their guarantees. Needs root.
 #[derive(Parser)]
 struct Args {
     /// The workloads, which run one after the other
-    #[arg(value_enum, default_values = ["messages", "replica"])]
+    #[arg(value_enum, default_values = ["messages", "replica", "service", "control"])]
     workloads: Vec<Workload>,
     /// How long each workload runs
     #[arg(long, value_name = "N", default_value_t = 3.0)]
@@ -37,14 +42,20 @@ enum Workload {
     Messages,
     /// The writes and reads of raft-replica are linearizable
     Replica,
+    /// The calls of raft-client to raft-service are linearizable
+    Service,
+    /// Without request ids, they are not. This runs for a few seconds
+    Control,
 }
 
-fn main() -> Result<()> {
+fn main() -> Result<ExitCode> {
     match worker::role()? {
-        Some(Role::Messages(setup)) => messages::server::run(&setup),
-        Some(Role::Replica(setup)) => replica::server::run(setup),
-        None => soak(&Args::parse()),
+        Some(Role::Messages) => messages::server::run(&worker::request()?)?,
+        Some(Role::Replica) => replica::server::run(worker::request()?)?,
+        Some(Role::Service) => return Ok(raft_service::run(Counters::default)),
+        None => soak(&Args::parse())?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn soak(args: &Args) -> Result<()> {
@@ -57,6 +68,8 @@ fn soak(args: &Args) -> Result<()> {
         match workload {
             Workload::Messages => messages::soak(end, random)?,
             Workload::Replica => replica::soak(end, random, &args.replica)?,
+            Workload::Service => service::soak(end, random)?,
+            Workload::Control => service::control(random)?,
         }
     }
     Ok(())

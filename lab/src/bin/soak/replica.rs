@@ -4,9 +4,7 @@
 //! measures the gaps: for how long the healthy servers get no response after each kind of fault.
 
 mod cluster;
-mod counters;
 mod faults;
-mod history;
 mod probe;
 pub mod server;
 
@@ -14,33 +12,26 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use clap::{ValueEnum, value_parser};
+use clap::ValueEnum;
 use fastrand::Rng;
 use lab::table::{Sample, Table};
 
-use crate::log;
-use cluster::Cluster;
+use crate::console::log;
+use cluster::{Cluster, ClusterOptions};
 use faults::Fault;
 use probe::Probe;
 
-#[derive(Clone, clap::Args)]
+#[derive(clap::Args)]
 pub struct Options {
-    /// The number of servers. With five or more, two can fail at once
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(3..))]
-    servers: u32,
-    /// How many writes of a server may wait for responses
-    #[arg(long, value_name = "N", default_value_t = 256)]
-    pending: usize,
+    #[command(flatten)]
+    cluster: ClusterOptions,
     /// The faults to choose from
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Fault::value_variants().to_vec())]
     faults: Vec<Fault>,
-    /// Print the events of all servers
-    #[arg(long)]
-    verbose: bool,
 }
 
 pub fn soak(end: Instant, random: &mut Rng, options: &Options) -> Result<()> {
-    let mut cluster = Cluster::start(options.clone())?;
+    let mut cluster = Cluster::start(options.cluster.clone())?;
     let outcome = run_rounds(&mut cluster, end, &options.faults, random);
     if let Err(error) = &outcome {
         log(&format!("the run has failed, so the history may lack the final state: {error:#}"));

@@ -2,11 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::messages::server::Setup as MessagesSetup;
-use crate::replica::server::Setup as ReplicaSetup;
-
+/// The servers of `Messages` and `Replica` get their setup as their first request.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
-    Messages(MessagesSetup),
-    Replica(ReplicaSetup),
+    Messages,
+    Replica,
+    Service,
 }

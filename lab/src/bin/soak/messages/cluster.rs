@@ -71,8 +71,8 @@ impl Cluster {
         }
         let urls = (0..SERVERS).map(|peer| self.url(peer, peers[peer]));
         let servers = Servers::at(urls).with_keys_on_request();
-        let role = Role::Messages(Setup { servers, index: at, generation });
-        let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&role))?;
+        let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&Role::Messages))?;
+        worker.send(&Setup { servers, index: at, generation })?;
         let reports = Arc::clone(&self.reports);
         worker.subscribe(move |report| {
             reports.lock().insert(generation, report);

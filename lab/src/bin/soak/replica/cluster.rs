@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, mem};
 
 use anyhow::{Context, Result, ensure};
+use clap::value_parser;
 use lab::disk::Disk;
 use lab::network::{self, Machine};
 use lab::process::isolate_mounts;
@@ -15,10 +16,10 @@ use lab::waits::try_poll;
 use lab::worker::Worker;
 use parking_lot::Mutex;
 
-use super::Options;
-use super::history::History;
 use super::server::{Notification, Report, Request, Setup};
-use crate::{Role, log};
+use crate::console::log;
+use crate::history::History;
+use crate::role::Role;
 
 /// A server has caught up if a write of at most this age is answered. Older ones are answered while it catches up.
 const SETTLED_LAG: Duration = Duration::from_millis(200);
@@ -27,10 +28,23 @@ const SETTLED_LAG: Duration = Duration::from_millis(200);
 const MAX_MEMORY_MIB: usize = 400;
 const MAX_DISK_MIB: u64 = 300;
 
+#[derive(Clone, clap::Args)]
+pub struct ClusterOptions {
+    /// The number of servers. With five or more, two can fail at once
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(3..))]
+    servers: u32,
+    /// How many writes of a server may wait for responses
+    #[arg(long, value_name = "N", default_value_t = 256)]
+    pending: usize,
+    /// Print the events of all servers
+    #[arg(long)]
+    verbose: bool,
+}
+
 pub struct Cluster {
     /// The servers that need not respond at the moment.
     pub faulty: BTreeSet<usize>,
-    options: Options,
+    options: ClusterOptions,
     servers: Vec<Server>,
     members: Servers,
     history: Arc<Mutex<History>>,
@@ -49,7 +63,7 @@ struct Server {
 }
 
 impl Cluster {
-    pub fn start(options: Options) -> Result<Self> {
+    pub fn start(options: ClusterOptions) -> Result<Self> {
         isolate_mounts()?;
         let machines = network::machines(options.servers as usize)?;
         let server = |(pid, machine)| Ok(Server { pid, machine, disk: Disk::new()?, worker: None });
@@ -96,14 +110,15 @@ impl Cluster {
     pub fn start_server(&mut self, at: usize) -> Result<()> {
         self.last_writer += 1;
         let pid = self.pid(at);
-        let role = Role::Replica(Setup {
+        let setup = Setup {
             members: self.members.clone(),
             pid,
             directory: self.disk(at).root().join("data"),
             writer: self.last_writer,
             max_pending: self.options.pending,
-        });
-        let mut worker = self.machine(at).namespace.enter(|| Worker::spawn(&role))?;
+        };
+        let mut worker = self.machine(at).namespace.enter(|| Worker::spawn(&Role::Replica))?;
+        worker.send(&setup)?;
         let (history, is_verbose) = (Arc::clone(&self.history), self.options.verbose);
         worker.subscribe(move |notification| match notification {
             Notification::Record(record) => history.lock().record(record),

@@ -12,13 +12,14 @@ use lab::process::peak_memory_bytes;
 use lab::servers::Servers;
 use lab::waits::poll;
 use lab::worker::{self, notify, respond};
-use nix::time::{ClockId, clock_gettime};
 use parking_lot::Mutex;
-use raft_replica::{Event, Pending, Pid, ProposeError, ReadError, ReconfigureError, Replica};
+use raft_replica::{
+    Bytes, Event, Pending, Pid, ProposeError, ReadError, ReconfigureError, Replica,
+};
 use serde::{Deserialize, Serialize};
 
-use super::counters::{Add, Added, Counters, Key};
-use super::history::Record;
+use crate::counters::{Add, Added, Counters, Key};
+use crate::history::{Record, now};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 const READ_INTERVAL: Duration = Duration::from_millis(10);
@@ -135,7 +136,7 @@ impl Server {
             let max_bytes = if number % 1_000 == 0 { 1 << 20 } else { 2 << 10 };
             let padding = vec![b' '; fastrand::usize(..max_bytes)].into();
             notify(&Notification::Record(Record::Invoked { add, begun }))?;
-            let pending = match self.replica.submit((add, padding)) {
+            let pending = match self.submit(add, &padding) {
                 Err(ProposeError::Stopped) => break,
                 result => result?,
             };
@@ -148,10 +149,24 @@ impl Server {
         Ok(())
     }
 
+    /// Submits a write as soon as the cluster has space for it.
+    fn submit(&self, add: Add, padding: &Bytes) -> Result<Pending<Added>, ProposeError<Added>> {
+        loop {
+            match self.replica.submit((add, padding.clone())) {
+                Err(ProposeError::NoSpace) => thread::sleep(WRITE_INTERVAL),
+                result => return result,
+            }
+        }
+    }
+
     fn await_responses(&self, writes: &Receiver<Write>) -> Result<()> {
         for Write { add, pending, submitted } in writes {
             let response = match pending.wait(2 * BOUND) {
                 Err(ProposeError::Stopped) => break,
+                Err(ProposeError::NoSpace) => {
+                    notify(&Notification::Record(Record::Refused { add }))?;
+                    continue;
+                }
                 result => result.with_context(|| format!("{add:?}"))?,
             };
             notify(&Notification::Record(Record::Answered { add, response, ended: now()? }))?;
@@ -217,10 +232,4 @@ impl Server {
             }
         }
     }
-}
-
-/// Returns the nanoseconds of a clock that all processes share.
-fn now() -> Result<i64> {
-    let time = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
-    Ok(i64::try_from(time.as_nanos())?)
 }

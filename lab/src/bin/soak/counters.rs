@@ -1,15 +1,16 @@
 //! The replicated state: counters, to which each write adds an amount of its own.
 //!
-//! All servers write to the same counter, and move to the next one every 10 ms. So the history of
+//! All writers use the same counter, and move to the next one every 10 ms. So the history of
 //! each counter is short enough for an exhaustive check.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use raft_replica::{Bytes, Entry, StateMachine};
+use raft_service::Service;
 use serde::{Deserialize, Serialize};
 
-/// How long the servers write to one counter.
+/// How long the writers use one counter.
 const KEY_NANOS: i64 = 10_000_000;
 
 /// How many paddings the state keeps, so that a snapshot has a few MiB.
@@ -25,7 +26,7 @@ pub struct Key(i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Add {
     pub key: Key,
-    /// The process that has proposed the write.
+    /// The process or thread that has proposed the write.
     pub writer: u32,
     /// Each writer numbers its writes from 1.
     pub number: u32,
@@ -37,6 +38,12 @@ pub struct Added {
     pub sum: u64,
     /// How many writes of the writer are applied. This shows their order across counters.
     pub count: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Query {
+    Sample(Key),
+    Sums,
 }
 
 #[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
@@ -97,6 +104,18 @@ impl StateMachine for Counters {
             self.paddings.pop_front();
         }
         self.add(add)
+    }
+}
+
+impl Service for Counters {
+    type Query = Query;
+    type Answer = BTreeMap<Key, u64>;
+
+    fn query(&self, query: &Query) -> Self::Answer {
+        match query {
+            Query::Sample(key) => self.sample(*key),
+            Query::Sums => self.sums(),
+        }
     }
 }
 

@@ -3,14 +3,22 @@
 //! A history is linearizable if that of each counter is (Herlihy and Wing, 1990, theorem 1).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
+use nix::time::{ClockId, clock_gettime};
 use porcupine_rs::{Model, Operation, check_operations};
 use serde::{Deserialize, Serialize};
 
-use super::counters::{Add, Added, Key};
+use crate::counters::{Add, Added, Key};
 
-/// What a server reports. Times are nanoseconds of a clock that all servers share.
+/// Returns the nanoseconds of a clock that all processes share.
+pub fn now() -> Result<i64> {
+    let time = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
+    Ok(i64::try_from(time.as_nanos())?)
+}
+
+/// What a writer or a reader reports. The times are from [`now`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Record {
     /// Precedes the proposal, because the process may be killed before the response.
@@ -22,6 +30,10 @@ pub enum Record {
         add: Add,
         response: Added,
         ended: i64,
+    },
+    /// The write must never take effect. A writer reports this and its responses in the order of its writes.
+    Refused {
+        add: Add,
     },
     Read {
         sums: BTreeMap<Key, u64>,
@@ -35,6 +47,8 @@ pub struct History {
     counters: BTreeMap<Key, Vec<Operation<Counter>>>,
     /// When the writes without a response began.
     unanswered: BTreeMap<Add, i64>,
+    /// How many writes of each writer were refused.
+    refusals: BTreeMap<u32, u32>,
 }
 
 impl History {
@@ -45,7 +59,12 @@ impl History {
             }
             Record::Answered { add, response, ended } => {
                 let begun = self.unanswered.remove(&add).expect("a server reports in order");
-                self.push(add.key, Step::Add(add, response), begun, ended);
+                let count = add.number - self.refusals.get(&add.writer).unwrap_or(&0);
+                self.push(add.key, Step::Add { add, count, response }, begun, ended);
+            }
+            Record::Refused { add } => {
+                self.unanswered.remove(&add);
+                *self.refusals.entry(add.writer).or_default() += 1;
             }
             Record::Read { sums, begun, ended } => {
                 for (key, sum) in sums {
@@ -104,7 +123,12 @@ struct Counter {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Add(Add, Added),
+    Add {
+        add: Add,
+        /// How many writes of the writer must be applied after this one.
+        count: u32,
+        response: Added,
+    },
     /// The writes of a process take effect in order. So Porcupine tries prefixes, not all subsets.
     Unanswered {
         add: Add,
@@ -125,9 +149,9 @@ impl Model for Counter {
     fn step(state: &Self, step: &Step) -> (bool, Self) {
         let mut next = state.clone();
         let is_legal = match *step {
-            Step::Add(add, response) => {
+            Step::Add { add, count, response } => {
                 next.sum = add.add_to(state.sum);
-                response == Added { sum: next.sum, count: add.number }
+                response == Added { sum: next.sum, count }
             }
             Step::Unanswered { add, after } => {
                 next.sum = add.add_to(state.sum);
@@ -143,7 +167,7 @@ impl Model for Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::counters::Counters;
+    use crate::counters::Counters;
 
     const MILLISECOND: i64 = 1_000_000;
 
@@ -204,6 +228,21 @@ mod tests {
             })
         });
         assert_eq!(verdicts, [true, true, false]);
+    }
+
+    #[test]
+    fn a_refused_write_must_not_take_effect() {
+        let verdicts = [0, 1].map(|times| {
+            is_linearizable(|service| {
+                let add = service.invoke(1, 1);
+                service.history.record(Record::Refused { add });
+                service.write(1, 2);
+                for _ in 0..times {
+                    service.state.add(add);
+                }
+            })
+        });
+        assert_eq!(verdicts, [true, false]);
     }
 
     #[test]

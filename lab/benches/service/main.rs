@@ -1,0 +1,82 @@
+//! Measures `raft-service` and `raft-client`. `lab/README.md` describes the method.
+
+mod etcd;
+mod failover;
+mod store;
+mod watchers;
+mod watches;
+mod writes;
+mod wrk;
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Parser, ValueEnum, value_parser};
+use lab::worker;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use failover::Failover;
+use store::{Role, Store};
+use watches::Watches;
+use writes::Writes;
+use wrk::Wrk;
+
+/// Measures raft-service and raft-client. Needs `wrk` and `etcd`.
+#[derive(Parser)]
+struct Args {
+    /// What to measure
+    #[arg(value_enum, default_values = ["writes", "watches", "failover"])]
+    parts: Vec<Part>,
+    /// How often each part is repeated
+    #[arg(long, value_name = "N", default_value_t = 9)]
+    rounds: usize,
+    /// The duration of one measurement
+    #[arg(long, value_name = "S", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// Passed by `cargo bench`
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Part {
+    /// Writes per second, beside the JSON gateway of etcd
+    Writes,
+    /// Threads, memory and writes per second with 10,000 watchers
+    Watches,
+    /// The time from SIGKILL of the leader to the response of raft-client
+    Failover,
+}
+
+fn main() -> Result<ExitCode> {
+    if let Some(Role::Store) = worker::role()? {
+        return Ok(raft_service::run(Store::default));
+    }
+    let args = Args::parse();
+    let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
+    let wrk = Wrk { seconds: args.seconds };
+    for part in &args.parts {
+        match part {
+            Part::Writes => repeat(args.rounds, Writes::start(wrk)?, Writes::run_round)?,
+            Part::Watches => repeat(args.rounds, Watches::start(wrk)?, Watches::run_round)?,
+            Part::Failover => repeat(args.rounds, Failover::start()?, Failover::run_round)?,
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the rounds of a part, prints its results, and ends its servers.
+fn repeat<P: Display>(
+    rounds: usize,
+    mut part: P,
+    run_round: impl Fn(&mut P) -> Result<()>,
+) -> Result<()> {
+    for round in 1..=rounds {
+        eprintln!("round {round} of {rounds}");
+        run_round(&mut part)?;
+    }
+    println!("{part}");
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! Three processes of a program that is built with `raft-service`.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use ureq::Agent;
+
+use crate::disk::durable_directory;
+use crate::http;
+use crate::network::{Machine, Namespace};
+use crate::servers::free_address;
+use crate::waits::try_poll;
+use crate::worker::Worker;
+
+pub const SERVERS: usize = 3;
+
+/// A scrape sends a question to each member, so a loop of them pauses.
+const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The servers are [workers](crate::worker) whose role calls `raft_service::run`. Each has an index, from 0.
+pub struct Cluster {
+    servers: Vec<Server>,
+    role: Value,
+    agent: Agent,
+    /// Dropped after the servers.
+    directory: TempDir,
+}
+
+struct Server {
+    namespace: Option<Namespace>,
+    peer_url: String,
+    address: SocketAddr,
+    worker: Option<Worker>,
+}
+
+impl Cluster {
+    pub fn on_loopback(role: &impl Serialize) -> Result<Self> {
+        let server = |_| Server {
+            namespace: None,
+            peer_url: free_address().to_string(),
+            address: free_address(),
+            worker: None,
+        };
+        Self::start(role, (0..SERVERS).map(server).collect())
+    }
+
+    /// Starts the servers on these machines. Call the other methods from a namespace that reaches them.
+    pub fn on_machines(role: &impl Serialize, machines: &[Machine; SERVERS]) -> Result<Self> {
+        let server = |machine: &Machine| Server {
+            namespace: Some(machine.namespace.clone()),
+            peer_url: machine.url(),
+            address: SocketAddr::from((machine.address, 8080)),
+            worker: None,
+        };
+        Self::start(role, machines.iter().map(server).collect())
+    }
+
+    fn start(role: &impl Serialize, servers: Vec<Server>) -> Result<Self> {
+        let mut cluster = Self {
+            servers,
+            role: serde_json::to_value(role)?,
+            agent: http::agent(),
+            directory: durable_directory()?,
+        };
+        fs::write(cluster.config_path(), cluster.config().to_string())?;
+        for at in 0..SERVERS {
+            cluster.start_server(at)?;
+        }
+        Ok(cluster)
+    }
+
+    /// Returns the address at which a server listens for clients.
+    pub fn address(&self, at: usize) -> SocketAddr {
+        self.servers[at].address
+    }
+
+    pub fn url(&self, at: usize) -> String {
+        format!("http://{}", self.address(at))
+    }
+
+    pub fn urls(&self) -> Vec<String> {
+        (0..SERVERS).map(|at| self.url(at)).collect()
+    }
+
+    pub fn worker(&self, at: usize) -> Result<&Worker> {
+        self.servers[at].worker.as_ref().context("the server is down")
+    }
+
+    pub fn start_server(&mut self, at: usize) -> Result<()> {
+        let pid = (at + 1).to_string();
+        let config = self.config_path().display().to_string();
+        let arguments = ["--pid", &pid, "--config", &config, "--insecure"];
+        let spawn = || Worker::spawn_with(&self.role, &arguments, Stdio::null());
+        let worker = match &self.servers[at].namespace {
+            Some(namespace) => namespace.enter(spawn)?,
+            None => spawn()?,
+        };
+        self.servers[at].worker = Some(worker);
+        Ok(())
+    }
+
+    pub fn kill(&mut self, at: usize) -> Result<()> {
+        self.take_worker(at)?.kill()
+    }
+
+    /// Sends SIGTERM, and waits until the server has ended successfully.
+    pub fn terminate(&mut self, at: usize) -> Result<()> {
+        let worker = self.take_worker(at)?;
+        worker.signal(Signal::SIGTERM)?;
+        worker.join()
+    }
+
+    /// Deletes the data of a server that is down.
+    pub fn wipe(&self, at: usize) -> Result<()> {
+        Ok(fs::remove_dir_all(self.folder(at))?)
+    }
+
+    /// Waits until all servers are ready, follow one leader, and can lose a voter. Returns the leader's index.
+    pub fn settle(&self) -> Result<usize> {
+        let observe = || {
+            thread::sleep(SCRAPE_INTERVAL);
+            Ok((0..SERVERS).map(|at| self.settled_leader(at)).collect::<Result<Vec<_>>>())
+        };
+        let agree = |leaders: &Result<Vec<usize>>| {
+            leaders.as_ref().is_ok_and(|leaders| leaders.iter().all(|it| *it == leaders[0]))
+        };
+        let leaders = try_poll("the servers to recover", observe, agree)??;
+        Ok(leaders[0])
+    }
+
+    /// Returns the value of a metric without labels.
+    pub fn metric(&self, at: usize, name: &str) -> Result<f64> {
+        let metrics = self.get(at, "/metrics")?;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("there is no metric {name}"))?.parse()?)
+    }
+
+    fn settled_leader(&self, at: usize) -> Result<usize> {
+        self.get(at, "/ready")?;
+        let tolerance = self.metric(at, "raft_replica_failure_tolerance")?;
+        ensure!(tolerance == 1.0, "server {} sees too few voters", at + 1);
+        let leader_pid = self.metric(at, "raft_replica_leader")? as usize;
+        leader_pid.checked_sub(1).with_context(|| format!("server {} has no leader", at + 1))
+    }
+
+    fn get(&self, at: usize, path: &str) -> Result<String> {
+        let url = self.url(at) + path;
+        let mut response = self.agent.get(&url).call().context(url)?;
+        Ok(response.body_mut().read_to_string()?)
+    }
+
+    fn take_worker(&mut self, at: usize) -> Result<Worker> {
+        self.servers[at].worker.take().context("the server is down")
+    }
+
+    fn config(&self) -> Value {
+        let entry = |at: usize| {
+            let info = json!({
+                "clients": self.address(at),
+                "folder": self.folder(at),
+                "public_url": self.url(at),
+            });
+            json!({ "mypid": at + 1, "url": self.servers[at].peer_url, "info": info })
+        };
+        let entries: Vec<_> = (0..SERVERS).map(entry).collect();
+        json!({ "object": { "total": SERVERS, "Servers": entries } })
+    }
+
+    fn config_path(&self) -> PathBuf {
+        self.directory.path().join("config.json")
+    }
+
+    fn folder(&self, at: usize) -> PathBuf {
+        self.directory.path().join(format!("server-{}", at + 1))
+    }
+}
