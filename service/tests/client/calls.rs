@@ -1,0 +1,84 @@
+//! The client and the service agree on the protocol.
+
+use std::time::Duration;
+
+use raft_client::{Error, ProposeError, RequestId};
+
+use crate::cluster::{Client, Cluster, READ_TOKEN, WRITE_TOKEN};
+
+#[track_caller]
+fn code_of(error: Error) -> String {
+    let Error::Service(problem) = error else { panic!("{error:?}") };
+    problem.code
+}
+
+#[test]
+fn commands_queries_and_watches_go_on_after_their_server_has_stopped() {
+    let mut cluster = Cluster::start();
+    let client = cluster.client(&cluster.urls);
+    let mut watch = cluster.client(&cluster.urls).watch(&());
+    assert_eq!(watch.next().unwrap().unwrap(), 0);
+    assert_eq!(client.propose(&1).unwrap(), 1);
+    assert_eq!(watch.next().unwrap().unwrap(), 1);
+
+    cluster.stop_first_server();
+
+    assert_eq!(client.propose(&2).unwrap(), 3);
+    assert_eq!(client.query(&()).unwrap(), 3);
+    assert_eq!(watch.next().unwrap().unwrap(), 3);
+}
+
+#[test]
+fn an_id_is_applied_once_at_whichever_server_it_arrives() {
+    let cluster = Cluster::start();
+    let client = cluster.client(&cluster.urls);
+    let stored_id = client.new_id().unwrap().to_string();
+
+    let id = stored_id.parse().unwrap();
+    for url in cluster.urls.chunks(1) {
+        assert_eq!(cluster.client(url).propose_once(id, &5).unwrap(), 5);
+    }
+
+    // The service forgets such an old id at once.
+    let from_2001: RequestId = "00e8d4a5-1000-7000-8000-000000000000".parse().unwrap();
+    assert_eq!(client.propose_once(from_2001, &6).unwrap(), 11);
+
+    for (id, expected) in [(id, "reused"), (from_2001, "expired")] {
+        let result = client.propose_once(id, &6);
+        let Err(ProposeError::Unknown { source, .. }) = result else { panic!("{result:?}") };
+        assert_eq!(code_of(source), expected);
+    }
+    assert_eq!(client.query(&()).unwrap(), 11);
+}
+
+#[test]
+fn a_refused_command_is_not_applied() {
+    let cluster = Cluster::start();
+    let client_with = |token| cluster.builder(&cluster.urls).token(token).build().unwrap();
+    let cases = [
+        ("a-wrong-token", 1, "unauthorized"),
+        (READ_TOKEN, 1, "forbidden"),
+        (WRITE_TOKEN, 0, "refused"),
+    ];
+    for (token, amount, expected) in cases {
+        let result = client_with(token).propose(&amount);
+        let Err(ProposeError::NotApplied(error)) = result else { panic!("{result:?}") };
+        assert_eq!(code_of(error), expected);
+    }
+    assert_eq!(client_with(READ_TOKEN).query(&()).unwrap(), 0);
+}
+
+#[test]
+fn a_server_with_an_unknown_certificate_is_not_trusted() {
+    let cluster = Cluster::start();
+    let builder = Client::builder(&cluster.urls).token(WRITE_TOKEN);
+    let client = builder.timeout(Duration::from_millis(200)).build().unwrap();
+    loop {
+        let error = client.query(&()).unwrap_err();
+        // On a busy machine, the short timeout can end the handshake.
+        if error.to_string().contains("UnknownIssuer") {
+            break;
+        }
+        assert!(error.to_string().contains("timeout"), "{error}");
+    }
+}

@@ -1,0 +1,128 @@
+//! Three servers in this process, with TLS and tokens. Their state is a counter.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use clap::Parser;
+use raft_service::raft_replica::Replica;
+use raft_service::{Entry, Options, Server, Service, StateMachine};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tempfile::TempDir;
+
+pub type Client = raft_client::Client<u64, u64, (), u64>;
+pub type Builder = raft_client::Builder<u64, u64, (), u64>;
+
+pub const WRITE_TOKEN: &str = "the-token-of-a-writer";
+pub const READ_TOKEN: &str = "the-token-of-a-reader";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, amount: u64, _: &Entry) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+impl Service for Counter {
+    type Query = ();
+    type Answer = u64;
+
+    fn query(&self, (): &()) -> u64 {
+        self.0
+    }
+
+    fn check(amount: &u64) -> Result<(), String> {
+        if *amount == 0 { Err("zero changes nothing".to_owned()) } else { Ok(()) }
+    }
+}
+
+#[derive(Parser)]
+struct Args {
+    #[command(flatten)]
+    server: Options,
+}
+
+pub struct Cluster {
+    pub urls: Vec<String>,
+    certificate: String,
+    servers: Vec<RunningServer>,
+    /// Dropped after the servers.
+    _directory: TempDir,
+}
+
+/// Dropping this stops the server.
+struct RunningServer {
+    replica: Arc<Replica<Counter>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Cluster {
+    pub fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let certificate = identity.cert.pem();
+        fs::write(path.join("tls-cert"), &certificate).unwrap();
+        fs::write(path.join("tls-key"), identity.signing_key.serialize_pem()).unwrap();
+        fs::write(path.join("tokens"), format!("{WRITE_TOKEN}\n{READ_TOKEN} read\n")).unwrap();
+        fs::write(path.join("config"), config(path)).unwrap();
+
+        let mut urls = Vec::new();
+        let mut servers = Vec::new();
+        for pid in 1..=3 {
+            let server = Server::start(&options(path, pid), Counter::default()).unwrap();
+            urls.push(server.url());
+            let replica = Arc::clone(server.replica());
+            let thread = thread::spawn(|| server.run().unwrap());
+            servers.push(RunningServer { replica, thread: Some(thread) });
+        }
+        Self { urls, certificate, servers, _directory: directory }
+    }
+
+    /// Returns the builder of a client that trusts the servers, and has no token yet.
+    pub fn builder(&self, urls: &[String]) -> Builder {
+        Client::builder(urls).root_certificate(self.certificate.as_str())
+    }
+
+    pub fn client(&self, urls: &[String]) -> Client {
+        self.builder(urls).token(WRITE_TOKEN).build().unwrap()
+    }
+
+    /// Stops the server at which clients begin.
+    pub fn stop_first_server(&mut self) {
+        self.servers.remove(0);
+    }
+}
+
+impl Drop for RunningServer {
+    fn drop(&mut self) {
+        self.replica.shutdown();
+        self.thread.take().unwrap().join().unwrap();
+    }
+}
+
+fn config(directory: &Path) -> String {
+    let entry = |pid: u32| {
+        let url = format!("ipc://{}/{pid}.socket", directory.display());
+        let info = json!({ "clients": "127.0.0.1:0", "folder": directory.join(pid.to_string()) });
+        json!({ "mypid": pid, "url": url, "info": info })
+    };
+    json!({ "object": { "total": 3, "Servers": [entry(1), entry(2), entry(3)] } }).to_string()
+}
+
+/// Returns the options of a server. Each file has the name of its option.
+fn options(directory: &Path, pid: u32) -> Options {
+    let mut arguments = vec!["server".to_owned(), format!("--pid={pid}")];
+    for name in ["config", "tls-cert", "tls-key", "tokens"] {
+        arguments.push(format!("--{name}={}", directory.join(name).display()));
+    }
+    Args::try_parse_from(arguments).unwrap().server
+}

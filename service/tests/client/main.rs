@@ -1,0 +1,5 @@
+//! Tests `raft-client`, the example `bookings_client` and the Python client of the README with real servers.
+
+mod calls;
+mod cluster;
+mod examples;
