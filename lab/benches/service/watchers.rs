@@ -12,12 +12,16 @@ use socket2::SockRef;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::store::Query;
 
 const BUFFER_BYTES: usize = 512;
+
+/// How many watchers may wait for their first answer. A server would refuse 10,000 plain queries at once.
+const MAX_STARTING: usize = 256;
 
 /// How long a watcher waits after a 503.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -56,9 +60,11 @@ impl Watchers {
             runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let counters = Arc::default();
         let mut tasks = JoinSet::new();
+        let starting = Arc::new(Semaphore::new(MAX_STARTING));
         for query in queries {
+            let permit = runtime.block_on(Arc::clone(&starting).acquire_owned())?;
             let watcher = runtime.block_on(Watcher::connect(address, &query, &counters))?;
-            tasks.spawn_on(watcher.run(), runtime.handle());
+            tasks.spawn_on(watcher.run(permit), runtime.handle());
         }
         Ok(Self { tasks, counters, _runtime: runtime })
     }
@@ -78,19 +84,17 @@ impl Watchers {
 
 impl Watcher {
     async fn connect(address: SocketAddr, query: &Query, counters: &Arc<Counters>) -> Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        // A reset frees the port at once, for the next round.
-        SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
-        let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
+        let stream = open(address).await?;
         let query = serde_json::to_string(query)?;
         Ok(Self { stream, address, query, counters: Arc::clone(counters) })
     }
 
-    async fn run(mut self) -> Result<Infallible> {
+    async fn run(mut self, starting: OwnedSemaphorePermit) -> Result<Infallible> {
         let mut response = self.post("/v1/query").await?;
+        drop(starting);
         loop {
             let digest = response.header("etag").context("there is no ETag")?.trim_matches('"');
-            let path = format!("/v1/query?unless={digest}&wait=30");
+            let path = format!("/v1/query?unless={digest}&wait=300");
             response = self.post(&path).await?;
             if response.status()? == 200 {
                 self.counters.answers.fetch_add(1, Ordering::Relaxed);
@@ -115,6 +119,15 @@ impl Watcher {
                 _ => bail!("{}", String::from_utf8_lossy(&response.to_bytes())),
             };
             sleep(RETRY_PAUSE).await;
+            // A crowded server closes the connection after an error.
+            *stream = open(*address).await?;
         }
     }
+}
+
+async fn open(address: SocketAddr) -> Result<BufReader<TcpStream>> {
+    let stream = TcpStream::connect(address).await?;
+    // A reset frees the port at once, for the next round.
+    SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
