@@ -59,7 +59,8 @@ use crate::storage::{Directory, Owner};
 /// If the directory is in use, has nothing readable or is [no longer a member](BackupError::Stale), or if a write fails.
 /// Discard the output then.
 pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
-    let source = Source::stopped(Directory::open_read_only(directory)?)?;
+    let locked = Directory::open_read_only(directory)?;
+    let source = Source::stopped(locked.clone())?;
     source.require_data()?.require_member()?.write(to)
 }
 
@@ -72,7 +73,8 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 ///
 /// If the directory is in use or has nothing readable, or if a write fails. Discard the output then.
 pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
-    let source = Source::stopped(Directory::open_read_only(directory)?)?;
+    let locked = Directory::open_read_only(directory)?;
+    let source = Source::stopped(locked.clone())?;
     source.require_data()?.write(to)
 }
 
@@ -83,7 +85,8 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
 /// If the directory is in use, is empty or cannot be opened. [Damage](BackupInfo::damage) is no error, even if the
 /// disk reports it as a read error.
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
-    Source::stopped(Directory::open_read_only(directory)?)?.write(io::sink())
+    let locked = Directory::open_read_only(directory)?;
+    Source::stopped(locked.clone())?.write(io::sink())
 }
 
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.
@@ -153,11 +156,13 @@ pub fn restore_with(
     time: RestoreTime,
 ) -> Result<BackupInfo, BackupError> {
     let random = || getrandom::u64().map_err(|error| BackupError::Random(error.into()));
+    let backup = Reader::new(from)?;
     let cluster = NewCluster {
         id: ClusterId(random()?),
         first: Owner {
             pid,
             cluster_name: config.cluster().map(str::to_owned),
+            machine: backup.machine(),
             new_member: MemberId(random()?),
             listed_servers: config.pids().len(),
         },
@@ -165,7 +170,6 @@ pub fn restore_with(
         wall_clock: Timestamp::wall_clock(),
         time,
     };
-    let backup = Reader::new(from)?;
     let created: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();
     let result = cluster.restore(backup, Directory::open(directory)?);
     if result.is_err() {

@@ -524,7 +524,9 @@ impl Engine {
                 }
             }
             Report::Retired => self.lifecycle.end_waiting(),
-            Report::Measured(space) => self.space.handle_measured(space),
+            Report::Measured { space, free_page_bytes } => {
+                self.space.handle_measured(space, free_page_bytes);
+            }
             Report::Applied(applied) => self.handle_applied(&applied),
             Report::Snapshot(report) => self.handle_snapshot_report(report),
         }
@@ -552,6 +554,12 @@ impl Engine {
             }
             SnapshotReport::Verified { snapshot, offset, result } => {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
+            }
+            SnapshotReport::CheckpointPrepared(result) => {
+                self.snapshots.handle_prepared(result, output);
+            }
+            SnapshotReport::FreePagesCounted(result) => {
+                self.snapshots.handle_counted(result, output);
             }
             SnapshotReport::Unreadable => self.snapshots.handle_unreadable(),
             SnapshotReport::EntriesRead { wanted, entries } => {
@@ -707,6 +715,9 @@ impl Engine {
         self.space.update(&self.snapshots, &self.raft);
         if self.space.wants_snapshot(&self.snapshots) {
             self.snapshots.hurry();
+        }
+        if self.space.is_disk_short() {
+            self.snapshots.count_free_pages(&mut self.output);
         }
         if let Some(room) = self.space.poll_report(&self.raft) {
             self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));

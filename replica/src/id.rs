@@ -51,6 +51,36 @@ pub(crate) struct SnapshotId {
     pub last: LogId,
     /// The size of the file in bytes.
     pub size: u64,
+    /// A random number, if this is the checkpoint of a database. Two of these differ even at the same entry.
+    pub nonce: Option<u64>,
+}
+
+impl SnapshotId {
+    /// Returns the id of a snapshot of a machine in memory.
+    pub(crate) const fn of_file(last: LogId, size: u64) -> Self {
+        Self { last, size, nonce: None }
+    }
+
+    pub(crate) fn is_checkpoint(self) -> bool {
+        self.nonce.is_some()
+    }
+}
+
+/// Where a state machine keeps its state. Neither kind can use the data of the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MachineKind {
+    #[default]
+    InMemory,
+    OnDisk,
+}
+
+impl fmt::Display for MachineKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::InMemory => "a state machine in memory",
+            Self::OnDisk => "a state machine on disk",
+        })
+    }
 }
 
 impl Term {

@@ -432,10 +432,15 @@ pub mod testing;
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
 pub use event::Event;
-pub use machine::{Entry, Snapshot, State, StateMachine};
+#[cfg(feature = "redb")]
+pub use machine::{DiskMachine, OnDisk};
+pub use machine::{Entry, Machine, Snapshot, State, StateMachine};
 pub use raft_cluster::{
     Config, ConfigError, Idle, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
 };
+/// The database of a [`DiskMachine`].
+#[cfg(feature = "redb")]
+pub use redb;
 pub use replica::{
     Builder, Pending, ProposeError, ReadError, Replica, Report, StartError, TransferError, admin,
 };

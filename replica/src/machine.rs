@@ -4,6 +4,10 @@ mod applier;
 mod checksum;
 pub(crate) mod codec;
 mod digest;
+#[cfg(feature = "redb")]
+mod disk;
+mod error;
+mod host;
 pub(crate) mod item;
 mod outcomes;
 mod requests;
@@ -19,15 +23,24 @@ use std::time::SystemTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::applier::{Applied, Applier, Deadline, MachineError};
+pub(crate) use self::applier::{Applied, Applier, Deadline};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
+#[cfg(feature = "redb")]
+pub use self::disk::{DiskMachine, OnDisk};
+pub(crate) use self::error::MachineError;
+pub use self::host::Machine;
+pub(crate) use self::host::{Captured, Host};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
 pub(crate) use self::requests::RequestLimits;
 pub(crate) use self::sessions::{Sessions, TooOld};
-pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
+#[cfg(test)]
+pub(crate) use self::shared::SharedMachine;
+pub(crate) use self::shared::{Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::{CapturedSnapshot, Header, SnapshotCheck, StoredSnapshot};
+pub(crate) use self::snapshot::{
+    CapturedSnapshot, Header, SnapshotCheck, StoredSnapshot, StoredState,
+};
 use crate::entry::OpenBatch;
 use crate::request_id::RequestId;
 
@@ -255,24 +268,24 @@ pub(crate) enum SpaceUse {
 }
 
 impl SpaceUse {
-    pub(crate) fn of<M: StateMachine>(command: &M::Command) -> Self {
-        if M::frees_space(command) { Self::Frees } else { Self::MayGrow }
+    pub(crate) fn of<M: Machine>(command: &M::Command) -> Self {
+        if M::Host::frees_space(command) { Self::Frees } else { Self::MayGrow }
     }
 }
 
 /// Returns a batch of one command.
-pub(crate) fn encode_command<M: StateMachine>(
-    command: &M::Command,
-) -> Result<OpenBatch, CodecError> {
-    OpenBatch::new(M::required_version(command), |bytes| codec::encode_command(command, bytes))
+pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBatch, CodecError> {
+    OpenBatch::new(M::Host::required_version(command), |bytes| {
+        codec::encode_command(command, bytes)
+    })
 }
 
 /// Returns a batch of one command with a request id.
-pub(crate) fn encode_once<M: StateMachine>(
+pub(crate) fn encode_once<M: Machine>(
     id: RequestId,
     command: &M::Command,
 ) -> Result<OpenBatch, CodecError> {
-    OpenBatch::new(M::required_version(command), |bytes| {
+    OpenBatch::new(M::Host::required_version(command), |bytes| {
         item::encode_once(id, bytes, |bytes| codec::encode_command(command, bytes))
     })
 }

@@ -30,7 +30,7 @@ use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
 use crate::engine::Question;
-use crate::machine::StateMachine;
+use crate::machine::Machine;
 use crate::replica::Replica;
 use crate::runtime::Shared;
 use crate::status::{Role, Status, Warning};
@@ -46,7 +46,7 @@ const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// If the address is invalid or in use, or if the thread cannot be started.
-pub fn serve<M: StateMachine>(
+pub fn serve<M: Machine>(
     address: impl ToSocketAddrs,
     replica: &Replica<M>,
 ) -> io::Result<Endpoint> {
@@ -59,7 +59,7 @@ pub fn serve<M: StateMachine>(
 /// would export the same series.
 ///
 /// Each scrape asks the other members for their state. It blocks for up to 2 s while one of them is silent or behind.
-pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
+pub fn register<M: Machine>(registry: &mut Registry, replica: &Replica<M>) {
     let monitor = replica.monitor.clone();
     let directory = replica.directory.clone();
     let shared = Arc::clone(&replica.shared);

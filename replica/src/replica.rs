@@ -29,7 +29,7 @@ use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::{
-    SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command, encode_once, encode_time,
+    Host, Machine, SpaceUse, assert_outside, encode_command, encode_once, encode_time,
 };
 use crate::request_id::RequestId;
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
@@ -49,8 +49,8 @@ const LAST_READ: u32 = 2;
 /// The state machine, and closures that read it, must not call the replica. Such a call panics.
 #[derive(Debug)]
 #[must_use = "a replica stops when its handle is dropped"]
-pub struct Replica<M: StateMachine> {
-    machine: Arc<SharedMachine<M>>,
+pub struct Replica<M: Machine> {
+    machine: Arc<M::Host>,
     pub(crate) shared: Arc<Shared>,
     threads: Mutex<Option<Threads>>,
     /// The configuration with which the server has started.
@@ -61,12 +61,12 @@ pub struct Replica<M: StateMachine> {
     #[cfg(feature = "prometheus")]
     pub(crate) directory: std::path::PathBuf,
     /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
-    _last_reference: DropOnLargeStack<Arc<SharedMachine<M>>>,
+    _last_reference: DropOnLargeStack<Arc<M::Host>>,
 }
 
-impl<M: StateMachine> Replica<M> {
+impl<M: Machine> Replica<M> {
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
-    /// [`StateMachine::apply`].
+    /// [`StateMachine::apply`](crate::StateMachine::apply).
     ///
     /// This works on every server. The command is applied exactly once, whatever happens to leaders and
     /// connections. When this returns, a majority of the voters has the command on disk.
@@ -244,14 +244,14 @@ impl<M: StateMachine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
-    pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
+    pub fn read<R>(&self, read: impl FnOnce(&M::View) -> R) -> Result<R, ReadError> {
         self.read_within(self.timeout, read)
     }
 
     fn read_within<R>(
         &self,
         timeout: Duration,
-        read: impl FnOnce(&M) -> R,
+        read: impl FnOnce(&M::View) -> R,
     ) -> Result<R, ReadError> {
         let begun = Instant::now();
         self.catch_up(timeout)?;
@@ -289,7 +289,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn wait_for<R>(
         &self,
         timeout: Duration,
-        mut find: impl FnMut(&M) -> Option<R>,
+        mut find: impl FnMut(&M::View) -> Option<R>,
     ) -> Result<R, ReadError> {
         match self.watch(timeout, &mut find) {
             Err(ReadError::TimedOut) => {}
@@ -304,7 +304,7 @@ impl<M: StateMachine> Replica<M> {
     fn watch<R>(
         &self,
         timeout: Duration,
-        mut find: impl FnMut(&M) -> Option<R>,
+        mut find: impl FnMut(&M::View) -> Option<R>,
     ) -> Result<R, ReadError> {
         let begun = Instant::now();
         let left = || timeout.saturating_sub(begun.elapsed());
@@ -345,7 +345,7 @@ impl<M: StateMachine> Replica<M> {
     /// Panics if the closure calls the replica.
     pub async fn wait_for_async<R>(
         &self,
-        mut find: impl FnMut(&M) -> Option<R>,
+        mut find: impl FnMut(&M::View) -> Option<R>,
     ) -> Result<R, ReadError> {
         self.barrier().await.map_err(ProposeError::into_read_error)?;
         loop {
@@ -388,7 +388,7 @@ impl<M: StateMachine> Replica<M> {
     /// Panics if the state machine, or a closure that reads it, calls this.
     /// Also panics after `apply` or `restore` has failed halfway, as a poisoned lock does.
     #[expect(clippy::expect_used, reason = "a half-changed state must not be read")]
-    pub fn read_local<R>(&self, read: impl FnOnce(&M) -> R) -> R {
+    pub fn read_local<R>(&self, read: impl FnOnce(&M::View) -> R) -> R {
         self.machine
             .read(Duration::MAX, read)
             .expect("the state machine has failed; see the status")

@@ -5,6 +5,7 @@
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
 //! | `ID-00000001.log` … | the [segments](segment) of the log, which consist of [batches](batch). Old ones are the [history] |
 //! | `ID-000000000700-3.snapshot` | the [snapshot](snapshot_file) up to entry 700, which has term 3 |
+//! | `ID-000000000000-0.database` | instead of a snapshot: the [volume] of a machine on disk, with its [checkpoints]. The numbers say at which entry the member got it |
 //! | `ID.notes` | how far the log was synced: see [`notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
 //! | `ID.retired` | marks a member that the cluster has removed |
@@ -17,6 +18,11 @@
 //! Replacing `identity` does this in one atomic step. The old files stay until the new member has its listed role.
 
 mod batch;
+mod checkpoints;
+#[cfg_attr(not(feature = "redb"), path = "storage/without_redb.rs")]
+mod database;
+#[cfg_attr(not(feature = "redb"), allow(dead_code, reason = "redb uses the rest"))]
+mod database_file;
 mod directory;
 mod error;
 mod files;
@@ -30,6 +36,8 @@ mod open;
 pub(crate) mod record;
 mod recovery;
 mod salvage;
+#[cfg(feature = "redb")]
+mod scratch;
 mod segment;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of this module use more of it"))]
@@ -38,9 +46,17 @@ mod snapshot_file;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod upkeep;
+#[cfg_attr(not(feature = "redb"), allow(dead_code, reason = "redb uses the rest"))]
+mod volume;
 mod wal;
 
+pub(crate) use checkpoints::{Checkpoints, FrozenCheckpoint, Piece};
+#[cfg(feature = "redb")]
+pub(crate) use database::Database;
+#[cfg(feature = "redb")]
+pub(crate) use database_file::{Checkpoint, DatabaseFile};
 pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::{DiskSpace, Files};
@@ -50,6 +66,7 @@ pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
-pub(crate) use snapshots::{IncomingSnapshot, SnapshotFile, Snapshots, Verified};
+pub(crate) use snapshots::{Snapshots, Verified};
+pub(crate) use transfer::{Incoming, Outgoing};
 pub(crate) use upkeep::Upkeep;
 pub(crate) use wal::Wal;

@@ -29,7 +29,8 @@ pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
         content.extend(forgery.state);
     }
     let mut forged = Vec::new();
-    format::write(forgery.manifest, content.as_deref(), forgery.entries, &mut forged).unwrap();
+    format::write(forgery.manifest, content.as_deref(), None, forgery.entries, &mut forged)
+        .unwrap();
     forged
 }
 

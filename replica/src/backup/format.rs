@@ -3,6 +3,7 @@
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
 //! 3. If there is a snapshot: the blocks of its content, and an empty block.
+//!    For a machine on disk, that is only the header. The [pieces](Piece) of the database follow it.
 //! 4. Each entry after the snapshot, up to the last one that the manifest names.
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
@@ -12,12 +13,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::manifest::Manifest;
-use super::validator::Validator;
+use super::validator::{self, Validator};
 use super::{BackupError, BackupInfo};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
+use crate::id::MachineKind;
 use crate::machine::Header;
 use crate::storage::record::{self, Record};
+use crate::storage::{FrozenCheckpoint, Piece};
 
 const MAGIC: &[u8] = b"RAFTBACK";
 const VERSION: u32 = 1;
@@ -33,6 +36,7 @@ const MAX_RECORD_BYTES: u64 = 16 << 20;
 pub(super) fn write(
     manifest: Manifest,
     snapshot: Option<impl Read>,
+    database: Option<&FrozenCheckpoint>,
     entries: Vec<LogEntry>,
     to: impl Write,
 ) -> Result<BackupInfo, BackupError> {
@@ -43,6 +47,9 @@ pub(super) fn write(
     if let Some(content) = snapshot {
         records.write_blocks(content)?;
     }
+    if let Some(database) = database {
+        records.write_database(database)?;
+    }
     for entry in entries {
         records.write(&entry)?;
     }
@@ -50,7 +57,7 @@ pub(super) fn write(
     Ok(BackupInfo::new(manifest, records.offset))
 }
 
-/// Reads a backup: first the blocks, then the entries. It returns only verified data.
+/// Reads a backup: first the blocks, then the pieces, then the entries. It returns only verified data.
 ///
 /// `verify` and `restore` both read through this type, so they accept the same backups.
 pub(crate) struct Reader<R> {
@@ -59,6 +66,8 @@ pub(crate) struct Reader<R> {
     has_blocks: bool,
     /// The blocks of the snapshot so far, until they have its whole header.
     beginning: Option<Vec<u8>>,
+    /// How many bytes of the database are still to come.
+    database_bytes: u64,
     validator: Validator,
 }
 
@@ -79,8 +88,10 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::UnknownFormat(version));
         }
         let manifest: Manifest = records.read()?;
+        validator::check_manifest(&manifest)?;
         Ok(Self {
             records,
+            database_bytes: manifest.database_bytes,
             has_blocks: manifest.snapshot.is_some(),
             beginning: Some(Vec::new()),
             validator: Validator::default(),
@@ -90,6 +101,11 @@ impl<R: Read> Reader<R> {
 
     pub(super) fn manifest(&self) -> &Manifest {
         &self.manifest
+    }
+
+    /// Returns the kind of machine that can use the backup.
+    pub(crate) fn machine(&self) -> MachineKind {
+        self.manifest.machine
     }
 
     pub(super) fn next_block(&mut self) -> Result<Option<Bytes>, BackupError> {
@@ -108,6 +124,16 @@ impl<R: Read> Reader<R> {
         Ok(self.has_blocks.then_some(block))
     }
 
+    pub(super) fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
+        if self.database_bytes == 0 {
+            return Ok(None);
+        }
+        let piece: Piece = self.records.read()?;
+        let left = self.database_bytes.checked_sub(piece.length());
+        self.database_bytes = left.ok_or(BackupError::Invalid("its database exceeds its size"))?;
+        Ok(Some(piece))
+    }
+
     pub(super) fn next_entry(&mut self) -> Result<Option<LogEntry>, BackupError> {
         if self.validator.index() >= self.manifest.last.index {
             return Ok(None);
@@ -120,6 +146,7 @@ impl<R: Read> Reader<R> {
     /// Verifies the rest of the backup, and that nothing follows it.
     pub(super) fn finish(mut self) -> Result<BackupInfo, BackupError> {
         while self.next_block()?.is_some() {}
+        while self.next_piece()?.is_some() {}
         while self.next_entry()?.is_some() {}
         self.validator.check_end(&self.manifest)?;
         match self.records.stream.fill_buf().map_err(BackupError::Read)? {
@@ -150,6 +177,18 @@ impl<W: Write> Records<W> {
         self.checksum = record::append(value, self.checksum, &mut self.buffer);
         self.offset += self.buffer.len() as u64;
         self.stream.write_all(&self.buffer).map_err(BackupError::Write)
+    }
+
+    fn write_database(&mut self, database: &FrozenCheckpoint) -> Result<(), BackupError> {
+        let size = database.id().size;
+        for offset in (0..size).step_by(BLOCK_BYTES) {
+            let length = (size - offset).min(BLOCK_BYTES as u64);
+            self.write(&database.read(offset, length).map_err(BackupError::Directory)?)?;
+        }
+        // A client of the admin socket waits longer once it has got some data.
+        self.stream.flush().map_err(BackupError::Write)?;
+        // The file also has free blocks. Only this check can tell whether a wrong checksum matters.
+        database.check().map_err(BackupError::Directory)
     }
 
     fn write_blocks(&mut self, mut content: impl Read) -> Result<(), BackupError> {

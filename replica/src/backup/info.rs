@@ -58,7 +58,8 @@ impl BackupInfo {
     }
 
     pub(super) fn new(manifest: Manifest, size: u64) -> Self {
-        let Manifest { pid, member, snapshot, last, time, membership, version, damage } = manifest;
+        let Manifest { pid, member, snapshot, last, time, membership, version, damage, .. } =
+            manifest;
         let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {
             let url = membership.address(pid)?.url.clone();
             Some(BackupMember { pid, voter: membership.is_voter(id), url })

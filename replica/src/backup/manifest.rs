@@ -6,7 +6,7 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Timestamp;
-use crate::id::{LogId, MemberId};
+use crate::id::{LogId, MachineKind, MemberId};
 use crate::membership::Membership;
 
 /// Says where a backup comes from, and what holds after its last entry.
@@ -14,7 +14,10 @@ use crate::membership::Membership;
 pub(super) struct Manifest {
     pub pid: Option<Pid>,
     pub member: MemberId,
+    pub machine: MachineKind,
     pub snapshot: Option<LogId>,
+    /// The size of the database file, if the snapshot is a checkpoint. Otherwise 0.
+    pub database_bytes: u64,
     pub last: LogId,
     pub time: Timestamp,
     pub membership: Arc<Membership>,

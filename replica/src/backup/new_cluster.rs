@@ -1,14 +1,14 @@
 //! Restores a backup: its snapshot and entries as they were, and then one entry that begins a new cluster.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 
 use super::format::Reader;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::entry::{HardState, LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
-use crate::id::{ClusterId, Index, LogId, Term};
+use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
-use crate::storage::{Files, Import, Owner, WriteError};
+use crate::storage::{Checkpoints, Files, Import, Owner, Snapshots, WriteError};
 
 /// How many bytes of entries are written at once.
 const BATCH_BYTES: usize = 1 << 20;
@@ -141,11 +141,41 @@ fn copy_snapshot(
     import: &mut Import<impl Files>,
 ) -> Result<(), BackupError> {
     let Some(last) = backup.manifest().snapshot else { return Ok(()) };
-    let mut file = import.snapshots.create(last).map_err(BackupError::Directory)?;
+    match import.snapshots.checkpoints() {
+        Some(checkpoints) => copy_database(backup, last, checkpoints)?,
+        None => copy_file(backup, last, &import.snapshots)?,
+    }
+    import.wal.compact(last);
+    Ok(())
+}
+
+fn copy_file(
+    backup: &mut Reader<impl Read>,
+    last: LogId,
+    snapshots: &Snapshots<impl Files>,
+) -> Result<(), BackupError> {
+    let mut file = snapshots.create(last).map_err(BackupError::Directory)?;
     while let Some(block) = backup.next_block()? {
         file.write_all(&block).map_err(BackupError::Directory)?;
     }
     file.finish().map_err(BackupError::Directory)?;
-    import.wal.compact(last);
     Ok(())
+}
+
+fn copy_database(
+    backup: &mut Reader<impl Read>,
+    last: LogId,
+    checkpoints: &Checkpoints<impl Files>,
+) -> Result<(), BackupError> {
+    // The database has the header too.
+    while backup.next_block()?.is_some() {}
+    let id = SnapshotId { last, size: backup.manifest().database_bytes, nonce: Some(0) };
+    let mut database = checkpoints.receive(id).map_err(BackupError::Directory)?;
+    while let Some(piece) = backup.next_piece()? {
+        database.write(database.received(), &piece).map_err(BackupError::Directory)?;
+    }
+    checkpoints.finish(database).map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => BackupError::Invalid("its database is damaged"),
+        _ => BackupError::Directory(error),
+    })
 }

@@ -1,6 +1,6 @@
 //! Collects the content of a backup, from a running or a stopped server.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 
 use raft_cluster::Pid;
 
@@ -9,8 +9,8 @@ use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
-use crate::id::{Index, MemberId};
-use crate::machine::{Header, StoredSnapshot};
+use crate::id::{Index, MachineKind, MemberId};
+use crate::machine::{Header, StoredSnapshot, StoredState};
 use crate::storage::{self, Files, Inspection, Recovered, Snapshots, Standing};
 
 /// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
@@ -34,11 +34,14 @@ impl Excerpt {
     }
 }
 
-/// An open snapshot, and the entries after it. It needs neither the server nor the lock of its directory.
+/// An open snapshot, and the entries after it. It does not keep its directory locked.
+///
+/// A checkpoint is readable only while its server runs, or while the caller holds the lock.
 #[derive(Debug)]
 pub(crate) struct Source {
     pid: Option<Pid>,
     member: MemberId,
+    machine: MachineKind,
     snapshot: Option<StoredSnapshot>,
     entries: Vec<LogEntry>,
     damage: Option<String>,
@@ -73,6 +76,7 @@ impl Source {
         entries.retain(|entry| entry.id.index > start);
         Ok(Self {
             pid: Some(pid),
+            machine: snapshots.machine(),
             member,
             snapshot,
             entries,
@@ -94,7 +98,7 @@ impl Source {
             (None, Some(error)) => Some(format!("the disk reports {error}")),
             (None, None) => None,
         };
-        Ok(Self { pid, member, snapshot, entries, damage, standing })
+        Ok(Self { pid, member, machine: snapshots.machine(), snapshot, entries, damage, standing })
     }
 
     /// Refuses the data of a member that has left its cluster, which may have gone on without it.
@@ -120,7 +124,18 @@ impl Source {
 
     pub(crate) fn write(self, to: impl Write) -> Result<BackupInfo, BackupError> {
         let manifest = self.manifest();
-        format::write(manifest, self.snapshot.map(StoredSnapshot::into_content), self.entries, to)
+        let Some(StoredSnapshot { header, state, .. }) = self.snapshot else {
+            return format::write(manifest, None::<io::Empty>, None, self.entries, to);
+        };
+        let header = io::Cursor::new(header.encode());
+        match state {
+            StoredState::File(file) => {
+                format::write(manifest, Some(header.chain(file)), None, self.entries, to)
+            }
+            StoredState::Checkpoint(database) => {
+                format::write(manifest, Some(header), Some(&database), self.entries, to)
+            }
+        }
     }
 
     fn manifest(&self) -> Manifest {
@@ -129,10 +144,13 @@ impl Source {
         for entry in &self.entries {
             end.apply(entry);
         }
+        let checkpoint = snapshot.filter(|snapshot| snapshot.id.is_checkpoint());
         Manifest {
             pid: self.pid,
             member: self.member,
             snapshot: snapshot.map(|snapshot| snapshot.id.last),
+            machine: self.machine,
+            database_bytes: checkpoint.map_or(0, |checkpoint| checkpoint.id.size),
             last: end.last,
             time: end.time,
             membership: end.membership,

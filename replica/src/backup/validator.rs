@@ -3,7 +3,7 @@
 use super::BackupError;
 use super::manifest::Manifest;
 use crate::entry::{LogEntry, Payload, Timestamp};
-use crate::id::{Index, Term};
+use crate::id::{Index, MachineKind, Term};
 use crate::machine::Header;
 use crate::membership::Origin;
 
@@ -80,6 +80,12 @@ impl Validator {
         require(membership.voters().next().is_some(), "a membership has no voter")?;
         require(membership.origin.offset <= Origin::MAX_OFFSET, "its fencing tokens are too large")
     }
+}
+
+/// Checks that a backup has a database if, and only if, its snapshot is a checkpoint.
+pub(super) fn check_manifest(manifest: &Manifest) -> Result<(), BackupError> {
+    let has_checkpoint = manifest.machine == MachineKind::OnDisk && manifest.snapshot.is_some();
+    require(has_checkpoint == (manifest.database_bytes > 0), "its manifest contradicts itself")
 }
 
 fn require(condition: bool, violation: &'static str) -> Result<(), BackupError> {

@@ -88,8 +88,21 @@ pub(crate) enum ApplyJob {
 #[derive(Debug)]
 pub(crate) enum SnapshotJob {
     Write(CapturedSnapshot),
-    Verify { snapshot: SnapshotId, offset: u64 },
-    WriteChunk { from: MemberId, chunk: Chunk, data: Bytes },
+    /// Syncs the database, so that the checkpoint after it is quick.
+    PrepareCheckpoint,
+    Verify {
+        snapshot: SnapshotId,
+        offset: u64,
+    },
+    /// Verifies all of a database at once. Its report is that of a part at offset 0.
+    VerifyCheckpoint(SnapshotId),
+    /// Counts the free pages of the database. The upkeep reports their size.
+    CountFreePages,
+    WriteChunk {
+        from: MemberId,
+        chunk: Chunk,
+        data: Bytes,
+    },
 }
 
 /// Reads files for a follower that is behind.
@@ -115,7 +128,10 @@ pub(crate) enum Report {
     WriteDelayed(io::Error),
     Retired,
     /// The upkeep has measured the disk. Some file systems do not tell their space.
-    Measured(Option<DiskSpace>),
+    Measured {
+        space: Option<DiskSpace>,
+        free_page_bytes: u64,
+    },
     Applied(Applied),
     Snapshot(SnapshotReport),
 }
@@ -123,7 +139,9 @@ pub(crate) enum Report {
 #[derive(Debug)]
 pub(crate) enum SnapshotReport {
     Captured(io::Result<CapturedSnapshot>),
+    CheckpointPrepared(io::Result<()>),
     Written(io::Result<WrittenSnapshot>),
+    FreePagesCounted(io::Result<()>),
     Verified {
         snapshot: SnapshotId,
         offset: u64,
@@ -154,6 +172,8 @@ pub(crate) struct WrittenSnapshot {
     pub changed: Option<ChangedValue>,
     /// The memory had no room for the check.
     pub is_unchecked: bool,
+    /// A read of the database has begun before the previous checkpoint, and is still open.
+    pub has_old_reader: bool,
 }
 
 #[derive(Debug)]
@@ -169,7 +189,7 @@ impl Report {
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
-            Self::Measured(_) => false,
+            Self::Measured { .. } => false,
             // The engine wakes up for a heartbeat well before a later deadline.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {
                 deadline.time.since_epoch() < time.since_epoch() + settings.election_timeouts(2)

@@ -348,7 +348,7 @@ mod tests {
     fn a_member_with_entries_or_a_part_of_a_snapshot_never_leaves_its_cluster() {
         let mut routers = [(); 3].map(|()| router(peer(1, 1), CLUSTER));
         routers[1].handle_membership(&voters(&[1, 2]));
-        let snapshot = SnapshotId { last: LogId { term: Term(1), index: Index(1) }, size: 1 };
+        let snapshot = SnapshotId::of_file(LogId { term: Term(1), index: Index(1) }, 1);
         let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
         let packet = packet(CLUSTER, 2, Content::InstallSnapshot(chunk, Slice(vec![0].into())));
         let via = Neighbor { pid: Pid::new(2), keys: &[] };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus;
+use crate::id::MachineKind;
 use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
 
@@ -29,6 +30,7 @@ pub(crate) struct Setup {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub raft: consensus::Config,
+    pub machine: MachineKind,
     /// A server takes a snapshot after this many bytes of entries, or a quarter of its last snapshot if that is
     /// more.
     pub snapshot_after_bytes: usize,
@@ -45,6 +47,9 @@ pub(crate) struct Settings {
     /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member has
     /// sent before it learns of a shortage: one window, or one command of the largest size.
     pub reserve_bytes_per_member: usize,
+    /// The further reserve of a machine on disk. Until the next checkpoint, each changed page takes a new one, even
+    /// for a deletion.
+    pub database_reserve_bytes: u64,
 }
 
 impl Settings {
@@ -62,6 +67,14 @@ impl Settings {
         self.election_timeouts(2)
     }
 
+    /// Returns the space that the database may need to grow, if there is one.
+    pub(crate) fn growth_bytes(&self) -> u64 {
+        match self.machine {
+            MachineKind::InMemory => 0,
+            MachineKind::OnDisk => self.database_reserve_bytes,
+        }
+    }
+
     /// Returns the space that a server keeps for the time when it is short. The share of one more member is for
     /// commands that free space, and for the entries of sessions, elections, probes and membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
@@ -73,6 +86,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             raft: consensus::Config::default(),
+            machine: MachineKind::InMemory,
+            database_reserve_bytes: 256 << 20,
             snapshot_after_bytes: 64 << 20,
             trailing_bytes: 16 << 20,
             history_bytes: 256 << 20,

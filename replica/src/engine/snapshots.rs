@@ -24,7 +24,7 @@ use crate::consensus::{Progress, Raft, WantedEntries};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::event::Event;
-use crate::id::{Index, MemberId, SnapshotId};
+use crate::id::{Index, MachineKind, MemberId, SnapshotId};
 use crate::machine::CapturedSnapshot;
 use crate::membership::Membership;
 use crate::status::Warning;
@@ -46,6 +46,9 @@ pub(super) struct Snapshots {
     written: Option<WrittenSnapshot>,
     /// Why the last attempt has failed, if it has.
     failure: Option<String>,
+    /// The last checkpoint whose free pages the worker has begun to count.
+    counted: Option<SnapshotId>,
+    is_counting: bool,
 }
 
 impl Snapshots {
@@ -58,6 +61,8 @@ impl Snapshots {
             history: HistoryReader::default(),
             written: None,
             failure: None,
+            counted: None,
+            is_counting: false,
             settings,
         }
     }
@@ -84,6 +89,9 @@ impl Snapshots {
         let Some(written) = self.written else { return warnings };
         if written.is_unchecked {
             warnings.push(Warning::SnapshotUnchecked);
+        }
+        if written.has_old_reader {
+            warnings.push(Warning::OldReadTransaction);
         }
         if let Some(changed) = written.changed {
             warnings.push(Warning::SnapshotChangesValue(changed.within.to_owned()));
@@ -222,6 +230,31 @@ impl Snapshots {
         }
     }
 
+    /// Takes the checkpoint. If the database has failed, that stops the server.
+    pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
+        if let Err(error) = result {
+            output.events.push(Event::SnapshotFailed(error.to_string()));
+        }
+        output.apply.push(ApplyJob::Capture);
+    }
+
+    /// Counts the free pages of the database, once for each checkpoint. That reads all other pages.
+    pub(super) fn count_free_pages(&mut self, output: &mut Output) {
+        let checkpoint = self.compaction.latest().filter(|latest| latest.is_checkpoint());
+        if checkpoint != self.counted && !self.is_counting && !self.compaction.is_writing() {
+            self.counted = checkpoint;
+            self.is_counting = true;
+            output.snapshots.push(SnapshotJob::CountFreePages);
+        }
+    }
+
+    pub(super) fn handle_counted(&mut self, result: io::Result<()>, output: &mut Output) {
+        self.is_counting = false;
+        if let Err(error) = result {
+            output.events.push(Event::SnapshotFailed(error.to_string()));
+        }
+    }
+
     pub(super) fn handle_captured(
         &mut self,
         result: io::Result<CapturedSnapshot>,
@@ -253,7 +286,9 @@ impl Snapshots {
         let later = raft.log().entries_from(last.index.next());
         let committed = later.take_while(|entry| entry.id.index <= dispatched);
         self.compaction.handle_written(written.id, committed.map(LogEntry::size).sum());
-        self.restart_scrub(written.id);
+        if !written.id.is_checkpoint() {
+            self.restart_scrub(written.id);
+        }
         raft.compact(last.index, self.settings.trailing_bytes);
         output.log.push(LogJob::Compact(last));
         output.events.push(Event::Snapshot(last.index.0));
@@ -314,10 +349,20 @@ impl Snapshots {
             self.compact_backup(dispatched, raft);
         }
         if self.compaction.poll_capture() {
-            output.apply.push(ApplyJob::Capture);
+            self.begin(output);
         }
         output.file_reads.extend(self.history.poll_reads(raft));
         self.send(raft, router, output);
+    }
+
+    /// Begins a snapshot. A checkpoint does not wait for a worker that reads the whole database.
+    fn begin(&self, output: &mut Output) {
+        let is_checking = self.scrub.reading_for() > self.settings.peer_timeout();
+        if self.settings.machine == MachineKind::OnDisk && !is_checking && !self.is_counting {
+            output.snapshots.push(SnapshotJob::PrepareCheckpoint);
+        } else {
+            output.apply.push(ApplyJob::Capture);
+        }
     }
 
     /// Replaces the entries of a restored backup by a snapshot of the new cluster.

@@ -17,7 +17,7 @@ use super::snapshots::{Compaction, Snapshots};
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
-use crate::id::MemberId;
+use crate::id::{MachineKind, MemberId};
 use crate::machine::Sessions;
 use crate::status::Warning;
 use crate::storage::DiskSpace;
@@ -32,6 +32,8 @@ const TRANSFER_PAUSE: u32 = 10;
 pub(super) struct Space {
     settings: Settings,
     disk: Disk,
+    /// The free space within the file of the database. Deleting rows does not shrink that.
+    free_page_bytes: u64,
     /// Runs while the log is full, and waits for a snapshot.
     log_wait: Option<Timer>,
     /// Runs during a snapshot and shortly after it, until the measurements show the deletion of the old files.
@@ -55,6 +57,7 @@ impl Space {
         Self {
             settings,
             disk: Disk::default(),
+            free_page_bytes: 0,
             log_wait: None,
             compacting: Timer::default(),
             reports: BTreeMap::new(),
@@ -66,7 +69,11 @@ impl Space {
 
     /// Returns whether this server has reached its reserve, on its disk or in the limit of its log.
     pub(super) fn is_short(&self) -> bool {
-        self.disk.level() == Level::Short || self.is_log_short()
+        self.is_disk_short() || self.is_log_short()
+    }
+
+    pub(super) fn is_disk_short(&self) -> bool {
+        self.disk.level() == Level::Short
     }
 
     fn is_log_short(&self) -> bool {
@@ -120,8 +127,9 @@ impl Space {
         });
     }
 
-    pub(super) fn handle_measured(&mut self, space: Option<DiskSpace>) {
+    pub(super) fn handle_measured(&mut self, space: Option<DiskSpace>, free_page_bytes: u64) {
         self.disk.handle_measured(space);
+        self.free_page_bytes = free_page_bytes;
     }
 
     /// Counts the entries that a turn passes to the log.
@@ -167,11 +175,15 @@ impl Space {
         if compaction.is_writing() {
             self.compacting = Timer::after(self.settings.peer_timeout());
         }
+        // A checkpoint writes no second file.
+        let has_files = self.settings.machine == MachineKind::InMemory;
         self.disk.update(Needs {
             reserve: self.settings.reserve_bytes(raft.log().membership()) as u64,
             snapshot: compaction.snapshot_bytes() as u64,
             entries: compaction.committed_bytes() as u64,
-            is_compacting: !self.compacting.has_expired(),
+            growth: self.settings.growth_bytes(),
+            free_pages: self.free_page_bytes,
+            is_compacting: has_files && !self.compacting.has_expired(),
         });
     }
 

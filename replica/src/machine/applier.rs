@@ -1,7 +1,5 @@
 //! Applies committed entries to the state machine.
 
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,22 +8,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::Entry;
 use super::checksum::Checksums;
-use super::codec::{self, CodecError};
+use super::codec;
+use super::error::MachineError;
+use super::host::{Captured, Host, Machine};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
 use super::requests::RequestLimits;
-use super::sessions::TooOld;
-use super::shared::SharedMachine;
-use super::snapshot::{CapturedSnapshot, Header, StoredSnapshot, catch_panic};
-use super::{Entry, StateMachine};
+use super::snapshot::{Header, StoredSnapshot};
 use crate::entry::{Command, LogEntry, Payload, Timestamp};
 use crate::id::{Index, SessionId};
 
 /// Applies entries in order, each command once.
-#[derive(Debug)]
-pub(crate) struct Applier<M> {
-    machine: Arc<SharedMachine<M>>,
+pub(crate) struct Applier<M: Machine> {
+    machine: Arc<M::Host>,
     header: Header,
     checksums: Checksums,
     /// The result of `deadline` after the last job.
@@ -36,6 +33,8 @@ pub(crate) struct Applier<M> {
     max_response_bytes: usize,
     request_limits: RequestLimits,
 }
+
+type Writer<M> = <<M as Machine>::Host as Host<M>>::Writer;
 
 /// The deadline of the state machine after the entry with this index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,38 +55,10 @@ pub(crate) struct Applied {
     pub time: Timestamp,
 }
 
-/// A failure in the application's code. It stops the server.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum MachineError {
-    #[error(
-        "the application's `{method}` has panicked at entry {index}; correct it, and start the server again"
-    )]
-    Panicked { method: &'static str, index: Index },
-    #[error(
-        "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
-    )]
-    LoadSnapshot(io::Error),
-    #[error(
-        "the command of entry {index} cannot be decoded: {cause}; start a program that knows it, and give new commands \
-         a `required_version`"
-    )]
-    UnknownCommand { index: Index, cause: CodecError },
-    #[error(transparent)]
-    TooOld(#[from] TooOld),
-}
-
-impl MachineError {
-    /// Runs code of the application, and turns a panic into an error.
-    fn catch<R>(method: &'static str, index: Index, run: impl FnOnce() -> R) -> Result<R, Self> {
-        // The panic hook has reported the message.
-        catch_unwind(AssertUnwindSafe(run)).map_err(|_| Self::Panicked { method, index })
-    }
-}
-
-impl<M: StateMachine> Applier<M> {
+impl<M: Machine> Applier<M> {
     /// `machine` must have the state before the first entry.
     pub(crate) fn new(
-        machine: Arc<SharedMachine<M>>,
+        machine: Arc<M::Host>,
         own: SessionId,
         max_response_bytes: usize,
         request_limits: RequestLimits,
@@ -116,13 +87,13 @@ impl<M: StateMachine> Applier<M> {
         entries: &[LogEntry],
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let mut outcomes = Vec::new();
-        Arc::clone(&self.machine).write(|machine| {
+        Arc::clone(&self.machine).write(|writer| {
             for entry in entries {
-                if let Some(own) = self.apply_entry(machine, entry)? {
+                if let Some(own) = self.apply_entry(writer, entry)? {
                     outcomes.push(own);
                 }
             }
-            self.update_deadline(machine)
+            self.update_deadline(writer)
         })?;
         self.header.responses.release(&self.header.sessions);
         Ok(outcomes)
@@ -131,7 +102,7 @@ impl<M: StateMachine> Applier<M> {
     /// Returns the outcomes if the entry is a batch of this process.
     fn apply_entry(
         &mut self,
-        machine: &mut M,
+        writer: &mut Writer<M>,
         entry: &LogEntry,
     ) -> Result<Option<Arc<Outcomes>>, MachineError> {
         let previous = self.header.last.index;
@@ -142,15 +113,15 @@ impl<M: StateMachine> Applier<M> {
             self.header.requests.reset_time(entry.time);
         }
         let takes_effect = self.header.apply(entry);
-        self.header.sessions.check_version(M::VERSION)?;
+        self.header.sessions.check_version(M::Host::VERSION)?;
         let command = match &entry.payload {
             Payload::Command(command) if takes_effect => command,
             _ => {
-                self.handle_deadline(machine, entry.id.index)?;
+                self.handle_deadline(writer, entry.id.index)?;
                 return Ok(None);
             }
         };
-        let outcomes = Arc::new(self.apply_batch(machine, command, previous)?);
+        let outcomes = Arc::new(self.apply_batch(writer, command, previous)?);
         self.header.responses.push(command.session, Arc::clone(&outcomes), self.max_response_bytes);
         Ok((command.session == self.own).then_some(outcomes))
     }
@@ -158,7 +129,7 @@ impl<M: StateMachine> Applier<M> {
     /// Applies each item as if it were an entry of its own.
     fn apply_batch(
         &mut self,
-        machine: &mut M,
+        writer: &mut Writer<M>,
         Command { session, body, .. }: &Command,
         previous: Index,
     ) -> Result<Outcomes, MachineError> {
@@ -171,10 +142,10 @@ impl<M: StateMachine> Applier<M> {
         let mut buffer = Vec::new();
         for (number, item) in (1..).zip(body.commands()) {
             let index = previous + number;
-            self.handle_deadline(machine, index)?;
+            self.handle_deadline(writer, index)?;
             let outcome = match Item::parse(item) {
                 Item::Command(command) => {
-                    self.apply_command(machine, command, index, older, &mut buffer)?
+                    self.apply_command(writer, command, index, older, &mut buffer)?
                 }
                 Item::Once(request, command) => {
                     self.header.requests.forget_old(now, self.request_limits);
@@ -183,8 +154,7 @@ impl<M: StateMachine> Applier<M> {
                         outcomes.push(outcome, max_bytes);
                         continue;
                     }
-                    let outcome =
-                        self.apply_command(machine, command, index, older, &mut buffer)?;
+                    let outcome = self.apply_command(writer, command, index, older, &mut buffer)?;
                     self.header.requests.record(request, outcome.as_deref(), self.request_limits);
                     outcome
                 }
@@ -198,7 +168,7 @@ impl<M: StateMachine> Applier<M> {
     /// Applies a command, unless there are `older` servers that do not know it. Adds its response to the checksum.
     fn apply_command<'a>(
         &mut self,
-        machine: &mut M,
+        writer: &mut Writer<M>,
         command: &[u8],
         index: Index,
         older: Option<&[Pid]>,
@@ -208,11 +178,12 @@ impl<M: StateMachine> Applier<M> {
             Some(pids) => Err(NoResponse::NotUpgraded(pids.to_vec())),
             None => {
                 let result = MachineError::catch("apply", index, || {
-                    let command = codec::decode_command(command)?;
-                    let response = machine.apply(command, &self.entry_at(index));
-                    Ok(encode_response(&response, buffer))
+                    let command = codec::decode_command(command)
+                        .map_err(|cause| MachineError::UnknownCommand { index, cause })?;
+                    let response = self.machine.apply(writer, command, &self.entry_at(index))?;
+                    Ok::<_, MachineError>(encode_response(&response, buffer))
                 })?;
-                result.map_err(|cause| MachineError::UnknownCommand { index, cause })?
+                result?
             }
         };
         self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
@@ -220,15 +191,19 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Calls `on_deadline` if the time of the current entry has reached the deadline.
-    fn handle_deadline(&mut self, machine: &mut M, index: Index) -> Result<(), MachineError> {
-        self.update_deadline(machine)?;
+    fn handle_deadline(
+        &mut self,
+        writer: &mut Writer<M>,
+        index: Index,
+    ) -> Result<(), MachineError> {
+        self.update_deadline(writer)?;
         if self.deadline().is_none_or(|deadline| deadline > self.header.time) {
             return Ok(());
         }
         let entry = self.entry_at(index);
         // The command with the same index must get other random numbers.
         let entry = Entry { seed: !entry.seed, ..entry };
-        MachineError::catch("on_deadline", index, || machine.on_deadline(&entry))
+        MachineError::catch("on_deadline", index, || self.machine.on_deadline(writer, &entry))?
     }
 
     /// Describes an index of the current entry to the application.
@@ -246,9 +221,10 @@ impl<M: StateMachine> Applier<M> {
         self.deadline.filter(|_| !self.header.membership.awaits_voters)
     }
 
-    fn update_deadline(&mut self, machine: &M) -> Result<(), MachineError> {
-        let deadline =
-            MachineError::catch("deadline", self.header.last.index, || machine.deadline())?;
+    fn update_deadline(&mut self, writer: &Writer<M>) -> Result<(), MachineError> {
+        let deadline = MachineError::catch("deadline", self.header.last.index, || {
+            self.machine.deadline(writer)
+        })??;
         self.deadline = deadline.map(|time| {
             // A time before 1970 is due. Entries have whole microseconds, so the time is rounded up.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
@@ -258,10 +234,8 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Captures the state after the last applied entry.
-    pub(crate) fn capture(&self) -> io::Result<CapturedSnapshot> {
-        let state = catch_panic(|| self.machine.read(Duration::MAX, M::snapshot))?;
-        let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;
-        Ok(CapturedSnapshot { header: self.header.clone(), state })
+    pub(crate) fn capture(&self) -> Result<Captured, MachineError> {
+        self.machine.capture(&self.header)
     }
 
     /// Replaces the state by that of a snapshot. Returns the outcomes of the batches of this process that it includes.
@@ -269,16 +243,10 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
-        let StoredSnapshot { header, mut state, .. } = snapshot;
-        header.sessions.check_version(M::VERSION)?;
-        Arc::clone(&self.machine).write(|machine| {
-            let result =
-                MachineError::catch("restore", header.last.index, || machine.restore(&mut state))?;
-            result.map_err(MachineError::LoadSnapshot)?;
-            // The reader repeats an error that the application has ignored.
-            io::copy(&mut state, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
-            self.update_deadline(machine)
-        })?;
+        let StoredSnapshot { header, state, .. } = snapshot;
+        header.sessions.check_version(M::Host::VERSION)?;
+        self.machine.load(state, header.last.index)?;
+        Arc::clone(&self.machine).write(|writer| self.update_deadline(writer))?;
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last.index);
         self.header = header;
@@ -302,11 +270,12 @@ fn encode_response<'a, R: Serialize + DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{self, Read};
 
     use super::*;
     use crate::id::{LogId, MemberId};
-    use crate::machine::{Snapshot, State};
+    use crate::machine::shared::SharedMachine;
+    use crate::machine::{Snapshot, State, StateMachine};
 
     const OWN: SessionId = SessionId { member: MemberId(1), nonce: 0 };
 
@@ -342,7 +311,7 @@ mod tests {
     #[test]
     fn loading_a_snapshot_fails_although_the_application_ignores_a_read_error() {
         let machine = Arc::new(SharedMachine::new(Careless));
-        let mut applier = Applier::new(machine, OWN, 0, RequestLimits::default());
+        let mut applier = Applier::<Careless>::new(machine, OWN, 0, RequestLimits::default());
         let result = applier.load_snapshot(StoredSnapshot::of(LogId::default(), BrokenFile));
         assert!(matches!(result, Err(MachineError::LoadSnapshot(_))), "{result:?}");
     }

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 
 /// The state machine of a server. Readers never see a change that has failed halfway.
 #[derive(Debug)]
-pub(crate) struct SharedMachine<M>(RwLock<Guarded<M>>);
+pub struct SharedMachine<M>(RwLock<Guarded<M>>);
 
 #[derive(Debug)]
 struct Guarded<M> {
@@ -64,10 +64,10 @@ thread_local! {
 }
 
 /// Marks the thread until it is dropped.
-struct Inside;
+pub(super) struct Inside;
 
 impl Inside {
-    fn enter() -> Self {
+    pub(super) fn enter() -> Self {
         assert_outside();
         IS_INSIDE.set(true);
         Self

@@ -16,7 +16,7 @@ use crate::encoding::{decode, encode};
 use crate::entry::{LogEntry, Payload, Terms, Timestamp};
 use crate::id::{LogId, SnapshotId};
 use crate::membership::Membership;
-use crate::storage::{Files, Snapshots};
+use crate::storage::{Files, FrozenCheckpoint, Snapshots};
 
 /// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
 pub struct Snapshot {
@@ -189,19 +189,26 @@ impl CapturedSnapshot {
 pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
     pub header: Header,
-    pub(super) state: Box<dyn Read + Send>,
+    pub state: StoredState,
+}
+
+/// The application's part of a snapshot.
+pub(crate) enum StoredState {
+    /// The rest of the file, after the header.
+    File(Box<dyn Read + Send>),
+    Checkpoint(FrozenCheckpoint),
 }
 
 impl StoredSnapshot {
     pub(crate) fn open(snapshots: &Snapshots<impl Files>, id: SnapshotId) -> io::Result<Self> {
+        if let Some(checkpoints) = snapshots.checkpoints() {
+            let checkpoint = checkpoints.freeze(id)?;
+            let header = Header::read(&mut &checkpoint.header()?[..])?;
+            return Ok(Self { id, header, state: StoredState::Checkpoint(checkpoint) });
+        }
         let mut file = snapshots.open(id.last)?;
         let header = Header::read(&mut file)?;
-        Ok(Self { id, header, state: Box::new(file) })
-    }
-
-    /// Returns the whole content, as it was written.
-    pub(crate) fn into_content(self) -> impl Read {
-        io::Cursor::new(self.header.encode()).chain(self.state)
+        Ok(Self { id, header, state: StoredState::File(Box::new(file)) })
     }
 
     /// Returns a log that continues after the snapshot.
@@ -221,6 +228,6 @@ impl StoredSnapshot {
     /// Returns a snapshot without members and without a file.
     pub(crate) fn of(last: LogId, state: impl Read + Send + 'static) -> Self {
         let header = Header { last, ..Header::default() };
-        Self { id: SnapshotId { last, size: 0 }, header, state: Box::new(state) }
+        Self { id: SnapshotId::of_file(last, 0), header, state: StoredState::File(Box::new(state)) }
     }
 }

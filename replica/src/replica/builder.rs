@@ -11,7 +11,7 @@ use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
 use crate::engine::{Settings, Setup};
 use crate::event::Event;
 use crate::id::MemberId;
-use crate::machine::{SharedMachine, StateMachine};
+use crate::machine::{Host, Machine};
 use crate::membership::{Key, servers_of};
 use crate::replica::error::StartError;
 use crate::replica::{Replica, admin};
@@ -22,7 +22,7 @@ use crate::storage::{self, Directory, OpenError, Opened, Owner};
 /// How long a shutdown waits for the threads, after the leadership transfer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl<M: StateMachine> Replica<M> {
+impl<M: Machine> Replica<M> {
     /// Starts server `pid` of the cluster with the default options.
     ///
     /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its
@@ -67,7 +67,7 @@ pub struct Builder<M> {
     machine: PhantomData<fn(M)>,
 }
 
-impl<M: StateMachine> Builder<M> {
+impl<M: Machine> Builder<M> {
     fn new(config: &Config, pid: Pid, directory: &Path) -> Self {
         Self {
             config: config.clone(),
@@ -171,13 +171,11 @@ impl<M: StateMachine> Builder<M> {
         if !self.config.pids().iter().any(|&pid| self.config.is_voter(pid)) {
             return Err(StartError::NoVoters);
         }
-        let machine = Arc::new(SharedMachine::new(machine));
         let new_member = MemberId(random()?);
         let seed = random()?;
-        let opened = self.open(Arc::clone(&machine), new_member, seed);
-        let (directory, parts) = opened.map_err(|error| StartError::Directory {
-            directory: self.directory.clone(),
-            source: error.into(),
+        let opened = self.open(machine, new_member, seed);
+        let Unstarted { directory, parts, machine } = opened.map_err(|error| {
+            StartError::Directory { directory: self.directory.clone(), source: error.into() }
         })?;
         if let Some(stop) = parts.engine.stopped() {
             return Err(StartError::Incompatible { reason: stop.to_string() });
@@ -207,22 +205,24 @@ impl<M: StateMachine> Builder<M> {
         })
     }
 
-    fn open(
-        &self,
-        machine: Arc<SharedMachine<M>>,
-        new_member: MemberId,
-        seed: u64,
-    ) -> Result<(Directory, Parts<Directory>), OpenError> {
+    fn open(&self, machine: M, new_member: MemberId, seed: u64) -> Result<Unstarted<M>, OpenError> {
         let Self { pid, is_join_only, .. } = *self;
         let listed = servers_of(&self.config);
         let cluster_name = self.config.cluster().map(str::to_owned);
-        let owner = Owner { pid, cluster_name, new_member, listed_servers: listed.len() };
+        let owner = Owner {
+            pid,
+            cluster_name,
+            machine: M::Host::KIND,
+            new_member,
+            listed_servers: listed.len(),
+        };
         let (directory, opened) = open_directory(&self.directory, &owner)?;
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
         let settings = self.settings.clone();
-        let setup = Setup { pid, key, version: M::VERSION, listed, is_join_only, settings, seed };
-        let parts = Parts::new(setup, opened, machine, self.snapshot_check)?;
-        Ok((directory, parts))
+        let setup =
+            Setup { pid, key, version: M::Host::VERSION, listed, is_join_only, settings, seed };
+        let (parts, machine) = Parts::new(setup, opened, machine, self.snapshot_check)?;
+        Ok(Unstarted { directory, parts, machine })
     }
 
     fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {
@@ -243,6 +243,13 @@ impl<M: StateMachine> Builder<M> {
         }
         builder.start().map_err(|source| StartError::Network { pid: self.pid, source })
     }
+}
+
+/// A server that has read its directory.
+struct Unstarted<M: Machine> {
+    directory: Directory,
+    parts: Parts<Directory>,
+    machine: Arc<M::Host>,
 }
 
 /// This is not generic, so that applications do not compile the storage again.

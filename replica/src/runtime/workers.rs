@@ -17,11 +17,11 @@ use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
 use crate::id::Index;
 use crate::machine::{
-    Applier, CapturedSnapshot, MachineError, Outcomes, SharedMachine, SnapshotCheck, StateMachine,
+    Applier, Captured, CapturedSnapshot, Host, Machine, MachineError, Outcomes, SnapshotCheck,
     StoredSnapshot,
 };
 use crate::storage::{
-    DiskSpace, Files, History, IncomingSnapshot, Opened, SnapshotFile, Snapshots, Upkeep, Wal,
+    Checkpoints, DiskSpace, Files, History, Incoming, Opened, Outgoing, Snapshots, Upkeep, Wal,
     WriteError,
 };
 
@@ -39,27 +39,39 @@ pub(crate) struct Parts<F: Files> {
 }
 
 impl<F: Files> Parts<F> {
-    pub(crate) fn new<M: StateMachine>(
-        setup: Setup,
+    /// Returns the parts, and the state machine for its readers.
+    pub(crate) fn new<M: Machine>(
+        mut setup: Setup,
         opened: Opened<F>,
-        machine: Arc<SharedMachine<M>>,
+        machine: M,
         check: CheckPolicy,
-    ) -> io::Result<Self> {
+    ) -> io::Result<(Self, Arc<M::Host>)> {
         let Opened { wal, upkeep, snapshots, history, recovered } = opened;
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
+        let machine = Arc::new(M::Host::open(machine, &snapshots)?);
+        setup.settings.machine = M::Host::KIND;
         let response_bytes = setup.settings.response_bytes;
         let request_limits = setup.settings.requests;
         let engine = Engine::new(setup, recovered, snapshot);
-        let applier = Applier::new(machine, engine.session(), response_bytes, request_limits);
-        Ok(Self {
+        let applier = Applier::<M>::new(
+            Arc::clone(&machine),
+            engine.session(),
+            response_bytes,
+            request_limits,
+        );
+        let parts = Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
             upkeep,
-            apply: Box::new(applier),
+            apply: Box::new(MachineWorker {
+                applier,
+                checkpoints: snapshots.checkpoints().cloned(),
+            }),
             reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
             snapshots: SnapshotWorker { snapshots, check, incoming: None, completed: Index::ZERO },
             engine,
-        })
+        };
+        Ok((parts, machine))
     }
 }
 
@@ -163,7 +175,8 @@ pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<UpkeepR
             UPKEEP_INTERVAL
         }
     };
-    Ok(UpkeepResult { report: Report::Measured(space), pause })
+    let free_page_bytes = upkeep.free_page_bytes();
+    Ok(UpkeepResult { report: Report::Measured { space, free_page_bytes }, pause })
 }
 
 /// Runs the state machine, and hides its type.
@@ -177,17 +190,43 @@ pub(crate) struct ApplyResult {
     pub outcomes: Vec<Arc<Outcomes>>,
 }
 
-impl<M: StateMachine> ApplyWorker for Applier<M> {
+struct MachineWorker<M: Machine, F: Files> {
+    applier: Applier<M>,
+    /// Keeps the directory locked for as long as the machine can write to its database.
+    checkpoints: Option<Checkpoints<F>>,
+}
+
+impl<M: Machine, F: Files> ApplyWorker for MachineWorker<M, F> {
     fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError> {
         let outcomes = match job {
-            ApplyJob::Apply(entries) => self.apply(&entries)?,
-            ApplyJob::LoadSnapshot(snapshot) => self.load_snapshot(snapshot)?,
+            ApplyJob::Apply(entries) => self.applier.apply(&entries)?,
+            ApplyJob::LoadSnapshot(snapshot) => self.applier.load_snapshot(snapshot)?,
             ApplyJob::Capture => {
-                let report = Report::Snapshot(SnapshotReport::Captured(self.capture()));
-                return Ok(ApplyResult { report, outcomes: Vec::new() });
+                let report = match self.applier.capture()? {
+                    Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
+                    Captured::Checkpoint { id, has_old_reader } => {
+                        let written = WrittenSnapshot {
+                            id,
+                            changed: None,
+                            is_unchecked: false,
+                            has_old_reader,
+                        };
+                        SnapshotReport::Written(Ok(written))
+                    }
+                };
+                return Ok(ApplyResult { report: Report::Snapshot(report), outcomes: Vec::new() });
             }
         };
-        Ok(ApplyResult { report: Report::Applied(self.applied()), outcomes })
+        Ok(ApplyResult { report: Report::Applied(self.applier.applied()), outcomes })
+    }
+}
+
+impl<M: Machine, F: Files> Drop for MachineWorker<M, F> {
+    /// The application may keep its handle, and read through it, while the next process has the directory.
+    fn drop(&mut self) {
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.close();
+        }
     }
 }
 
@@ -196,7 +235,7 @@ pub(crate) struct ReadWorker<F: Files> {
     history: History<F>,
     snapshots: Snapshots<F>,
     /// The snapshots that followers receive.
-    open: Vec<SnapshotFile<F>>,
+    open: Vec<Outgoing<F>>,
 }
 
 impl<F: Files> ReadWorker<F> {
@@ -220,7 +259,7 @@ impl<F: Files> ReadWorker<F> {
     fn read_chunk(&mut self, chunk: Chunk, length: u64) -> io::Result<Bytes> {
         let file = match self.open.iter().position(|file| file.id() == chunk.snapshot) {
             Some(position) => self.open.swap_remove(position),
-            None => self.snapshots.open_file(chunk.snapshot)?,
+            None => Outgoing::open(&self.snapshots, chunk.snapshot)?,
         };
         let data = file.read_chunk(chunk.offset, length)?;
         self.open.push(file);
@@ -240,7 +279,7 @@ pub(crate) enum CheckPolicy {
 pub(crate) struct SnapshotWorker<F: Files> {
     snapshots: Snapshots<F>,
     pub check: CheckPolicy,
-    incoming: Option<IncomingSnapshot<F>>,
+    incoming: Option<Incoming<F>>,
     /// The last entry of the latest snapshot that has arrived.
     completed: Index,
 }
@@ -252,6 +291,7 @@ impl<F: Files> SnapshotWorker<F> {
 
     /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
     pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> Report {
+        let checkpoints = self.snapshots.checkpoints();
         Report::Snapshot(match job {
             SnapshotJob::Write(snapshot) => {
                 SnapshotReport::Written(self.write(snapshot, has_stopped))
@@ -259,6 +299,16 @@ impl<F: Files> SnapshotWorker<F> {
             SnapshotJob::Verify { snapshot, offset } => {
                 let result = self.snapshots.verify_part(snapshot, offset);
                 SnapshotReport::Verified { snapshot, offset, result }
+            }
+            SnapshotJob::VerifyCheckpoint(snapshot) => {
+                let result = self.snapshots.verify_checkpoint();
+                SnapshotReport::Verified { snapshot, offset: 0, result }
+            }
+            SnapshotJob::PrepareCheckpoint => {
+                SnapshotReport::CheckpointPrepared(checkpoints.map_or(Ok(()), Checkpoints::prepare))
+            }
+            SnapshotJob::CountFreePages => {
+                SnapshotReport::FreePagesCounted(checkpoints.map_or(Ok(()), Checkpoints::measure))
             }
             SnapshotJob::WriteChunk { from, chunk, data } => {
                 SnapshotReport::ChunkWritten { from, chunk, result: self.write_chunk(chunk, &data) }
@@ -284,24 +334,19 @@ impl<F: Files> SnapshotWorker<F> {
             is_unchecked = !fits(file_bytes);
             if is_unchecked { Ok(()) } else { read_back(check, content, has_stopped) }
         })?;
-        Ok(WrittenSnapshot { id, changed: state.changed, is_unchecked })
+        Ok(WrittenSnapshot { id, changed: state.changed, is_unchecked, has_old_reader: false })
     }
 
-    fn write_chunk(&mut self, chunk: Chunk, data: &[u8]) -> io::Result<Receipt> {
+    fn write_chunk(&mut self, chunk: Chunk, data: &Bytes) -> io::Result<Receipt> {
         let id = chunk.snapshot;
         if id.last.index <= self.completed {
             return Ok(Receipt::Respond(ChunkResult::Done));
         }
         let mut incoming = match self.incoming.take().filter(|incoming| incoming.id() == id) {
             Some(incoming) => incoming,
-            None => self.snapshots.receive(id)?,
+            None => Incoming::open(&self.snapshots, id)?,
         };
-        // After a retransmission, the chunk may begin with bytes that the file has.
-        let known = incoming.received().checked_sub(chunk.offset);
-        let new = known.and_then(|known| data.get(usize::try_from(known).ok()?..));
-        if let Some(new @ [_, ..]) = new {
-            incoming.write(new)?;
-        }
+        incoming.write_chunk(chunk.offset, data)?;
         if incoming.received() < id.size {
             let received = incoming.received();
             self.incoming = Some(incoming);

@@ -31,6 +31,9 @@ pub enum Warning {
     /// The last snapshot of this process has turned `Some(None)` or `Some(())` into `None`, within this field or type.
     /// A server that loads the snapshot has another state than the others.
     SnapshotChangesValue(String),
+    /// A read transaction of a machine on disk was open during the last two checkpoints. The database reuses no page
+    /// meanwhile, so its file grows. The first checkpoint after the end of that transaction ends the warning.
+    OldReadTransaction,
     /// The disk of this server is close to its reserve. The server takes snapshots more often.
     DiskLow,
     /// The disk of this server has reached its reserve, which includes the room for the next snapshot.
@@ -67,6 +70,7 @@ impl Warning {
             Self::SnapshotFailed(_) => "snapshot_failed",
             Self::SnapshotUnchecked => "snapshot_unchecked",
             Self::SnapshotChangesValue(_) => "snapshot_changes_value",
+            Self::OldReadTransaction => "old_read_transaction",
             Self::DiskLow => "disk_low",
             Self::DiskShort => "disk_short",
             Self::LogFull => "log_full",
@@ -97,6 +101,9 @@ impl fmt::Display for Warning {
             Self::SnapshotChangesValue(within) => write!(
                 f,
                 "snapshots turn `Some(None)` or `Some(())` in `{within}` into `None`; use an enum of your own"
+            ),
+            Self::OldReadTransaction => f.write_str(
+                "an old read transaction makes the database grow; keep no table after the closure of a read",
             ),
             Self::DiskLow => f.write_str("the space on the disk runs low; enlarge it, or delete data"),
             Self::DiskShort => f.write_str("the disk is short of space, and has only its reserve left; enlarge it, or delete data"),

@@ -154,6 +154,15 @@ impl File for DirectoryFile {
         Ok(with_path(&self.path, self.file.metadata())?.len())
     }
 
+    fn used_bytes(&self) -> io::Result<u64> {
+        // The unit is the same on all systems.
+        Ok(with_path(&self.path, self.file.metadata())?.blocks().saturating_mul(512))
+    }
+
+    fn grow(&self, size: u64) -> io::Result<()> {
+        with_path(&self.path, self.file.set_len(size))
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         with_path(&self.path, self.file.read_exact_at(buffer, offset))
     }

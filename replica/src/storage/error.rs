@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use raft_cluster::Pid;
 use rustix::io::Errno;
 
+use crate::id::MachineKind;
+
 /// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
@@ -26,6 +28,8 @@ pub(crate) enum OpenError {
         "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {path}"
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
+    #[error("it belongs to {found}, but this program has {expected}")]
+    OtherMachine { found: MachineKind, expected: MachineKind },
     #[error("{0}, and no other server has a copy. `raftctl backup` saves what is left")]
     OnlyCopy(Damage),
     #[error(
@@ -58,6 +62,13 @@ pub(crate) enum OpenError {
 pub(crate) struct Damage {
     pub path: PathBuf,
     pub offset: u64,
+}
+
+impl Damage {
+    /// Returns the damage that an error reports, if it does.
+    pub(super) fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
 }
 
 impl From<Damage> for io::Error {

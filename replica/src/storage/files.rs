@@ -61,6 +61,9 @@ pub(crate) struct DiskSpace {
 pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
 
+    /// Returns how much space the file takes. Holes take none.
+    fn used_bytes(&self) -> io::Result<u64>;
+
     /// Fills the buffer.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
@@ -68,6 +71,9 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
 
     /// Gives an empty file a size, and reserves the space if the file system can. The bytes read as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;
+
+    /// Sets a size that is at least the present one. The new bytes read as zeros, and take no space until they are written.
+    fn grow(&self, size: u64) -> io::Result<()>;
 
     /// Frees the page cache of the synced bytes before an offset, if the system can.
     fn drop_cache(&self, _end: u64) {}
@@ -93,4 +99,9 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     fn read_all(&self) -> io::Result<Vec<u8>> {
         self.read_range(0, self.size()?)
     }
+}
+
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
+    const ZEROS: [u8; SECTOR] = [0; SECTOR];
+    bytes.chunks(SECTOR).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }

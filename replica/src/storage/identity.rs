@@ -18,7 +18,7 @@ use super::files::Files;
 use super::names::{self, Name};
 use super::record;
 use super::salvage::Salvage;
-use crate::id::MemberId;
+use crate::id::{MachineKind, MemberId};
 
 pub(super) const IDENTITY: &str = "identity";
 const MAGIC: &[u8] = b"RAFTDATA";
@@ -31,6 +31,7 @@ const UNRELEASED_MAGIC: &[u8] = b"RAFTREPL";
 pub(super) struct Identity {
     pub pid: Pid,
     pub member: MemberId,
+    pub machine: MachineKind,
     pub is_join_only: bool,
     /// The members that were in the directory when this one was created.
     pub former: BTreeSet<MemberId>,

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use super::checkpoints::{Access, Checkpoints};
 use super::error::{OpenError, if_found};
 use super::files::Files;
 use super::identity::{IDENTITY, Identity};
@@ -50,15 +51,21 @@ impl<F: Files> Import<F> {
             remove_unfinished(&MemberFiles::new(&directory, member))?;
         }
         let member = owner.new_member;
-        let identity =
-            Identity { pid: owner.pid, member, is_join_only: true, former: BTreeSet::new() };
+        let identity = Identity {
+            pid: owner.pid,
+            member,
+            machine: owner.machine,
+            is_join_only: true,
+            former: BTreeSet::new(),
+        };
         let unfinished = Unfinished { files: MemberFiles { directory, member } };
         let files = &unfinished.files;
         create_member(files, &identity)?;
         write_cluster_name(files, owner)?;
         let found = Found::read_all(files)?;
         let wal = Wal::open(files.clone(), &found)?;
-        let snapshots = Snapshots::new(files.clone());
+        let checkpoints = Checkpoints::open(files, owner.machine, None, Access::Tool)?;
+        let snapshots = Snapshots::new(files.clone(), checkpoints);
         Ok(Self { wal, snapshots, unfinished })
     }
 

@@ -10,6 +10,7 @@ use std::io;
 
 use raft_cluster::Pid;
 
+use super::checkpoints::{Access, Checkpoints, Depth};
 use super::error::OpenError;
 use super::files::Files;
 use super::identity::Members;
@@ -18,7 +19,7 @@ use super::open::Recovered;
 use super::recovery::Found;
 use super::salvage::Salvage;
 use super::snapshots::Snapshots;
-use crate::id::{ClusterId, MemberId};
+use crate::id::{ClusterId, MachineKind, MemberId};
 
 /// A data directory that was only read.
 #[derive(Debug)]
@@ -55,7 +56,8 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
     let current = current_member(&members);
     let mut candidates = Vec::new();
     for &member in &members.all {
-        let found = Found::read(&MemberFiles::new(&directory, member), &mut salvage)?;
+        let found =
+            Found::read(&MemberFiles::new(&directory, member), Depth::Everything, &mut salvage)?;
         candidates.push(Candidate { member, found });
     }
 
@@ -84,12 +86,19 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
         Standing::Former
     };
     found.damage = found.damage.or(own_damage).or(members.damage);
+    let machine = match (found.database, found.snapshot, &members.identity) {
+        (Some(_), ..) => MachineKind::OnDisk,
+        (None, None, Some(identity)) => identity.machine,
+        (None, ..) => MachineKind::InMemory,
+    };
+    let files = MemberFiles { directory, member };
+    let checkpoints = Checkpoints::open(&files, machine, found.database, Access::Tool)?;
     Ok(Inspection {
         pid: members.identity.as_ref().map(|identity| identity.pid),
-        recovered: Recovered::new(member, members.identity.as_ref(), found),
+        recovered: Recovered::new(member, members.identity.as_ref(), found, checkpoints.as_ref()),
         standing,
         read_error: salvage.into_error(),
-        snapshots: Snapshots::new(MemberFiles { directory, member }),
+        snapshots: Snapshots::new(files, checkpoints),
     })
 }
 

@@ -5,6 +5,7 @@
 //! **The storage never touches a foreign file.** A name counts only if it is exactly what [`Name::of`] returns for its parts.
 
 use std::io;
+use std::path::PathBuf;
 
 use super::error::{Damage, if_found};
 use super::files::{File, Files};
@@ -22,10 +23,14 @@ pub(super) enum Name {
     NewSegment,
     Segment(u64),
     Snapshot(LogId),
-    /// A snapshot that is being written, with a number that is unique in the process.
+    /// A snapshot or another file that is being written, with a number that is unique in the process.
     NewSnapshot(u64),
     /// A snapshot that is being received, with its full size.
     Incoming(LogId, u64),
+    /// A database, with the entry at which the member got it.
+    Database(LogId),
+    /// A database that is being received, with the size and the nonce of its checkpoint.
+    IncomingDatabase(LogId, u64, u64),
 }
 
 impl Name {
@@ -42,6 +47,21 @@ impl Name {
             Self::Incoming(id, size) => {
                 format!("{member}-{}-{}-{size}.incoming", id.index, id.term)
             }
+            Self::Database(id) => format!("{member}-{:012}-{}.database", id.index, id.term),
+            Self::IncomingDatabase(id, size, nonce) => {
+                format!("{member}-{}-{}-{size}-{nonce}.incoming", id.index, id.term)
+            }
+        }
+    }
+
+    /// Returns whether a durable snapshot makes this file useless.
+    pub(super) fn is_superseded_by(self, snapshot: LogId) -> bool {
+        match self {
+            Self::Snapshot(other) => other.index < snapshot.index,
+            Self::Incoming(other, _) | Self::IncomingDatabase(other, ..) => {
+                other.index <= snapshot.index
+            }
+            _ => false,
         }
     }
 
@@ -63,6 +83,10 @@ impl Name {
             ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
             ("incoming", &[index, term, size]) => Self::Incoming(log_id(index, term), size),
+            ("database", &[index, term]) => Self::Database(log_id(index, term)),
+            ("incoming", &[index, term, size, nonce]) => {
+                Self::IncomingDatabase(log_id(index, term), size, nonce)
+            }
             _ => return None,
         };
         (name.of(member) == text).then_some((member, name))
@@ -130,8 +154,13 @@ impl<F: Files> MemberFiles<F> {
         Ok(())
     }
 
+    /// Returns the path of a file, for messages.
+    pub(super) fn path(&self, name: Name) -> PathBuf {
+        self.directory.path(&name.of(self.member))
+    }
+
     pub(super) fn damage(&self, name: Name, offset: u64) -> Damage {
-        Damage { path: self.directory.path(&name.of(self.member)), offset }
+        Damage { path: self.path(name), offset }
     }
 
     /// Returns the error for an open file that is no longer in its place.

@@ -11,6 +11,7 @@ use std::io;
 use raft_cluster::Pid;
 
 use super::batch::{self, Header};
+use super::checkpoints::{Access, Checkpoints};
 use super::error::{Damage, OpenError, is_shortage};
 use super::files::{File, Files};
 use super::history::History;
@@ -21,11 +22,11 @@ use super::record;
 use super::recovery::Found;
 use super::salvage::Salvage;
 use super::segment::{self, Segment};
-use super::snapshots::{Snapshots, is_superseded};
+use super::snapshots::Snapshots;
 use super::upkeep::Upkeep;
 use super::wal::Wal;
 use crate::entry::{HardState, LogEntry};
-use crate::id::{MemberId, SnapshotId};
+use crate::id::{MachineKind, MemberId, SnapshotId};
 
 /// The first segment is small, since the start reads all of it.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
@@ -35,6 +36,7 @@ const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 pub(crate) struct Owner {
     pub pid: Pid,
     pub cluster_name: Option<String>,
+    pub machine: MachineKind,
     /// A fresh random id, in case the server starts as a new member.
     pub new_member: MemberId,
     /// How many servers the configuration lists.
@@ -66,10 +68,17 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    pub(super) fn new(member: MemberId, identity: Option<&Identity>, found: Found) -> Self {
+    pub(super) fn new(
+        member: MemberId,
+        identity: Option<&Identity>,
+        found: Found,
+        checkpoints: Option<&Checkpoints<impl Files>>,
+    ) -> Self {
         let state = found.batch.header.state;
         let is_join_only = identity.is_none_or(|identity| identity.is_join_only);
         let Found { damage, snapshot, entries, .. } = found;
+        // The id of a checkpoint is new in each process.
+        let snapshot = checkpoints.map_or(snapshot, Checkpoints::latest);
         Self { member, is_join_only, damage, state, snapshot, entries }
     }
 }
@@ -84,7 +93,7 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     salvage.require_all()?;
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
-        check_owner(&files, identity.pid, owner)?;
+        check_owner(&files, &identity, owner)?;
         let mut found = Found::read_all(&files)?;
         damage = damage.or(found.damage.take());
         if damage.is_none() && !found.is_retired {
@@ -101,7 +110,8 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     }
     let member = owner.new_member;
     let is_join_only = damage.is_some() || !all.is_empty();
-    let identity = Identity { pid: owner.pid, member, is_join_only, former: all };
+    let identity =
+        Identity { pid: owner.pid, member, machine: owner.machine, is_join_only, former: all };
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
     files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
@@ -109,10 +119,18 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     Ok(resume(files, &identity, owner, found)?)
 }
 
-fn check_owner(files: &MemberFiles<impl Files>, pid: Pid, owner: &Owner) -> Result<(), OpenError> {
+fn check_owner(
+    files: &MemberFiles<impl Files>,
+    identity: &Identity,
+    owner: &Owner,
+) -> Result<(), OpenError> {
+    let Identity { pid, machine, .. } = *identity;
     if pid != owner.pid {
         let path = files.directory.path(IDENTITY);
         return Err(OpenError::OtherServer { path, found: pid, expected: owner.pid });
+    }
+    if machine != owner.machine {
+        return Err(OpenError::OtherMachine { found: machine, expected: owner.machine });
     }
     let expected = owner.cluster_name.clone().unwrap_or_default();
     let mut salvage = Salvage::default();
@@ -174,16 +192,20 @@ fn resume<F: Files>(
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),
         Name::NewSegment | Name::NewSnapshot(_) => true,
-        _ => is_superseded(name, found.compacted()),
+        Name::Database(origin) => found.database.is_some_and(|latest| latest.origin != origin),
+        _ => name.is_superseded_by(found.compacted()),
     })?;
     let wal = Wal::open(files.clone(), &found)?;
-    let mut upkeep = Upkeep::open(files.clone(), wal.shared(), identity.former.clone())?;
+    let access = Access::Server(owner.new_member.0);
+    let checkpoints = Checkpoints::open(&files, identity.machine, found.database, access)?;
+    let former = identity.former.clone();
+    let mut upkeep = Upkeep::open(files.clone(), wal.shared(), checkpoints.clone(), former)?;
     // The server starts without these writes. The upkeep retries the note, and the next start the name.
     ignore_shortage(upkeep.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
-    let recovered = Recovered::new(files.member, Some(identity), found);
+    let recovered = Recovered::new(files.member, Some(identity), found, checkpoints.as_ref());
     let history = History::new(files.clone());
-    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files), history, recovered })
+    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files, checkpoints), history, recovered })
 }
 
 fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {

@@ -13,6 +13,7 @@ use std::io;
 use std::ops::Range;
 
 use super::batch::{self, Batch};
+use super::checkpoints::{Depth, FoundDatabase};
 use super::error::{Damage, OpenError};
 use super::files::Files;
 use super::names::{MemberFiles, Name};
@@ -29,6 +30,8 @@ pub(super) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
+    /// The database of a machine on disk. Its checkpoint is the snapshot, unless it includes no entry.
+    pub database: Option<FoundDatabase>,
     /// The entries after the snapshot.
     pub entries: Vec<LogEntry>,
     /// The segments with these entries, the oldest first.
@@ -45,13 +48,17 @@ impl Found {
     /// Reads the files of a member. Fails if the disk reports an error.
     pub(super) fn read_all(files: &MemberFiles<impl Files>) -> Result<Self, OpenError> {
         let mut salvage = Salvage::default();
-        let found = Self::read(files, &mut salvage)?;
+        let found = Self::read(files, Depth::Header, &mut salvage)?;
         salvage.require_all()?;
         Ok(found)
     }
 
     /// Reads the files of a member. An unreadable place counts as damage.
-    pub(super) fn read(files: &MemberFiles<impl Files>, salvage: &mut Salvage) -> io::Result<Self> {
+    pub(super) fn read(
+        files: &MemberFiles<impl Files>,
+        depth: Depth,
+        salvage: &mut Salvage,
+    ) -> io::Result<Self> {
         let names = files.list()?;
         let mut found = Self { is_retired: names.contains(&Name::Retired), ..Self::default() };
 
@@ -62,13 +69,16 @@ impl Found {
         }
 
         found.read_snapshot(files, &names, salvage)?;
+        found.read_databases(files, &names, depth, salvage)?;
         let segments = found.read_segments(files, &names, salvage)?;
         let log_damage = found.read_log(files, segments);
 
         // A missing snapshot also breaks the log, so it is reported first.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
-            found.report(files.damage(Name::Snapshot(expected), 0));
+            let name =
+                found.database.map_or(Name::Snapshot(expected), |old| Name::Database(old.origin));
+            found.report(files.damage(name, 0));
         }
         if let Some(damage) = log_damage {
             found.report(damage);
@@ -109,12 +119,41 @@ impl Found {
             let verified = SnapshotReader::open(files, name, last).and_then(SnapshotReader::verify);
             match salvage.tolerate(verified) {
                 Ok(Some(size)) => {
-                    self.snapshot = Some(SnapshotId { last, size });
+                    self.snapshot = Some(SnapshotId::of_file(last, size));
                     break;
                 }
                 Ok(None) => self.report(files.damage(name, 0)),
                 Err(error) => self.report(error.downcast()?),
             }
+        }
+        Ok(())
+    }
+
+    /// Finds the database with the latest intact checkpoint.
+    fn read_databases(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        names: &[Name],
+        depth: Depth,
+        salvage: &mut Salvage,
+    ) -> io::Result<()> {
+        let mut intact = Vec::new();
+        for &name in names {
+            let Name::Database(origin) = name else { continue };
+            match salvage.tolerate(FoundDatabase::read(files, origin, depth)) {
+                Ok(Some(database)) => {
+                    if database.is_marked {
+                        self.report(files.damage(name, 0));
+                    }
+                    intact.push(database);
+                }
+                Ok(None) => self.report(files.damage(name, 0)),
+                Err(error) => self.report(error.downcast()?),
+            }
+        }
+        self.database = intact.into_iter().max_by_key(|database| database.checkpoint.last.index);
+        if let Some(FoundDatabase { checkpoint, .. }) = self.database {
+            self.snapshot = (checkpoint.last.index > Index::ZERO).then_some(checkpoint);
         }
         Ok(())
     }

@@ -16,6 +16,9 @@ use super::files::SECTOR;
 
 pub(crate) use process::SimulatedFiles;
 
+/// The unit in which holes take no space.
+const PAGE: usize = 4096;
+
 /// The disk of a simulated server.
 #[derive(Clone, Debug)]
 pub(crate) struct SimulatedDisk {
@@ -56,6 +59,8 @@ struct Content {
     synced: Vec<u8>,
     /// The writes that the disk does not have, each with its offset.
     unsynced: Vec<(usize, Vec<u8>)>,
+    /// The numbers of the pages that take no space, since they were never written.
+    holes: BTreeSet<usize>,
     /// The numbers of the sectors that fail each read.
     unreadable: BTreeSet<usize>,
 }
@@ -226,11 +231,22 @@ impl SimulatedDisk {
             let mut content = content.lock();
             change(&mut content.cached);
             change(&mut content.synced);
+            let pages = content.cached.len() / PAGE;
+            content.holes.split_off(&pages);
         }
     }
 }
 
 impl Content {
+    fn used_space(&self) -> usize {
+        self.cached.len() - self.holes.len() * PAGE
+    }
+
+    /// Returns the holes that a write fills.
+    fn holes_within(&self, offset: usize, length: usize) -> Vec<usize> {
+        self.holes.range(offset / PAGE..(offset + length).div_ceil(PAGE)).copied().collect()
+    }
+
     fn cut_power(&mut self, survives: &mut impl FnMut(Unsynced) -> bool) {
         for (offset, bytes) in std::mem::take(&mut self.unsynced) {
             let end = offset + bytes.len();
@@ -254,12 +270,13 @@ impl Content {
         for (offset, bytes) in &self.unsynced {
             write(&mut self.cached, *offset, bytes);
         }
+        self.holes.split_off(&(self.cached.len() / PAGE));
     }
 }
 
 impl State {
     fn used_space(&self) -> usize {
-        self.directory.values().map(|content| content.lock().cached.len()).sum()
+        self.directory.values().map(|content| content.lock().used_space()).sum()
     }
 
     fn check_space(&self, bytes: usize) -> io::Result<()> {
@@ -289,7 +306,8 @@ fn apply(directory: &mut Names, change: Vec<(String, Option<SharedContent>)>) {
 }
 
 fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    content.resize(content.len().max(offset), 0);
+    // Without optimization, this is much faster than `resize`.
+    content.append(&mut vec![0; offset.saturating_sub(content.len())]);
     let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));
     content[offset..][..inside.len()].copy_from_slice(inside);
     content.extend_from_slice(beyond);

@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
+use super::checkpoints::Checkpoints;
 use super::error::{if_found, is_shortage};
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
 use super::snapshot_file::{Appender, BLOCK, Checksums, SnapshotReader};
-use crate::id::{LogId, SnapshotId};
+use crate::id::{LogId, MachineKind, SnapshotId};
 
 /// The snapshots of a member. A clone can use them in another thread.
 #[derive(Clone, Debug)]
@@ -24,11 +25,22 @@ pub(crate) struct Snapshots<F: Files> {
     files: MemberFiles<F>,
     /// Counts the writers, so that each one has its own file.
     writers: Arc<AtomicU64>,
+    /// For a machine on disk, these take the place of the files.
+    checkpoints: Option<Checkpoints<F>>,
 }
 
 impl<F: Files> Snapshots<F> {
-    pub(super) fn new(files: MemberFiles<F>) -> Self {
-        Self { files, writers: Arc::default() }
+    pub(super) fn new(files: MemberFiles<F>, checkpoints: Option<Checkpoints<F>>) -> Self {
+        Self { files, writers: Arc::default(), checkpoints }
+    }
+
+    /// Returns the checkpoints, if the member has a machine on disk.
+    pub(crate) fn checkpoints(&self) -> Option<&Checkpoints<F>> {
+        self.checkpoints.as_ref()
+    }
+
+    pub(crate) fn machine(&self) -> MachineKind {
+        if self.checkpoints.is_some() { MachineKind::OnDisk } else { MachineKind::InMemory }
     }
 
     /// Begins a snapshot. Write its content, then call [`finish`](SnapshotWriter::finish).
@@ -48,10 +60,13 @@ impl<F: Files> Snapshots<F> {
 
     /// Returns the latest snapshot that the directory has now.
     pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
+        if let Some(checkpoints) = &self.checkpoints {
+            return Ok(checkpoints.latest());
+        }
         for name in self.files.list()?.into_iter().rev() {
             if let Name::Snapshot(last) = name {
                 let size = self.files.open(name)?.size()?;
-                return Ok(Some(SnapshotId { last, size }));
+                return Ok(Some(SnapshotId::of_file(last, size)));
             }
         }
         Ok(None)
@@ -66,17 +81,20 @@ impl<F: Files> Snapshots<F> {
     /// Verifies a part of the file. `offset` is 0, or the end of the part before.
     pub(crate) fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified {
         let verify = || {
+            if let Some(checkpoints) = &self.checkpoints {
+                return checkpoints.verify_part(offset);
+            }
             let file = self.open(id.last)?;
             file.check_size(id.size)?;
             file.verify_part(offset)
         };
-        match verify() {
-            Ok(Some(end)) => Verified::UpTo(end),
-            Ok(None) => Verified::ToEnd,
-            Err(error) if is_shortage(&error) => Verified::Postponed,
-            // btrfs and ZFS report a wrong bit as an I/O error.
-            Err(error) => Verified::Damaged(error.to_string()),
-        }
+        Verified::of(verify())
+    }
+
+    /// Verifies the whole latest checkpoint at once.
+    pub(crate) fn verify_checkpoint(&self) -> Verified {
+        let result = self.checkpoints.as_ref().map_or(Ok(()), Checkpoints::check);
+        Verified::of(result.map(|()| None))
     }
 
     /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
@@ -126,8 +144,21 @@ pub(crate) enum Verified {
     ToEnd,
     /// The file is missing, damaged or unreadable.
     Damaged(String),
-    /// The process has no file descriptor left.
+    /// The process has no file descriptor left, or the disk has no room for a frozen view.
     Postponed,
+}
+
+impl Verified {
+    /// Takes the end of a verified part, which is `None` for the last one.
+    fn of(result: io::Result<Option<u64>>) -> Self {
+        match result {
+            Ok(Some(end)) => Self::UpTo(end),
+            Ok(None) => Self::ToEnd,
+            Err(error) if is_shortage(&error) => Self::Postponed,
+            // btrfs and ZFS report a wrong bit as an I/O error.
+            Err(error) => Self::Damaged(error.to_string()),
+        }
+    }
 }
 
 /// Writes the content of a snapshot. After an error, the snapshot cannot be finished.
@@ -160,7 +191,7 @@ impl<F: Files> SnapshotWriter<F> {
         // This verifies the rest, and repeats an error that the check has ignored.
         io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
-        Ok(SnapshotId { last: self.last, size })
+        Ok(SnapshotId::of_file(self.last, size))
     }
 
     fn end_block(&mut self) -> io::Result<()> {
@@ -241,12 +272,6 @@ impl<F: Files> IncomingSnapshot<F> {
 fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
     files.rename(name, Name::Snapshot(last))?;
     // The caller must learn that the snapshot counts now. The next snapshot or start retries the removal.
-    let _ = files.remove_if(|other| is_superseded(other, last));
+    let _ = files.remove_if(|other| other.is_superseded_by(last));
     Ok(())
-}
-
-/// Returns whether a durable snapshot makes a file useless.
-pub(super) fn is_superseded(name: Name, snapshot: LogId) -> bool {
-    matches!(name, Name::Snapshot(other) if other.index < snapshot.index)
-        || matches!(name, Name::Incoming(other, _) if other.index <= snapshot.index)
 }

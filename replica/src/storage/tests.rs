@@ -2,6 +2,7 @@
 
 mod crashes;
 mod damage;
+mod databases;
 mod directory;
 mod disk_errors;
 mod fuzz;
@@ -28,7 +29,7 @@ use super::{
     WriteError, open,
 };
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
-use crate::id::{ClusterId, Index, LogId, MemberId, SessionId, SnapshotId, Term};
+use crate::id::{ClusterId, Index, LogId, MachineKind, MemberId, SessionId, SnapshotId, Term};
 
 const PID: Pid = Pid::new(1);
 const CLUSTER: ClusterId = ClusterId(7);
@@ -52,7 +53,13 @@ const POWER_CUTS: [Option<Survives>; 8] = [
 
 fn owner(new_member: u64) -> Owner {
     let cluster_name = Some("test".into());
-    Owner { pid: PID, cluster_name, new_member: MemberId(new_member), listed_servers: 3 }
+    Owner {
+        pid: PID,
+        machine: MachineKind::InMemory,
+        cluster_name,
+        new_member: MemberId(new_member),
+        listed_servers: 3,
+    }
 }
 
 fn segment(number: u64) -> String {
@@ -245,7 +252,7 @@ fn restart(disk: &SimulatedDisk) -> Recovered {
 /// Returns the file of another server's snapshot.
 fn snapshot_file(at: LogId) -> (SnapshotId, Bytes) {
     let files = MemberFiles::new(&SimulatedDisk::new(0).start_process(), MemberId(9));
-    let snapshots = Snapshots::new(files);
+    let snapshots = Snapshots::new(files, None);
     let id = create_snapshot(&snapshots, at).unwrap();
     (id, snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap())
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::checkpoints::Checkpoints;
 use super::error::WriteError;
 use super::files::{DiskSpace, File, Files};
 use super::history::Retention;
@@ -31,6 +32,7 @@ pub(crate) struct Upkeep<F: Files> {
     identity: F::File,
     notes: Notes<F>,
     shared: Arc<Shared<F>>,
+    checkpoints: Option<Checkpoints<F>>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
     /// The segment after them.
@@ -70,6 +72,7 @@ impl<F: Files> Upkeep<F> {
     pub(super) fn open(
         files: MemberFiles<F>,
         shared: Arc<Shared<F>>,
+        checkpoints: Option<Checkpoints<F>>,
         former: BTreeSet<MemberId>,
     ) -> io::Result<Self> {
         let oldest_needed = shared.progress.lock().oldest;
@@ -84,7 +87,7 @@ impl<F: Files> Upkeep<F> {
         }
         let identity = files.directory.open(IDENTITY)?;
         let notes = Notes::open(&files)?;
-        Ok(Self { files, identity, notes, shared, released, oldest_needed, former })
+        Ok(Self { files, identity, notes, shared, checkpoints, released, oldest_needed, former })
     }
 
     /// Does a part of the work. Returns whether there is more to do now.
@@ -97,6 +100,9 @@ impl<F: Files> Upkeep<F> {
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.keep_up()?;
+        }
         // Deleting files can make room for a note that has to be retried.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
@@ -111,6 +117,11 @@ impl<F: Files> Upkeep<F> {
 
     pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
         self.files.directory.disk_space()
+    }
+
+    /// Returns how many bytes are free within the database, as far as that is known.
+    pub(crate) fn free_page_bytes(&self) -> u64 {
+        self.checkpoints.as_ref().map_or(0, Checkpoints::free_page_bytes)
     }
 
     pub(super) fn write_note(&mut self) -> io::Result<()> {

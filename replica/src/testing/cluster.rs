@@ -27,7 +27,8 @@ use super::server::{Server, file};
 use crate::consensus::Raft;
 use crate::engine::packet::Packet;
 use crate::engine::{CallError, Settings, Setup};
-use crate::machine::StateMachine;
+use crate::id::MachineKind;
+use crate::machine::Machine;
 use crate::membership::Servers;
 use crate::runtime::Claim;
 use crate::storage::{Fault, OpenError, SimulatedDisk};
@@ -81,7 +82,7 @@ pub struct Cluster<M> {
 /// Runs after each turn and each job of a server. It may drop the packets that are about to leave.
 type Observer<M> = dyn Fn(&Cluster<M>, Pid, &mut Vec<(Pid, Packet)>);
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     /// Starts servers with the pids from 1 on. `machine` returns the state of a new server.
     pub fn new(servers: u32, seed: u64, machine: impl FnMut() -> M + 'static) -> Self {
         Self::with_settings(servers, seed, Settings::default(), machine)
@@ -103,9 +104,19 @@ impl<M: StateMachine> Cluster<M> {
         settings: Settings,
         machine: impl FnMut() -> M + 'static,
     ) -> Self {
+        Self::with_program(file, seed, settings, Program::new(machine))
+    }
+
+    /// Starts servers with a program that has the commands and responses of `M`.
+    pub(super) fn with_program(
+        file: &Servers,
+        seed: u64,
+        settings: Settings,
+        program: Program,
+    ) -> Self {
         let mut cluster = Self {
             servers: BTreeMap::new(),
-            program: Program::new(machine),
+            program,
             machine: PhantomData,
             settings,
             network: Network::new(),
@@ -201,7 +212,7 @@ impl<M: StateMachine> Cluster<M> {
     ///
     /// Create the cluster with the latest version, since it takes the commands and responses from that. To begin with
     /// an older one, deploy it on a server before any time has passed.
-    pub fn deploy<V: StateMachine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
+    pub fn deploy<V: Machine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
         self.kill(pid);
         self.server(pid).program = Some(Program::new(machine));
         self.start(pid);
@@ -229,8 +240,13 @@ impl<M: StateMachine> Cluster<M> {
         let mut random = self.random.fork();
         let server = self.server(pid);
         if let Some(process) = &mut server.process {
-            server.disk.inject(server.disk.changes() + random.u64(..8), Fault::Crash);
-            let mut workers = [Worker::Log, Worker::Snapshots, Worker::Upkeep];
+            let mut changes = 8;
+            let mut workers = vec![Worker::Log, Worker::Snapshots, Worker::Upkeep];
+            if process.parts.engine.settings().machine == MachineKind::OnDisk {
+                workers.push(Worker::Apply);
+                changes = 32;
+            }
+            server.disk.inject(server.disk.changes() + random.u64(..changes), Fault::Crash);
             random.shuffle(&mut workers);
             // The process does not live to see the results.
             for worker in workers {
@@ -295,7 +311,7 @@ impl<M: StateMachine> Cluster<M> {
 }
 
 /// Shows the state of each server.
-impl<M: StateMachine> fmt::Debug for Cluster<M> {
+impl<M: Machine> fmt::Debug for Cluster<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut servers = f.debug_map();
         for (pid, server) in &self.servers {

@@ -16,7 +16,7 @@ use crate::engine::packet::Packet;
 use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
 use crate::entry::{Terms, Timestamp};
 use crate::id::{Index, MemberId};
-use crate::machine::{MachineError, Outcomes, SharedMachine, StateMachine};
+use crate::machine::{Host, Machine, MachineError, Outcomes};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
 use crate::runtime::commands::{BATCH_BYTES, Commands};
@@ -61,7 +61,7 @@ pub(super) enum Input {
 
 pub(super) struct Process {
     pub parts: Parts<SimulatedFiles>,
-    /// A [`SharedMachine`].
+    /// The [`Host`] of the state machine.
     pub machine: Arc<dyn Any>,
     /// The configuration file at the start.
     pub file: Servers,
@@ -116,33 +116,36 @@ pub(super) struct Program {
 type Start = dyn FnMut(Setup, SimulatedFiles, Duration) -> Result<Process, OpenError>;
 
 impl Program {
-    pub(super) fn new<M: StateMachine>(mut machine: impl FnMut() -> M + 'static) -> Self {
+    pub(super) fn new<M: Machine>(mut machine: impl FnMut() -> M + 'static) -> Self {
         let start = move |setup, files, now| Process::start(setup, files, machine(), now);
-        Self { version: M::VERSION, start: Box::new(start) }
+        Self { version: M::Host::VERSION, start: Box::new(start) }
     }
 }
 
 impl Process {
-    fn start(
+    fn start<M: Machine>(
         setup: Setup,
         files: SimulatedFiles,
-        machine: impl StateMachine,
+        machine: M,
         now: Duration,
     ) -> Result<Self, OpenError> {
         let pid = setup.pid;
         let listed_servers = setup.listed.len();
         let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
-        let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
-        let machine = Arc::new(SharedMachine::new(machine));
+        let owner =
+            Owner { pid, cluster_name: None, machine: M::Host::KIND, new_member, listed_servers };
         let (engine, signal) = Signal::new();
         let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
         // The memory of the real machine must not affect a simulation.
         let check = CheckPolicy::IfItFits(|_| true);
+        let key = setup.key.clone();
+        let file = setup.listed.clone();
+        let (parts, machine) = Parts::new(setup, storage::open(files, &owner)?, machine, check)?;
         Ok(Self {
-            url: setup.listed.get(&pid).expect("the file lists its server").url.clone(),
-            key: setup.key.clone(),
-            file: setup.listed.clone(),
-            parts: Parts::new(setup, storage::open(files, &owner)?, Arc::clone(&machine), check)?,
+            url: file.get(&pid).expect("the file lists its server").url.clone(),
+            key,
+            file,
+            parts,
             machine,
             peers: Servers::new(),
             connecting_until: BTreeMap::new(),

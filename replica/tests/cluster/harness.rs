@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, tick};
-use raft_replica::{Builder, Config, Entry, Event, Pid, Replica, StartError, StateMachine, Status};
+use raft_replica::{
+    Builder, Config, Entry, Event, Machine, Pid, Replica, StartError, StateMachine, Status,
+};
 use serde::{Deserialize, Serialize};
 
 /// Much longer than anything takes here.
@@ -40,7 +42,7 @@ impl Cluster {
         self.directory.path().join(pid.to_string())
     }
 
-    pub(crate) fn builder<M: StateMachine>(&self, pid: u32) -> Builder<M> {
+    pub(crate) fn builder<M: Machine>(&self, pid: u32) -> Builder<M> {
         Replica::builder(&self.config, Pid::new(pid), self.data(pid)).timeout(TIMEOUT)
     }
 
@@ -77,7 +79,7 @@ pub(crate) fn wait_for_event(events: &Receiver<Event>, is_awaited: impl Fn(&Even
 /// Blocks until the server has such a status. This polls, since not every change has an event.
 #[track_caller]
 pub(crate) fn wait_for_status(
-    server: &Replica<impl StateMachine>,
+    server: &Replica<impl Machine>,
     is_awaited: impl Fn(&Status) -> bool,
 ) {
     let deadline = Instant::now() + TIMEOUT;
@@ -87,7 +89,7 @@ pub(crate) fn wait_for_status(
 
 /// Blocks until the events of a server end, and checks the reason in its status.
 #[track_caller]
-pub(crate) fn wait_for_stop(server: &Replica<impl StateMachine>, reason: &str) {
+pub(crate) fn wait_for_stop(server: &Replica<impl Machine>, reason: &str) {
     let deadline = Instant::now() + TIMEOUT;
     let events = server.events();
     let end = std::iter::repeat_with(|| events.recv_deadline(deadline)).find_map(Result::err);

@@ -176,8 +176,10 @@ impl Compaction {
         self.settings.snapshot_after_bytes.max(self.snapshot_bytes() / 4)
     }
 
+    /// Returns about how many bytes the next snapshot writes. The cost of a checkpoint does not grow with its database.
     pub(in crate::engine) fn snapshot_bytes(&self) -> usize {
-        self.latest.map_or(0, |latest| usize::try_from(latest.size).unwrap_or(usize::MAX))
+        let file = self.latest.filter(|latest| !latest.is_checkpoint());
+        file.map_or(0, |file| usize::try_from(file.size).unwrap_or(usize::MAX))
     }
 }
 
@@ -190,7 +192,7 @@ mod tests {
     use crate::membership::tests::voters;
 
     fn snapshot(index: u64, size: u64) -> SnapshotId {
-        SnapshotId { last: LogId { term: Term(1), index: Index(index) }, size }
+        SnapshotId::of_file(LogId { term: Term(1), index: Index(index) }, size)
     }
 
     fn after(latest: SnapshotId) -> Compaction {

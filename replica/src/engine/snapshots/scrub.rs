@@ -19,7 +19,8 @@ pub(super) struct Scrub {
     /// Where the next part begins.
     offset: u64,
     pause: Timer,
-    is_reading: bool,
+    /// For how long the worker has had its job.
+    reading: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ impl Scrub {
     pub(super) fn new(settings: &Settings) -> Self {
         let interval = settings.election_timeouts(INTERVAL);
         let pause = Timer::after(interval);
-        Self { interval, condition: Condition::Intact, offset: 0, pause, is_reading: false }
+        Self { interval, condition: Condition::Intact, offset: 0, pause, reading: None }
     }
 
     pub(super) fn is_intact(&self) -> bool {
@@ -48,8 +49,16 @@ impl Scrub {
         }
     }
 
+    /// Returns for how long the worker has verified the current part.
+    pub(super) fn reading_for(&self) -> Duration {
+        self.reading.unwrap_or_default()
+    }
+
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.pause.tick(elapsed);
+        if let Some(time) = &mut self.reading {
+            *time = time.saturating_add(elapsed);
+        }
     }
 
     /// Begins with a new file, which its writer has just verified.
@@ -70,10 +79,15 @@ impl Scrub {
 
     pub(super) fn poll(&mut self, latest: Option<SnapshotId>) -> Option<SnapshotJob> {
         let snapshot = latest?;
-        if self.is_reading || !self.pause.has_expired() {
+        if self.reading.is_some() || !self.pause.has_expired() {
             return None;
         }
-        self.is_reading = true;
+        self.reading = Some(Duration::ZERO);
+        if snapshot.is_checkpoint() && self.condition == Condition::Suspect {
+            // The parts would not show a page that is intact but out of date.
+            self.offset = 0;
+            return Some(SnapshotJob::VerifyCheckpoint(snapshot));
+        }
         Some(SnapshotJob::Verify { snapshot, offset: self.offset })
     }
 
@@ -85,8 +99,10 @@ impl Scrub {
         result: Verified,
         latest: Option<SnapshotId>,
     ) {
-        self.is_reading = false;
-        if latest != Some(snapshot) || offset != self.offset {
+        self.reading = None;
+        // A checkpoint does not replace the file of its database.
+        let is_replaced = latest != Some(snapshot) && !snapshot.is_checkpoint();
+        if is_replaced || offset != self.offset {
             return;
         }
         self.pause = Timer::after(self.interval);

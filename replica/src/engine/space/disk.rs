@@ -30,6 +30,10 @@ pub(super) struct Needs {
     pub snapshot: u64,
     /// The entries after that snapshot. The state may have grown by as much.
     pub entries: u64,
+    /// The reserve for the growth of a database.
+    pub growth: u64,
+    /// The free pages of that database. It mostly uses these before it grows.
+    pub free_pages: u64,
     /// The disk may have two snapshots at present, or obsolete files.
     pub is_compacting: bool,
 }
@@ -60,7 +64,9 @@ impl Disk {
             return;
         };
         // A small disk must not be short from the start.
-        let needs = Needs { reserve: needs.reserve.min(total_bytes / 4), ..needs };
+        let reserve = needs.reserve.min(total_bytes / 4);
+        let growth = needs.growth.min(total_bytes / 4);
+        let needs = Needs { reserve, growth, ..needs };
         if !needs.is_compacting {
             self.capacity_bytes = free_bytes.saturating_add(needs.snapshot + needs.entries);
         }
@@ -80,7 +86,9 @@ impl Disk {
 
 impl Needs {
     fn level_at(self, free_bytes: u64) -> Level {
-        let short_at = self.reserve + self.snapshot;
+        // The count of the free pages may be out of date, so they never replace all of that reserve.
+        let growth = self.growth.saturating_sub(self.free_pages).max(self.growth / 4);
+        let short_at = self.reserve + self.snapshot + growth;
         let low_at = short_at + self.reserve + self.snapshot / 4 + self.entries;
         if free_bytes <= short_at {
             Level::Short
@@ -97,7 +105,14 @@ mod tests {
     use super::Level::{Ample, Low, Short};
     use super::*;
 
-    const IDLE: Needs = Needs { reserve: 40, snapshot: 100, entries: 5, is_compacting: false };
+    const IDLE: Needs = Needs {
+        reserve: 40,
+        snapshot: 100,
+        entries: 5,
+        growth: 0,
+        free_pages: 0,
+        is_compacting: false,
+    };
     const COMPACTING: Needs = Needs { is_compacting: true, ..IDLE };
 
     fn measure(disk: &mut Disk, free_bytes: u64, needs: Needs) -> Level {
@@ -127,6 +142,16 @@ mod tests {
         let mut disk = Disk::default();
         measure(&mut disk, 211, IDLE);
         assert_eq!(measure(&mut disk, 100, Needs { entries: 76, ..COMPACTING }), Short);
+    }
+
+    #[test]
+    fn free_pages_replace_most_of_the_reserve_of_a_database() {
+        let level = |free_bytes, free_pages| {
+            let needs = Needs { snapshot: 0, growth: 200, free_pages, ..IDLE };
+            measure(&mut Disk::default(), free_bytes, needs)
+        };
+        assert_eq!([level(240, 0), level(100, 140), level(90, 900)], [Short; 3]);
+        assert_eq!([level(241, 0), level(100, 141), level(91, 900)], [Low; 3]);
     }
 
     #[test]

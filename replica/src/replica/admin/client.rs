@@ -16,6 +16,9 @@ use crate::status::{ClusterStatus, Plan, Status};
 
 /// How much longer the client waits than the server, whose error says more.
 const GRACE: Duration = Duration::from_secs(3);
+
+/// How long the client waits within a backup. The server checks a whole database before it sends the last part.
+const DATA_TIMEOUT: Duration = Duration::from_secs(3_600);
 const MAX_LINE_BYTES: u64 = 16 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -149,7 +152,13 @@ impl Client {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, stream);
         loop {
             match receive(&mut reader).map_err(connection_error)? {
-                Frame::Data(length) => copy(reader.by_ref().take(length), &mut data)?,
+                Frame::Data(length) => {
+                    reader
+                        .get_ref()
+                        .set_read_timeout(Some(DATA_TIMEOUT))
+                        .map_err(connection_error)?;
+                    copy(reader.by_ref().take(length), &mut data)?;
+                }
                 Frame::Done(result) => return Ok(result),
                 Frame::Failed(reason) => return Err(AdminError::Failed(reason)),
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
-use super::{Fault, SharedContent, SimulatedDisk, State, write};
+use super::{Fault, PAGE, SharedContent, SimulatedDisk, State, write};
 use crate::storage::error::with_path;
 use crate::storage::files::{DiskSpace, File, Files, SECTOR};
 
@@ -155,12 +155,32 @@ impl File for SimulatedFile {
         let state = self.files.change()?;
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let growth = (offset + bytes.len()).saturating_sub(self.content.lock().cached.len());
+        let filled = self.content.lock().holes_within(offset, bytes.len());
+        let growth = growth + filled.len() * PAGE;
         // Some overwrites find out only in their sync that the disk is full.
         let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
         state.check_space(if reserves_space { bytes.len() } else { growth })?;
         let mut content = self.content.lock();
+        for page in filled {
+            content.holes.remove(&page);
+        }
         write(&mut content.cached, offset, bytes);
         content.unsynced.push((offset, bytes.to_vec()));
+        Ok(())
+    }
+
+    fn used_bytes(&self) -> io::Result<u64> {
+        let _alive = self.files.state()?;
+        Ok(self.content.lock().used_space() as u64)
+    }
+
+    fn grow(&self, size: u64) -> io::Result<()> {
+        let _alive = self.files.change()?;
+        let size = usize::try_from(size).map_err(io::Error::other)?;
+        let content = &mut *self.content.lock();
+        content.holes.extend(content.cached.len().div_ceil(PAGE)..size / PAGE);
+        write(&mut content.cached, size, &[]);
+        content.unsynced.push((size, Vec::new()));
         Ok(())
     }
 

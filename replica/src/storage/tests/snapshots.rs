@@ -97,7 +97,7 @@ fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
         [(at(1, 5), &mixed[..]), (at(1, 5), &first[..BLOCK + 8]), (at(2, 5), &first)]
     {
         let (disk, server) = Server::new(1024);
-        let id = SnapshotId { last, size: file.len() as u64 };
+        let id = SnapshotId::of_file(last, file.len() as u64);
         let mut incoming = server.snapshots.receive(id).unwrap();
         incoming.write(file).unwrap();
         assert_eq!(incoming.finish().unwrap_err().kind(), ErrorKind::InvalidData);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::Cluster;
-use crate::machine::StateMachine;
+use crate::machine::Machine;
 use crate::membership::Key;
 use crate::testing::network::vary;
 use crate::testing::process::{Exit, Input, Worker};
@@ -23,7 +23,7 @@ pub(super) enum Act {
     NoticeLink(Pid),
 }
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     pub(super) fn act(&mut self, pid: Pid, act: Act) {
         let now = self.now();
         let Some(server) = self.servers.get_mut(&pid) else { return };

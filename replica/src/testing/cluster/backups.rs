@@ -9,11 +9,11 @@ use crate::backup::{BackupError, BackupInfo, NewCluster, Reader, RestoreTime, So
 use crate::engine::Call;
 use crate::engine::output::{Report, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
-use crate::machine::StateMachine;
+use crate::machine::Machine;
 use crate::membership::Servers;
 use crate::storage::Owner;
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     /// Backs up a server. If it does not run, reads its directory.
     pub(in crate::testing) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
         let source = match self.process(pid) {
@@ -63,12 +63,18 @@ impl<M: StateMachine> Cluster<M> {
         let id = ClusterId(self.random.u64(..));
         let new_member = MemberId(self.random.u64(..));
         let server = &self.servers[&pid];
-        let first =
-            Owner { pid, cluster_name: None, new_member, listed_servers: server.file.len() };
+        let backup = Reader::new(backup)?;
+        let first = Owner {
+            pid,
+            cluster_name: None,
+            machine: backup.machine(),
+            new_member,
+            listed_servers: server.file.len(),
+        };
         let target = server.file.clone();
         let wall_clock = server.wall_clock(self.now());
         NewCluster { id, first, target, wall_clock, time }
-            .restore(Reader::new(backup)?, server.disk.start_process())
+            .restore(backup, server.disk.start_process())
     }
 
     /// Replaces all machines by those of a file, and restores a backup on one. Starts none of them.

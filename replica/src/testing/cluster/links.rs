@@ -9,11 +9,11 @@ use super::Cluster;
 use super::acts::Act;
 use crate::engine::Link;
 use crate::engine::packet::Packet;
-use crate::machine::StateMachine;
+use crate::machine::Machine;
 use crate::membership::Servers;
 use crate::testing::process::Input;
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     /// Breaks the connection from one server to another. The other direction still works.
     pub fn cut(&mut self, from: Pid, to: Pid) {
         self.network.cut(from, to);

@@ -12,14 +12,14 @@ use crate::consensus::Raft;
 use crate::engine::{Answer, Call, CallError, Question};
 use crate::event::Event;
 use crate::id::Index;
-use crate::machine::StateMachine;
+use crate::machine::Machine;
 use crate::membership::Key;
 use crate::status::Status;
 use crate::storage::SimulatedDisk;
 use crate::testing::process::Exit;
 use crate::testing::server::file;
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     /// Asks a server to change the members. They get their usual urls, and no keys.
     pub(in crate::testing) fn reconfigure(
         &mut self,

@@ -8,7 +8,7 @@ use super::Cluster;
 use crate::engine::{Call, Refusal};
 use crate::entry::{OpenBatch, Timestamp};
 use crate::machine::{
-    Outcome, SharedMachine, SpaceUse, StateMachine, decode_response, encode_command, encode_once,
+    Host, Machine, Outcome, SpaceUse, StateMachine, decode_response, encode_command, encode_once,
     encode_time,
 };
 use crate::replica::{ProposeError, into_result};
@@ -40,7 +40,7 @@ pub(in crate::testing) struct CallTicket {
     pub ticket: Ticket,
 }
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Machine> Cluster<M> {
     /// Proposes a command at a server, without waiting.
     ///
     /// # Panics
@@ -130,7 +130,7 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     ///
     /// Panics if the server runs [another version](Self::deploy).
-    pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
+    pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M::View) -> R) -> Option<R> {
         let begun = self.begin_read(server)?;
         self.run_until(TIMEOUT, |cluster| {
             cluster.is_read_ready(begun) || cluster.refusal(begun.ticket).is_some()
@@ -143,8 +143,8 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     ///
     /// Panics if the server runs [another version](Self::deploy).
-    pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
-        self.read_local_as(server, read)
+    pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M::View) -> R) -> Option<R> {
+        self.read_host::<M, R>(server, read)
     }
 
     /// Reads the copy of a server with [another version](Self::deploy), if it runs.
@@ -157,7 +157,15 @@ impl<M: StateMachine> Cluster<M> {
         server: Pid,
         read: impl FnOnce(&V) -> R,
     ) -> Option<R> {
-        let Some(machine) = self.process(server)?.machine.downcast_ref::<SharedMachine<V>>() else {
+        self.read_host::<V, R>(server, read)
+    }
+
+    pub(in crate::testing) fn read_host<V: Machine, R>(
+        &self,
+        server: Pid,
+        read: impl FnOnce(&V::View) -> R,
+    ) -> Option<R> {
+        let Some(machine) = self.process(server)?.machine.downcast_ref::<V::Host>() else {
             panic!("server {server} runs another version; use `read_local_as` with its type")
         };
         // A process whose state machine is unreadable has ended.

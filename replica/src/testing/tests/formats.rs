@@ -2,6 +2,7 @@
 //!
 //! The fields of a sample have different values, so that a change of their order shows.
 
+mod database;
 mod files;
 mod packets;
 

@@ -1,6 +1,7 @@
 //! A state machine that remembers every command, has an alarm, and comes in two versions.
 
 mod flaw;
+mod on_disk;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -14,8 +15,11 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::flaw::Flaw;
 use self::flaw::FlawedValue;
-use crate::machine::{Entry, Snapshot, State, StateMachine};
+pub(super) use self::on_disk::DiskJournal;
+use crate::id::MachineKind;
+use crate::machine::{Entry, OnDisk, Snapshot, State, StateMachine};
 use crate::testing::Cluster;
+use crate::testing::process::Program;
 
 #[derive(Debug)]
 pub(super) struct Journal<const VERSION: u32> {
@@ -73,6 +77,14 @@ impl<const VERSION: u32> Journal<VERSION> {
     pub(super) fn factory(record: &Record) -> impl FnMut() -> Self + use<VERSION> {
         let record = Arc::clone(record);
         move || Self { content: Content::default(), record: Arc::clone(&record) }
+    }
+
+    /// Returns the program that keeps this journal in memory, or in a database.
+    pub(super) fn program(machine: MachineKind, record: &Record) -> Program {
+        match machine {
+            MachineKind::InMemory => Program::new(Self::factory(record)),
+            MachineKind::OnDisk => Program::new(DiskJournal::<VERSION>::factory(record)),
+        }
     }
 
     pub(super) fn content(&self) -> &Content {
@@ -146,15 +158,19 @@ impl<const VERSION: u32> State for Journal<VERSION> {
     }
 }
 
-/// Reads the copy of a running server of either version.
+/// Reads the copy of a running server of either version. Returns `None` if its database has failed.
 pub(super) fn read<R>(
     cluster: &Cluster<Journal<1>>,
     pid: Pid,
     read: impl FnOnce(&Content) -> R,
-) -> R {
+) -> Option<R> {
+    if cluster.settings.machine == MachineKind::OnDisk {
+        let content = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, Content::from_database);
+        return content.unwrap().ok().as_ref().map(read);
+    }
     let result = match cluster.servers[&pid].program {
         Some(_) => cluster.read_local_as(pid, |old: &Journal<0>| read(&old.content)),
         None => cluster.read_local(pid, |new| read(&new.content)),
     };
-    result.unwrap()
+    Some(result.unwrap())
 }

@@ -7,6 +7,7 @@ mod bootstrap;
 mod catch_up;
 mod conditional_changes;
 mod damage;
+mod databases;
 mod deadlines;
 mod disks;
 mod divergence;

@@ -30,6 +30,7 @@ mod space;
 mod storm;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ use super::{NameSeed, run_all, setting};
 use crate::consensus::{Config, Raft};
 use crate::engine::Settings;
 use crate::event::Event;
-use crate::id::Index;
+use crate::id::{Index, MachineKind};
 use crate::machine::RequestLimits;
 use crate::membership::{Key, listed_voters};
 use crate::testing::cluster::Cluster;
@@ -63,19 +64,29 @@ const MAX_PADDING: usize = 512;
 
 #[test]
 fn histories_are_linearizable() {
-    let first = setting("SIMULATION_SEED");
-    let count = setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { 200 });
-    let first = first.unwrap_or(0);
-    run_all(first..first + count, run);
+    run_all(seeds(200), |seed| run(seed, MachineKind::InMemory));
 }
 
-fn run(seed: u64) {
+#[test]
+fn histories_on_disk_are_linearizable() {
+    run_all(seeds(30), |seed| run(seed, MachineKind::OnDisk));
+}
+
+fn seeds(default_count: u64) -> Range<u64> {
+    let first = setting("SIMULATION_SEED");
+    let count =
+        setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { default_count });
+    let first = first.unwrap_or(0);
+    first..first + count
+}
+
+fn run(seed: u64, machine: MachineKind) {
     let _name = NameSeed(seed);
     let mut random = Rng::with_seed(!seed);
     let record = Record::default();
     // The number of ids is part of the format, so it stays the same after a restore.
     let max_ids = 1 << random.u8(..7);
-    let mut cluster = random_cluster(&mut random, &record, "k", max_ids);
+    let mut cluster = random_cluster(&mut random, &record, "k", max_ids, machine);
     if seed % 16 == 1 && cluster.servers.len() > 1 {
         abandon_a_bootstrap(&mut cluster, &mut random);
     }
@@ -83,11 +94,11 @@ fn run(seed: u64) {
     let mut operator = Operator::new(random.fork());
     exercise(&mut site, &mut operator, &record, seed, &mut random);
     if let Some(backup) = backups::choose(&site, operator.backups(), &mut random) {
-        let cluster = random_cluster(&mut random, &record, "l", max_ids);
+        let cluster = random_cluster(&mut random, &record, "l", max_ids, machine);
         let mut restored = backups::restore(&site, backup, cluster, &record, &mut random);
         exercise(&mut restored, &mut operator.successor(), &record, !seed, &mut random);
     }
-    restores::run(seed, &mut random);
+    restores::run(seed, machine, &mut random);
 }
 
 /// Runs clients, faults and the operator for a while. Then the cluster must recover.
@@ -138,7 +149,10 @@ fn exercise(
     Storm::end(site);
     Faults::end(&mut site.cluster);
     snapshot_faults.end(&mut site.cluster);
-    let fills_disks = operator.is_idle() && space::is_chosen(&site.cluster.settings, random);
+    // The scenarios fill the disks of databases.
+    let is_in_memory = site.cluster.settings.machine == MachineKind::InMemory;
+    let fills_disks =
+        is_in_memory && operator.is_idle() && space::is_chosen(&site.cluster.settings, random);
     let has_victim = operator.is_idle() && !fills_disks;
     let victim = if has_victim { disable_a_server(site, random) } else { None };
     await_recovery(site, victim);
@@ -152,15 +166,21 @@ fn exercise(
     check_determinism(site);
     match random.u8(..32) {
         0 | 1 => destroy_a_majority(site, random),
-        2 if victim.is_none() => machines::diverge(site, random.u64(..), random),
+        2 if victim.is_none() && is_in_memory => machines::diverge(site, random.u64(..), random),
         _ => {}
     }
     check_reports(site);
 }
 
 /// Starts a cluster with random limits. They are small, so that a few commands reach them.
-fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: usize) -> Journals {
-    let settings = Settings {
+fn random_cluster(
+    random: &mut Rng,
+    record: &Record,
+    key_prefix: &str,
+    max_ids: usize,
+    machine: MachineKind,
+) -> Journals {
+    let mut settings = Settings {
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
             max_append_bytes: 1 << random.u8(6..14),
@@ -173,7 +193,13 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: 
         response_bytes: 1 << random.u8(6..14),
         requests: RequestLimits { max_ids, max_response_bytes: 1 << random.u8(6..14) },
         reserve_bytes_per_member: 1 << random.u8(8..14),
+        machine,
+        database_reserve_bytes: 64 << 10,
     };
+    if machine == MachineKind::OnDisk {
+        // The file of an empty database has a megabyte.
+        settings.chunk_bytes *= 16;
+    }
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));
     if random.bool() {
@@ -181,8 +207,8 @@ fn random_cluster(random: &mut Rng, record: &Record, key_prefix: &str, max_ids: 
             address.keys = [Key(format!("{key_prefix}{pid}"))].into();
         }
     }
-    let machine = Journal::factory(record);
-    let mut cluster = Cluster::with_file(&file, random.u64(..), settings, machine);
+    let program = Journal::<1>::program(machine, record);
+    let mut cluster = Cluster::with_program(&file, random.u64(..), settings, program);
     // A read error lets the state machine fail to load a snapshot.
     cluster.expects_machine_failures = true;
     cluster.network.delay = Duration::from_micros(100 << random.u8(..9));

@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::*;
 use crate::backup::{self, BackupError, Source};
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
-use crate::id::{Index, LogId, Term};
+use crate::id::{Index, LogId, MachineKind, Term};
 use crate::machine::{
-    Applier, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine, StoredSnapshot,
-    encode_command, encode_once, encode_time,
+    Applier, Captured, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine,
+    StoredSnapshot, encode_command, encode_once, encode_time,
 };
 use crate::request_id::RequestId;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
@@ -118,8 +118,13 @@ fn applier(machine: Arc<SharedMachine<Calls>>) -> Applier<Calls> {
 }
 
 fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
-    let owner =
-        Owner { pid: PID, cluster_name: Some("name".into()), new_member, listed_servers: 2 };
+    let owner = Owner {
+        pid: PID,
+        machine: MachineKind::InMemory,
+        cluster_name: Some("name".into()),
+        new_member,
+        listed_servers: 2,
+    };
     storage::open(disk.start_process(), &owner).unwrap()
 }
 
@@ -136,7 +141,8 @@ fn write_directory() -> SimulatedDisk {
     let mut applier = applier(SharedMachine::new(Calls::default()).into());
     applier.apply(compacted).unwrap();
     let mut writer = snapshots.create(compacted[COMPACTED - 1].id).unwrap();
-    applier.capture().unwrap().write_to(&mut writer).unwrap();
+    let Ok(Captured::State(snapshot)) = applier.capture() else { panic!("there is no snapshot") };
+    snapshot.unwrap().write_to(&mut writer).unwrap();
     wal.compact(writer.finish().unwrap().last);
     for batch in rest.chunks(3) {
         wal.write(CLUSTER, STATE, batch).unwrap();

@@ -38,7 +38,8 @@ fn packets_keep_their_encoding() {
 
 fn contents() -> Vec<Content> {
     use JoinResponse::*;
-    let chunk = Chunk { snapshot: SnapshotId { last: ID, size: 1 }, attempt: 2, offset: 3 };
+    let chunk =
+        Chunk { snapshot: SnapshotId { last: ID, size: 1, nonce: Some(4) }, attempt: 2, offset: 3 };
     let join = JoinRequest { challenge: Some(2), bootstrap: Some(vec![PID]), version: 3 };
     let mut all = vec![
         Content::Retransmit(Retransmit { session: SESSION, attempt: 1, last: 2 }),

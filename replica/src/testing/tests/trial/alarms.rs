@@ -22,7 +22,7 @@ pub(super) fn await_ring(site: &mut Site, victim: Option<Pid>) {
         !cluster.can_answer(ticket)
             || cluster.refusal(ticket).is_some()
             || cluster.outcome(ticket).is_some()
-                && journal::read(cluster, server, |it| it.alarm.is_none())
+                && journal::read(cluster, server, |it| it.alarm.is_none()) == Some(true)
     };
     for _ in 0..20 {
         if cluster.run_until(cluster.settings.election_timeouts(10), has_ended) {

@@ -39,8 +39,14 @@ pub(super) fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Damage {
 }
 
 /// Makes a sector of a copy unreadable. That must neither replace its member nor prevent an inspection.
-pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng) {
-    let owner = Owner { pid, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
+pub(super) fn check_read_error(
+    disk: &SimulatedDisk,
+    pid: Pid,
+    machine: MachineKind,
+    random: &mut Rng,
+) {
+    let owner =
+        Owner { pid, machine, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
     let expected = storage::open(disk.copy().start_process(), &owner).unwrap().recovered;
     let can_inspect = storage::inspect(disk.copy().start_process()).is_ok();
 

@@ -140,6 +140,10 @@ pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovere
     for name in others {
         copy.remove(&name);
     }
-    let recovered = inspect(copy.start_process()).ok()?.recovered;
+    let mut recovered = inspect(copy.start_process()).ok()?.recovered;
+    // A database may lose free blocks at its end.
+    if let Some(checkpoint) = recovered.snapshot.as_mut().filter(|id| id.is_checkpoint()) {
+        checkpoint.size = 0;
+    }
     (recovered.member == member && recovered.damage.is_none()).then_some(recovered)
 }

@@ -135,8 +135,10 @@ impl History {
             if cluster.is_read_ready(read) {
                 let length =
                     journal::read(cluster, pid, |content| self.compare(&content.ids, cluster));
-                assert!(length >= seen_before, "a read at server {pid} is stale");
-                self.seen = self.seen.max(length);
+                if let Some(length) = length {
+                    assert!(length >= seen_before, "a read at server {pid} is stale");
+                    self.seen = self.seen.max(length);
+                }
             } else if cluster.can_answer(read.ticket) && cluster.refusal(read.ticket).is_none() {
                 break;
             }

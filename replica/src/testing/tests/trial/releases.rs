@@ -16,7 +16,10 @@ impl Releases {
     pub(super) fn new(cluster: &mut Journals, record: Record, mut random: Rng) -> Self {
         let is_active = random.u8(..4) == 0;
         for pid in cluster.pids().into_iter().filter(|_| is_active && random.u8(..4) != 0) {
-            cluster.deploy(pid, Journal::<0>::factory(&record));
+            cluster.kill(pid);
+            cluster.server(pid).program =
+                Some(Journal::<0>::program(cluster.settings.machine, &record));
+            cluster.start(pid);
         }
         Self { random, record, is_active }
     }
@@ -25,11 +28,12 @@ impl Releases {
         let Some(pid) = self.random.choice(cluster.pids()).filter(|_| self.is_active) else {
             return;
         };
+        let old_program = Journal::<0>::program(cluster.settings.machine, &self.record);
         // A machine that the operator has just set up may get an outdated program.
         if cluster.raft(pid).is_some_and(|raft| raft.durable() == Index(0))
             && self.random.u8(..4) == 0
         {
-            return restart(cluster, pid, Some(Program::new(Journal::<0>::factory(&self.record))));
+            return restart(cluster, pid, Some(old_program));
         }
         let is_old = cluster.server(pid).program.is_some();
         match self.random.u8(..24) {
@@ -37,7 +41,7 @@ impl Releases {
             0..8 if cluster.process(pid).is_some() => {
                 cluster.propose(pid, Command::RaiseVersion);
             }
-            8 => restart(cluster, pid, Some(Program::new(Journal::<0>::factory(&self.record)))),
+            8 => restart(cluster, pid, Some(old_program)),
             _ => {}
         }
     }

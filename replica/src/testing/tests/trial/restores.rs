@@ -16,18 +16,18 @@ use crate::testing::server::EPOCH;
 use crate::testing::tests::journal::Command;
 
 /// Runs one of the trials for some seeds.
-pub(super) fn run(seed: u64, random: &mut Rng) {
+pub(super) fn run(seed: u64, machine: MachineKind, random: &mut Rng) {
     match seed % 16 {
-        2 => restore_next_to_a_cluster(random),
-        3 => restore_after_wrong_clocks(random),
+        2 => restore_next_to_a_cluster(machine, random),
+        3 => restore_after_wrong_clocks(machine, random),
         _ => {}
     }
 }
 
 /// A stray server must answer no stale read, and must admit nobody while it reaches the real cluster.
-fn restore_next_to_a_cluster(random: &mut Rng) {
+fn restore_next_to_a_cluster(machine: MachineKind, random: &mut Rng) {
     let record = Record::default();
-    let mut cluster = three_or_more_servers(random, &record);
+    let mut cluster = three_or_more_servers(random, &record, machine);
     let history = Rc::<RefCell<History>>::default();
     let mut pids = cluster.pids();
     random.shuffle(&mut pids);
@@ -101,9 +101,9 @@ fn disturb(cluster: &mut Journals, stray: Pid, victim: Pid, random: &mut Rng) {
 }
 
 /// Fencing tokens must grow across restores of any backups, whatever the clocks have done to the time of the log.
-fn restore_after_wrong_clocks(random: &mut Rng) {
+fn restore_after_wrong_clocks(machine: MachineKind, random: &mut Rng) {
     let record = Record::default();
-    let mut cluster = three_or_more_servers(random, &record);
+    let mut cluster = three_or_more_servers(random, &record, machine);
     let mut pids = cluster.pids();
     let mut backups = Vec::new();
     for _ in 0..3 {
@@ -163,8 +163,8 @@ fn restore_with_any_time(
     }
 }
 
-fn three_or_more_servers(random: &mut Rng, record: &Record) -> Journals {
-    let mut clusters = std::iter::repeat_with(|| random_cluster(random, record, "k", 1));
+fn three_or_more_servers(random: &mut Rng, record: &Record, machine: MachineKind) -> Journals {
+    let mut clusters = std::iter::repeat_with(|| random_cluster(random, record, "k", 1, machine));
     clusters.find(|cluster| cluster.servers.len() >= 3).unwrap()
 }
 

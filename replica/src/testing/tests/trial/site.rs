@@ -45,6 +45,11 @@ pub(super) struct Checks {
 }
 
 impl Checks {
+    /// A start reads only a few pages of a database. So a member can run for a while after the operator has damaged it.
+    pub(super) fn may_have_hidden_damage(&self, cluster: &Journals, member: MemberId) -> bool {
+        cluster.settings.machine == MachineKind::OnDisk && self.members.is_lost(member)
+    }
+
     fn run(&mut self, cluster: &Journals, pid: Pid, packets: &mut Vec<(Pid, Packet)>) {
         let raft = cluster.raft(pid).unwrap();
         self.members.exclude_broken_promises(raft, packets);
@@ -54,7 +59,7 @@ impl Checks {
         }
         self.safety.check(cluster, pid, raft);
         self.protocol.check(cluster, raft, packets);
-        if self.rotten != Some(pid) {
+        if self.rotten != Some(pid) && !self.may_have_hidden_damage(cluster, raft.id()) {
             self.durability.check(cluster, pid, raft, packets);
         }
         self.members.check(cluster, pid, self.safety.memberships());

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::*;
 use crate::id::SessionId;
-use crate::machine::{Applier, SharedMachine, StoredSnapshot};
+use crate::machine::{Applier, Host, Machine, StoredSnapshot};
 use crate::status::Warning;
 use crate::storage::{self, Opened, Owner};
-use crate::testing::tests::journal::{self, Flaw};
+use crate::testing::tests::journal::{self, Content, DiskJournal, Flaw};
 
 /// For how many election timeouts a server may take to notice a failure or damage, under the other faults.
 const LIMIT: u32 = 60;
@@ -43,6 +43,9 @@ impl SnapshotFaults {
                 for pid in victims {
                     cluster.server(pid).snapshot_delay = delay;
                 }
+            }
+            6..10 if cluster.settings.machine == MachineKind::OnDisk => {
+                self.rot_database(site, one)
             }
             6 => self.rot(site, one),
             _ => {}
@@ -82,6 +85,24 @@ impl SnapshotFaults {
             disk.damage(&name, flip);
         }
         site.checks.borrow_mut().rotten = None;
+    }
+
+    /// Flips a bit in the database of a running server. The history checks that it gives no wrong answer.
+    fn rot_database(&mut self, site: &mut Site, pid: Pid) {
+        let disk = site.cluster.disk(pid).clone();
+        let member = site.cluster.raft(pid).unwrap().id().to_string();
+        let is_own = |name: &String| name.starts_with(&member) && name.ends_with(".database");
+        let Some(name) = disk.names().into_iter().rfind(is_own) else { return };
+        if !site.can_lose(pid) || site.membership().is_none() {
+            return;
+        }
+        trace(&site.cluster, format_args!("operator: damages {name} of {pid}"));
+        site.checks.borrow_mut().members.handle_loss(pid);
+        let content = disk.content(&name).unwrap();
+        let written: Vec<usize> =
+            (0..content.len()).step_by(61).filter(|at| content[*at] != 0).collect();
+        let place = self.random.choice(written).unwrap();
+        disk.damage(&name, |file| file[place] ^= 1);
     }
 
     /// Ends the faults. The servers must then end their warnings by themselves.
@@ -125,25 +146,50 @@ pub(super) fn check_restarts(site: &Site, record: &Record) {
     let Some(membership) = site.membership() else { return };
     for (pid, raft) in site.cluster.rafts() {
         let has_problem = site.cluster.status(pid).unwrap().problem.is_some();
-        if membership.members.contains_key(&raft.id()) && !has_problem {
-            check_restart(&site.cluster, pid, record);
+        let may_be_damaged = site.checks.borrow().may_have_hidden_damage(&site.cluster, raft.id());
+        if !membership.members.contains_key(&raft.id()) || has_problem || may_be_damaged {
+            continue;
+        }
+        match site.cluster.settings.machine {
+            MachineKind::InMemory => {
+                let machine = Journal::<1>::factory(record)();
+                check_restart(&site.cluster, pid, machine, |journal| journal.content().ids.clone());
+            }
+            MachineKind::OnDisk => {
+                let machine = DiskJournal::<1>::factory(record)();
+                check_restart(&site.cluster, pid, machine, |tx| {
+                    Content::from_database(tx).unwrap().ids
+                });
+            }
         }
     }
 }
 
 /// Rebuilds the state from the synced part of a directory, and compares it with that of the running server.
-fn check_restart(cluster: &Journals, pid: Pid, record: &Record) {
+fn check_restart<M: Machine>(
+    cluster: &Journals,
+    pid: Pid,
+    machine: M,
+    ids: fn(&M::View) -> Vec<u64>,
+) {
     let raft = cluster.raft(pid).unwrap();
     let member = raft.id();
-    let owner = Owner { pid, cluster_name: None, new_member: member, listed_servers: 1 };
+    let owner = Owner {
+        pid,
+        machine: M::Host::KIND,
+        cluster_name: None,
+        new_member: member,
+        listed_servers: 1,
+    };
     let files = cluster.disk(pid).durable_copy().start_process();
     let opened = storage::open(files, &owner);
     let Opened { snapshots, recovered, .. } =
         opened.unwrap_or_else(|error| panic!("server {pid} would not start: {error}"));
 
-    let machine = Arc::new(SharedMachine::new(Journal::<1>::factory(record)()));
+    let machine = Arc::new(M::Host::open(machine, &snapshots).unwrap());
     let session = SessionId { member, nonce: 0 };
-    let mut applier = Applier::new(Arc::clone(&machine), session, 0, cluster.settings.requests);
+    let mut applier =
+        Applier::<M>::new(Arc::clone(&machine), session, 0, cluster.settings.requests);
     if let Some(id) = recovered.snapshot {
         applier.load_snapshot(StoredSnapshot::open(&snapshots, id).unwrap()).unwrap();
     }
@@ -154,8 +200,8 @@ fn check_restart(cluster: &Journals, pid: Pid, record: &Record) {
     applier.apply(&entries).unwrap();
     assert!(applier.applied().index >= last, "server {pid} would lose entry {last}");
 
-    let restarted = machine.read(Duration::MAX, |journal| journal.content().ids.clone()).unwrap();
-    let running = journal::read(cluster, pid, |content| content.ids.clone());
+    let restarted = machine.read(Duration::MAX, ids).unwrap();
+    let Some(running) = journal::read(cluster, pid, |content| content.ids.clone()) else { return };
     // Either one may be ahead, since the disk and the state machine work at the same time.
     let is_same = restarted.starts_with(&running) || running.starts_with(&restarted);
     assert!(is_same, "server {pid} would start with another state");

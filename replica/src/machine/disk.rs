@@ -1,0 +1,329 @@
+//! State machines whose state is in a database.
+
+use std::fmt;
+use std::io;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::RwLock;
+use redb::{
+    Key, MultimapTableDefinition, ReadTransaction, TableDefinition, TableError, Value,
+    WriteTransaction,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Entry;
+use super::error::MachineError;
+use super::host::{Captured, Host, Machine};
+use super::shared::{Inside, Unreadable};
+use super::snapshot::{Header, StoredState};
+use crate::id::{Index, MachineKind};
+use crate::storage::{Checkpoint, Database, DatabaseFile, Files, Snapshots};
+
+/// The default size of redb's cache, in bytes.
+const CACHE_BYTES: usize = 32 << 20;
+
+/// How commands change a state that is in a database. The state may be larger than the memory.
+///
+/// The library owns the [`redb`] database. You get a transaction, and cannot commit it. So each command takes effect
+/// exactly once, whenever the server crashes. See [State larger than memory](crate#state-larger-than-memory).
+///
+/// ```no_run
+/// use raft_replica::redb::{self, TableDefinition, WriteTransaction};
+/// use raft_replica::{Config, DiskMachine, Entry, OnDisk, Pid, Replica};
+///
+/// const NAMES: TableDefinition<u64, &str> = TableDefinition::new("names");
+///
+/// struct Names;
+///
+/// impl DiskMachine for Names {
+///     type Command = String;
+///     type Response = u64;
+///
+///     fn apply(tx: &WriteTransaction, name: String, entry: &Entry) -> Result<u64, redb::Error> {
+///         tx.open_table(NAMES)?.insert(entry.index, name.as_str())?;
+///         Ok(entry.index)
+///     }
+/// }
+///
+/// let config = Config::load("config.json")?;
+/// let machine = OnDisk::<Names>::new().table(NAMES);
+/// let replica = Replica::start(&config, Pid::new(1), "data/1", machine)?;
+///
+/// let id = replica.propose("Ada".to_owned())?;
+/// let name = replica.read(|tx| -> Result<_, redb::Error> {
+///     let name = tx.open_table(NAMES)?.get(id)?;
+///     Ok(name.map(|name| name.value().to_owned()))
+/// })??;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// Commands and responses are [encoded](crate::StateMachine#encoding) as for a machine in memory.
+pub trait DiskMachine: 'static {
+    /// A change of the state, usually an enum. Its encoding may have up to 8 MiB.
+    type Command: Serialize + DeserializeOwned;
+
+    /// The result of a command. The servers compare it, as for a [machine in memory](crate::StateMachine::Response).
+    type Response: Serialize + DeserializeOwned;
+
+    /// The version of this program. Raise it when you add a command: see
+    /// [`required_version`](Self::required_version).
+    const VERSION: u32 = 0;
+
+    /// Applies a committed command. The server that proposed it gets the response.
+    ///
+    /// This must be deterministic: the result may depend only on the rows, the command and the entry. Several commands
+    /// share a transaction, and each server groups them differently. So keep no state outside the database, and never
+    /// use its statistics or savepoints. Leave the table `raft_replica::checkpoint` alone.
+    ///
+    /// A single command cannot be rolled back. To reject one, check it before you write, and respond with an error of
+    /// your own.
+    ///
+    /// # Errors
+    ///
+    /// Pass on each error of the database. It stops the server, as a panic does. The next process continues from the
+    /// last checkpoint.
+    fn apply(
+        tx: &WriteTransaction,
+        command: Self::Command,
+        entry: &Entry,
+    ) -> Result<Self::Response, redb::Error>;
+
+    /// Returns the first [`VERSION`](Self::VERSION) that knows this command, as
+    /// [`StateMachine::required_version`](crate::StateMachine::required_version) does.
+    fn required_version(_command: &Self::Command) -> u32 {
+        0
+    }
+
+    /// Returns whether a command deletes rows. It then passes while other commands fail with
+    /// [`NoSpace`](crate::ProposeError::NoSpace), as for a [machine in memory](crate::StateMachine::frees_space).
+    fn frees_space(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) has work, such as the end of a lease.
+    ///
+    /// The server asks before each entry, so this must be quick: return the first key of a table. It must change nothing,
+    /// since the servers call it at different moments.
+    ///
+    /// # Errors
+    ///
+    /// As for [`apply`](Self::apply).
+    fn deadline(_tx: &WriteTransaction) -> Result<Option<SystemTime>, redb::Error> {
+        Ok(None)
+    }
+
+    /// Handles everything that is due at `entry.time`, as
+    /// [`StateMachine::on_deadline`](crate::StateMachine::on_deadline) does.
+    ///
+    /// # Errors
+    ///
+    /// As for [`apply`](Self::apply).
+    fn on_deadline(_tx: &WriteTransaction, _entry: &Entry) -> Result<(), redb::Error> {
+        Ok(())
+    }
+}
+
+/// A [`DiskMachine`], with the options of its database. Pass it to [`Replica::start`](crate::Replica::start).
+///
+/// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a
+/// [`ReadTransaction`], and run beside `apply`. Keep none of its tables after the closure: the file grows for as long as
+/// a transaction is open.
+#[must_use = "pass it to `Replica::start`"]
+pub struct OnDisk<D> {
+    options: Options,
+    machine: PhantomData<fn() -> D>,
+}
+
+#[derive(Clone)]
+struct Options {
+    cache_bytes: usize,
+    tables: Vec<Arc<CreateTable>>,
+}
+
+type CreateTable = dyn Fn(&WriteTransaction) -> Result<(), TableError> + Send + Sync;
+
+impl<D: DiskMachine> OnDisk<D> {
+    /// Returns the default options. The database of a new server is empty.
+    pub fn new() -> Self {
+        let options = Options { cache_bytes: CACHE_BYTES, tables: Vec::new() };
+        Self { options, machine: PhantomData }
+    }
+
+    /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command has opened it.
+    ///
+    /// The server does not start if the table exists with other types.
+    pub fn table<K, V>(mut self, table: TableDefinition<'static, K, V>) -> Self
+    where
+        K: Key + Send + Sync + 'static,
+        V: Value + Send + Sync + 'static,
+    {
+        self.options.tables.push(Arc::new(move |tx| tx.open_table(table).map(drop)));
+        self
+    }
+
+    /// Creates a multimap table if it is missing, as [`table`](Self::table) does.
+    pub fn multimap_table<K, V>(mut self, table: MultimapTableDefinition<'static, K, V>) -> Self
+    where
+        K: Key + Send + Sync + 'static,
+        V: Key + Send + Sync + 'static,
+    {
+        self.options.tables.push(Arc::new(move |tx| tx.open_multimap_table(table).map(drop)));
+        self
+    }
+
+    /// Sets the size of redb's cache in bytes. The default is 32 MiB. The page cache of the system comes on top.
+    ///
+    /// Up to half of it holds changed pages, which a checkpoint must write. So a larger cache lengthens that pause.
+    pub fn cache_size(mut self, bytes: usize) -> Self {
+        self.options.cache_bytes = bytes;
+        self
+    }
+}
+
+impl Options {
+    fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Arc<Database>> {
+        let database = Database::open(file, self.cache_bytes)?;
+        let transaction = database.begin()?;
+        for create in &self.tables {
+            create(&transaction).map_err(|error| database.explain(error))?;
+        }
+        transaction.commit().map_err(|error| database.explain(error))?;
+        Ok(Arc::new(database))
+    }
+}
+
+impl<D: DiskMachine> Default for OnDisk<D> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<D> Clone for OnDisk<D> {
+    fn clone(&self) -> Self {
+        Self { options: self.options.clone(), machine: PhantomData }
+    }
+}
+
+impl<D> fmt::Debug for OnDisk<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnDisk")
+            .field("cache_bytes", &self.options.cache_bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<D: DiskMachine> Machine for OnDisk<D> {
+    type Command = D::Command;
+    type Response = D::Response;
+    type View = ReadTransaction;
+    type Host = SharedDatabase;
+}
+
+/// The database of a running server.
+pub struct SharedDatabase {
+    options: Options,
+    /// A checkpoint from the leader replaces it. A read that has begun keeps the old one.
+    current: RwLock<Arc<Database>>,
+}
+
+impl SharedDatabase {
+    fn database(&self) -> Arc<Database> {
+        Arc::clone(&self.current.read())
+    }
+
+    fn failure(&self, error: impl Into<redb::Error>) -> MachineError {
+        MachineError::Database(self.database().explain(error))
+    }
+}
+
+impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
+    const KIND: MachineKind = MachineKind::OnDisk;
+    const VERSION: u32 = D::VERSION;
+
+    type Writer = WriteTransaction;
+
+    fn required_version(command: &D::Command) -> u32 {
+        D::required_version(command)
+    }
+
+    fn frees_space(command: &D::Command) -> bool {
+        D::frees_space(command)
+    }
+
+    fn open(
+        OnDisk { options, .. }: OnDisk<D>,
+        snapshots: &Snapshots<impl Files>,
+    ) -> io::Result<Self> {
+        let checkpoints = snapshots.checkpoints().ok_or(io::ErrorKind::Unsupported)?;
+        let database = options.open(checkpoints.open_or_create()?)?;
+        Ok(Self { options, current: RwLock::new(database) })
+    }
+
+    fn read<R>(
+        &self,
+        _: Duration,
+        read: impl FnOnce(&ReadTransaction) -> R,
+    ) -> Result<R, Unreadable> {
+        let _inside = Inside::enter();
+        // redb refuses a read only after a panic of its own, which has stopped the server.
+        self.database().read(read).map_err(|_| Unreadable::Poisoned)
+    }
+
+    fn write(
+        &self,
+        write: impl FnOnce(&mut WriteTransaction) -> Result<(), MachineError>,
+    ) -> Result<(), MachineError> {
+        let _inside = Inside::enter();
+        let mut transaction = self.database().begin().map_err(MachineError::Database)?;
+        write(&mut transaction)?;
+        transaction.commit().map_err(|error| self.failure(error))
+    }
+
+    fn apply(
+        &self,
+        tx: &mut WriteTransaction,
+        command: D::Command,
+        entry: &Entry,
+    ) -> Result<D::Response, MachineError> {
+        D::apply(tx, command, entry).map_err(|error| self.failure(error))
+    }
+
+    fn deadline(&self, tx: &WriteTransaction) -> Result<Option<SystemTime>, MachineError> {
+        D::deadline(tx).map_err(|error| self.failure(error))
+    }
+
+    fn on_deadline(&self, tx: &mut WriteTransaction, entry: &Entry) -> Result<(), MachineError> {
+        D::on_deadline(tx, entry).map_err(|error| self.failure(error))
+    }
+
+    fn capture(&self, header: &Header) -> Result<Captured, MachineError> {
+        let database = self.database();
+        let checkpoint = Checkpoint { last: header.last, header: header.encode() };
+        let id = database.checkpoint(&checkpoint).map_err(MachineError::Database)?;
+        Ok(Captured::Checkpoint { id, has_old_reader: database.has_old_reader() })
+    }
+
+    fn load(&self, state: StoredState, _: Index) -> Result<(), MachineError> {
+        let StoredState::Checkpoint(checkpoint) = state else {
+            return Err(MachineError::LoadSnapshot(io::ErrorKind::Unsupported.into()));
+        };
+        let file = checkpoint.into_database();
+        // The first checkpoint of a process is that of the database which it has just opened.
+        if !Arc::ptr_eq(self.database().file(), &file) {
+            let database = self.options.open(file).map_err(MachineError::Database)?;
+            let old = std::mem::replace(&mut *self.current.write(), database);
+            // This can take a while, so it must not hold the lock.
+            drop(old);
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for SharedDatabase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedDatabase").finish_non_exhaustive()
+    }
+}

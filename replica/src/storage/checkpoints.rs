@@ -1,0 +1,343 @@
+//! The databases of a member with a machine on disk. Their checkpoints take the place of snapshots.
+//!
+//! A member usually has one database. A second one arrives from the leader, and both exist until the state machine has
+//! changed over. It may never do that, if its log catches up meanwhile.
+//!
+//! # Invariants
+//!
+//! - **A file with the name of a database has a checkpoint.** It is created or received under another name.
+//! - **The latest checkpoint is never removed.** A file goes only when the one in use has got at least as far.
+
+mod frozen;
+mod incoming;
+
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+pub(crate) use self::frozen::{FrozenCheckpoint, Piece};
+pub(crate) use self::incoming::IncomingDatabase;
+use super::database;
+use super::database_file::DatabaseFile;
+use super::error::{Damage, is_shortage};
+use super::files::{File, Files};
+use super::names::{MemberFiles, Name};
+use super::volume::Volume;
+use crate::id::{Index, LogId, MachineKind, SnapshotId};
+
+/// The databases of a member. A clone can use them in another thread.
+#[derive(Clone, Debug)]
+pub(crate) struct Checkpoints<F: Files> {
+    files: MemberFiles<F>,
+    access: Access,
+    /// Never locked during I/O.
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// A tool reads or fills the directory. No database changes.
+    Tool,
+    /// A server uses the directory. The number is random.
+    Server(u64),
+}
+
+#[derive(Debug, Default)]
+struct State {
+    databases: Vec<Arc<DatabaseFile>>,
+    /// All volumes of this process, also those of incoming and removed files.
+    volumes: Vec<Weak<Volume>>,
+    temporary_files: u64,
+    /// The current pass of the scrub has found a wrong checksum.
+    has_mismatch: bool,
+    free_pages: Option<FreePages>,
+}
+
+/// A measurement of the database in use.
+#[derive(Clone, Copy, Debug)]
+struct FreePages {
+    bytes: u64,
+    /// The space that the file had then.
+    file_bytes: u64,
+}
+
+/// A database that recovery has found.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FoundDatabase {
+    pub origin: LogId,
+    pub checkpoint: SnapshotId,
+    /// A server has found damage in the file, although its checkpoint is intact.
+    pub is_marked: bool,
+}
+
+/// How much of a database recovery reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Only the library's part, so that a start does not take longer with a larger state.
+    Header,
+    Everything,
+}
+
+impl FoundDatabase {
+    /// Reads a database without changing it. Fails with [`Damage`] if it is unusable.
+    pub(super) fn read(
+        files: &MemberFiles<impl Files>,
+        origin: LogId,
+        depth: Depth,
+    ) -> io::Result<Self> {
+        let volume = open_volume(files, Name::Database(origin))?;
+        let is_marked = volume.is_marked()?;
+        let size = volume.size()?;
+        let view = volume.freeze(size, None);
+        let last = database::read_checkpoint(&view)?.last;
+        if depth == Depth::Everything {
+            database::check(&view)?;
+        }
+        Ok(Self { origin, checkpoint: SnapshotId { last, size, nonce: Some(0) }, is_marked })
+    }
+}
+
+impl<F: Files> Checkpoints<F> {
+    /// Continues with the database that recovery has found, if there is one. Returns `None` for a machine in memory.
+    pub(super) fn open(
+        files: &MemberFiles<F>,
+        machine: MachineKind,
+        found: Option<FoundDatabase>,
+        access: Access,
+    ) -> io::Result<Option<Self>> {
+        if machine == MachineKind::InMemory {
+            return Ok(None);
+        }
+        let checkpoints = Self { files: files.clone(), access, state: Arc::default() };
+        if let Some(FoundDatabase { origin, checkpoint, .. }) = found {
+            checkpoints
+                .add(origin, SnapshotId { nonce: Some(checkpoints.seed()), ..checkpoint })?;
+        }
+        Ok(Some(checkpoints))
+    }
+
+    /// Returns the database with the latest checkpoint. Creates an empty one if the member has none yet.
+    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only a disk machine needs it"))]
+    pub(crate) fn open_or_create(&self) -> io::Result<Arc<DatabaseFile>> {
+        if let Some(database) = self.latest_database() {
+            return Ok(database);
+        }
+        let origin = LogId::default();
+        let temporary = self.temporary_name();
+        let file = Arc::new(self.files.create(temporary)?);
+        let volume = Volume::new(file, self.files.path(temporary));
+        database::create(&volume)?;
+        self.files.rename(temporary, Name::Database(origin))?;
+        self.add(
+            origin,
+            SnapshotId { last: origin, size: volume.size()?, nonce: Some(self.seed()) },
+        )
+    }
+
+    /// Returns the latest checkpoint, unless it includes no entry.
+    pub(crate) fn latest(&self) -> Option<SnapshotId> {
+        let id = self.latest_database()?.checkpoint();
+        (id.last.index > Index::ZERO).then_some(id)
+    }
+
+    /// Opens a checkpoint. Fails with `NotFound` if a later one has replaced it.
+    pub(crate) fn freeze(&self, id: SnapshotId) -> io::Result<FrozenCheckpoint> {
+        if let Some(database) = self.databases().into_iter().find(|it| it.checkpoint() == id) {
+            let frozen = self.freeze_database(database)?;
+            if frozen.id() == id {
+                return Ok(frozen);
+            }
+        }
+        Err(io::Error::new(ErrorKind::NotFound, "a later checkpoint has replaced this one"))
+    }
+
+    /// Begins to receive a database, or continues an earlier attempt. Deletes other incomplete ones.
+    pub(crate) fn receive(&self, id: SnapshotId) -> io::Result<IncomingDatabase<F>> {
+        IncomingDatabase::open(&self.files, id)
+    }
+
+    /// Checks a database that has arrived, and makes its checkpoint count.
+    ///
+    /// Fails with `InvalidData` if the file is damaged. The next attempt then begins at its start.
+    pub(crate) fn finish(&self, incoming: IncomingDatabase<F>) -> io::Result<()> {
+        let id = incoming.id();
+        let name = incoming.sync()?;
+        let volume = self.open_volume(name)?;
+        let view = volume.freeze(volume.size()?, None);
+        let checked = database::check(&view).and_then(|()| database::read_checkpoint(&view));
+        let error = match checked {
+            Ok(checkpoint) if checkpoint.last == id.last && view.size() == id.size => {
+                volume.unmark()?;
+                self.files.rename(name, Name::Database(id.last))?;
+                return self.add(id.last, id).map(drop);
+            }
+            Ok(_) => self.files.damage(name, 0).into(),
+            Err(error) => error,
+        };
+        // A server that stops during the check keeps the file.
+        volume.check_fence()?;
+        self.files.remove(name)?;
+        Err(error)
+    }
+
+    /// Syncs the database in use, so that its next checkpoint pauses the state machine only briefly.
+    pub(crate) fn prepare(&self) -> io::Result<()> {
+        let Some(database) = self.in_use() else { return Ok(()) };
+        database.volume().sync()?;
+        let last = database.checkpoint().last;
+        self.files.remove_if(|name| name.is_superseded_by(last))
+    }
+
+    /// Verifies a part of the latest database. Returns where the next part begins, or `None` at the end.
+    ///
+    /// A power cut leaves wrong checksums on free blocks. So a pass that finds one ends with a [check](Self::check).
+    pub(crate) fn verify_part(&self, offset: u64) -> io::Result<Option<u64>> {
+        let Some(database) = self.latest_database() else { return Ok(None) };
+        let volume = database.volume();
+        volume.check_fence()?;
+        let scanned = volume.scan(offset).inspect_err(|error| volume.fence(error))?;
+        let mut state = self.state.lock();
+        state.has_mismatch |= scanned.has_mismatch;
+        let needs_check = scanned.next.is_none() && state.has_mismatch;
+        drop(state);
+        if needs_check {
+            self.check()?;
+        }
+        Ok(scanned.next)
+    }
+
+    /// Verifies all that the latest checkpoint reaches. Damage marks the file.
+    ///
+    /// An error raises the fence of the database, unless only the view has lacked room.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        let Some(database) = self.latest_database() else { return Ok(()) };
+        let frozen = self.freeze_database(Arc::clone(&database))?;
+        let Err(error) = frozen.check() else {
+            self.state.lock().has_mismatch = false;
+            return Ok(());
+        };
+        if frozen.has_ended() {
+            return Err(io::Error::new(ErrorKind::StorageFull, error));
+        }
+        if let Some(damage) = Damage::of(&error) {
+            return Err(database.volume().mark_damaged(damage.offset));
+        }
+        database.volume().fence(&error);
+        Err(error)
+    }
+
+    /// Measures the free pages of the database in use. This reads all other pages.
+    pub(crate) fn measure(&self) -> io::Result<()> {
+        let Some(database) = self.in_use() else { return Ok(()) };
+        let file_bytes = database.volume().used_bytes()?;
+        let needed_bytes = self.freeze_database(database)?.measure()?;
+        let bytes = file_bytes.saturating_sub(needed_bytes);
+        self.state.lock().free_pages = Some(FreePages { bytes, file_bytes });
+        Ok(())
+    }
+
+    /// Returns how many bytes the database can take before its file needs more space, as far as that is known.
+    pub(super) fn free_page_bytes(&self) -> u64 {
+        let Some(measured) = self.state.lock().free_pages else { return 0 };
+        let Some(database) = self.in_use() else { return 0 };
+        // redb fills some holes before it splits a large free range. Beyond that, the free pages are used up.
+        let limit = measured.file_bytes + 2 * self.files.directory.segment_size();
+        match database.volume().used_bytes() {
+            Ok(file_bytes) if file_bytes <= limit => measured.bytes,
+            // A broken disk fails its writes too.
+            Ok(_) | Err(_) => 0,
+        }
+    }
+
+    /// Removes the databases that the one in use has overtaken. Fails if that one was deleted.
+    pub(super) fn keep_up(&self) -> io::Result<()> {
+        let Some(in_use) = self.in_use() else { return Ok(()) };
+        if !in_use.volume().is_in_place()? {
+            return Err(self
+                .files
+                .displaced(&Name::Database(in_use.origin()).of(self.files.member)));
+        }
+        for other in self.databases() {
+            let is_other = !Arc::ptr_eq(&other, &in_use);
+            if is_other && other.origin().index <= in_use.checkpoint().last.index {
+                self.files.remove(Name::Database(other.origin()))?;
+                self.state.lock().databases.retain(|kept| !Arc::ptr_eq(kept, &other));
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises all fences. Call this before the directory is unlocked.
+    pub(crate) fn close(&self) {
+        let volumes = std::mem::take(&mut self.state.lock().volumes);
+        for volume in volumes.iter().filter_map(Weak::upgrade) {
+            volume.fence("the server has stopped");
+        }
+    }
+
+    fn freeze_database(&self, database: Arc<DatabaseFile>) -> io::Result<FrozenCheckpoint> {
+        if self.access == Access::Tool {
+            return Ok(FrozenCheckpoint::new(database, None));
+        }
+        let name = self.temporary_name();
+        let side: Box<dyn File> = match self.files.create(name) {
+            Ok(file) => Box::new(file),
+            // A server must start on a full disk. The view works until the next write.
+            Err(error) if is_shortage(&error) => return Ok(FrozenCheckpoint::new(database, None)),
+            Err(error) => return Err(error),
+        };
+        // Its space is free as soon as the view is dropped.
+        self.files.remove(name)?;
+        Ok(FrozenCheckpoint::new(database, Some(side)))
+    }
+
+    fn add(&self, origin: LogId, id: SnapshotId) -> io::Result<Arc<DatabaseFile>> {
+        let volume = self.open_volume(Name::Database(origin))?;
+        let database = Arc::new(DatabaseFile::new(origin, volume, id, self.seed()));
+        let mut state = self.state.lock();
+        // A repeated transfer has replaced the file of the same name.
+        state.databases.retain(|other| other.origin() != origin);
+        state.databases.push(Arc::clone(&database));
+        Ok(database)
+    }
+
+    fn open_volume(&self, name: Name) -> io::Result<Arc<Volume>> {
+        let volume = open_volume(&self.files, name)?;
+        let mut state = self.state.lock();
+        state.volumes.retain(|volume| volume.strong_count() > 0);
+        state.volumes.push(Arc::downgrade(&volume));
+        Ok(volume)
+    }
+
+    fn databases(&self) -> Vec<Arc<DatabaseFile>> {
+        self.state.lock().databases.clone()
+    }
+
+    fn latest_database(&self) -> Option<Arc<DatabaseFile>> {
+        let databases = self.databases().into_iter();
+        databases.max_by_key(|database| (database.checkpoint().last.index, database.is_in_use()))
+    }
+
+    fn in_use(&self) -> Option<Arc<DatabaseFile>> {
+        let used = self.databases().into_iter().filter(|database| database.is_in_use());
+        used.max_by_key(|database| database.origin().index)
+    }
+
+    fn temporary_name(&self) -> Name {
+        let mut state = self.state.lock();
+        state.temporary_files += 1;
+        Name::NewSnapshot(state.temporary_files)
+    }
+
+    fn seed(&self) -> u64 {
+        match self.access {
+            Access::Tool => 0,
+            Access::Server(seed) => seed,
+        }
+    }
+}
+
+fn open_volume(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Arc<Volume>> {
+    Ok(Volume::new(Arc::new(files.open(name)?), files.path(name)))
+}

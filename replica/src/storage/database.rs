@@ -1,0 +1,228 @@
+//! Runs redb on a [`Volume`].
+//!
+//! # Invariant
+//!
+//! **Each durable commit is a checkpoint.** It has the position of the last applied entry, and the library's state at
+//! that entry, in a table of its own. All other commits are not durable, so a crash takes the database back to a
+//! checkpoint. The log has the entries after that.
+//!
+//! A checkpoint uses redb's *quick repair*, so an open reads only a few pages. That implies a two-phase commit, which the
+//! volume needs: otherwise redb would read the blocks of a torn commit to find out that it is torn.
+
+mod readers;
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use redb::{
+    BackendError, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend,
+    TableDefinition, WriteTransaction,
+};
+
+use self::readers::Readers;
+use super::database_file::{Checkpoint, DatabaseFile};
+use super::error::Damage;
+use super::scratch::Scratch;
+use super::volume::{View, Volume};
+use crate::encoding::{decode, encode};
+use crate::id::{LogId, SnapshotId};
+
+/// Row 0 has the position of the checkpoint. The further rows have the parts of its header.
+const CHECKPOINT: TableDefinition<u64, &[u8]> = TableDefinition::new("raft_replica::checkpoint");
+
+/// A part of the header almost fills a page of 64 KiB. A single value would need contiguous space for all of it.
+const PART_BYTES: usize = 65_000;
+
+/// The cache for a view. Its readers visit each page once.
+const VIEW_CACHE_BYTES: usize = 4 << 20;
+
+/// The open database of a server.
+#[derive(Debug)]
+pub(crate) struct Database {
+    redb: redb::Database,
+    file: Arc<DatabaseFile>,
+    readers: Readers,
+}
+
+impl Database {
+    pub(crate) fn open(file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Self> {
+        file.volume().settle_size()?;
+        let redb =
+            open(file.volume(), cache_bytes).map_err(|error| explain(file.volume(), error))?;
+        file.set_in_use();
+        Ok(Self { redb, file, readers: Readers::default() })
+    }
+
+    pub(crate) fn file(&self) -> &Arc<DatabaseFile> {
+        &self.file
+    }
+
+    /// Runs a closure on the last commit. It neither waits for a write nor delays one.
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&ReadTransaction) -> R) -> io::Result<R> {
+        let ticket = self.readers.enter();
+        let transaction = self.redb.begin_read().map_err(|error| self.explain(error))?;
+        let result = read(&transaction);
+        self.readers.leave(ticket, transaction);
+        Ok(result)
+    }
+
+    /// Begins a transaction that a crash undoes, unless a checkpoint follows it.
+    pub(crate) fn begin(&self) -> io::Result<WriteTransaction> {
+        // With a warm cache, redb would not notice the fence until the next checkpoint.
+        self.file.volume().check_fence()?;
+        self.readers.close_unused();
+        let mut transaction = self.redb.begin_write().map_err(|error| self.explain(error))?;
+        transaction.set_durability(Durability::None).map_err(|error| self.explain(error))?;
+        Ok(transaction)
+    }
+
+    /// Makes all commits durable, together with their position and the library's header.
+    pub(crate) fn checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<SnapshotId> {
+        self.readers.handle_checkpoint();
+        let commit =
+            || commit_checkpoint(&self.redb, checkpoint).map_err(|error| self.explain(error));
+        self.file.advance(checkpoint.last, commit)
+    }
+
+    /// Returns whether a read has lasted from before the previous checkpoint. It keeps pages from being reused.
+    pub(crate) fn has_old_reader(&self) -> bool {
+        self.readers.has_old_one()
+    }
+
+    /// Returns the first cause of an error. redb reports that to only one of its callers.
+    pub(crate) fn explain(&self, error: impl Into<redb::Error>) -> io::Error {
+        explain(self.file.volume(), error.into())
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.file.volume().fence("the database is closed");
+    }
+}
+
+fn explain(volume: &Volume, error: redb::Error) -> io::Error {
+    match (volume.check_fence(), error) {
+        (Err(cause), _) | (Ok(()), redb::Error::Io(cause)) => cause,
+        (Ok(()), error) => io::Error::other(error),
+    }
+}
+
+/// Writes an empty database with a checkpoint before the first entry. Raises the fence of the volume.
+pub(super) fn create(volume: &Arc<Volume>) -> io::Result<()> {
+    let redb = open(volume, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
+    let first = Checkpoint { last: LogId::default(), header: Vec::new() };
+    let result = commit_checkpoint(&redb, &first).map_err(|error| explain(volume, error));
+    volume.fence("the database is closed");
+    result
+}
+
+/// Returns the checkpoint of a view. This reads only a few pages beside it.
+pub(super) fn read_checkpoint(view: &View) -> io::Result<Checkpoint> {
+    examine(view, |redb| {
+        let table = redb.begin_read()?.open_table(CHECKPOINT)?;
+        let mut last = None;
+        let mut header = Vec::new();
+        for row in table.iter()? {
+            let (number, bytes) = row?;
+            match number.value() {
+                0 => last = Some(decode(&bytes.value().to_vec().into())),
+                _ => header.extend_from_slice(bytes.value()),
+            }
+        }
+        match last {
+            Some(Ok(last)) => Ok(Checkpoint { last, header }),
+            _ => Err(redb::Error::Corrupted("the checkpoint has no position".into())),
+        }
+    })
+}
+
+/// Verifies each page that the checkpoint of a view reaches, and how the pages refer to each other.
+pub(super) fn check(view: &View) -> io::Result<()> {
+    examine(view, |redb| match redb.check_integrity()? {
+        true => Ok(()),
+        false => Err(redb::Error::Corrupted("the database needs a repair".into())),
+    })
+}
+
+/// Returns how many bytes the pages of a view's checkpoint take. This reads all of them.
+pub(super) fn measure(view: &View) -> io::Result<u64> {
+    examine(view, |redb| {
+        // The pages that the checkpoint has given up become free with the next commit.
+        redb.begin_write()?.commit()?;
+        let stats = redb.begin_write()?.stats()?;
+        Ok(stats.allocated_pages() * stats.page_size() as u64)
+    })
+}
+
+/// Runs a closure on a private copy of a view. Any failure is [`Damage`], unless the view itself has failed.
+fn examine<R>(
+    view: &View,
+    run: impl FnOnce(&mut redb::Database) -> Result<R, redb::Error>,
+) -> io::Result<R> {
+    let scratch = Arc::new(Scratch::new(view.clone()));
+    let volume = Volume::new(scratch.clone(), view.path().into());
+    // redb may panic on pages that have correct checksums, but do not belong together.
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let mut redb = open(&volume, VIEW_CACHE_BYTES)?;
+        let result = run(&mut redb);
+        volume.fence("the database is closed");
+        result
+    }));
+    if let Some(error) = scratch.take_error() {
+        return Err(error);
+    }
+    match result {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(redb::Error::Io(error))) if Damage::of(&error).is_some() => Err(error),
+        Ok(Err(_)) | Err(_) => Err(Damage { path: view.path().into(), offset: 0 }.into()),
+    }
+}
+
+fn open(volume: &Arc<Volume>, cache_bytes: usize) -> Result<redb::Database, redb::Error> {
+    let backend = Backend(Arc::clone(volume));
+    Ok(redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(backend)?)
+}
+
+fn commit_checkpoint(redb: &redb::Database, checkpoint: &Checkpoint) -> Result<(), redb::Error> {
+    let mut position = Vec::new();
+    encode(&checkpoint.last, &mut position);
+
+    let mut transaction = redb.begin_write()?;
+    transaction.set_quick_repair(true);
+    transaction.delete_table(CHECKPOINT)?;
+    let mut table = transaction.open_table(CHECKPOINT)?;
+    table.insert(0, &position[..])?;
+    for (number, part) in (1..).zip(checkpoint.header.chunks(PART_BYTES)) {
+        table.insert(number, part)?;
+    }
+    drop(table);
+    Ok(transaction.commit()?)
+}
+
+#[derive(Debug)]
+struct Backend(Arc<Volume>);
+
+impl StorageBackend for Backend {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.length()?)
+    }
+
+    /// redb accepts a file that is too long, since a crash can leave one.
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.0.grow(length)?)
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read(offset, buffer)?)
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, bytes)?)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync()?)
+    }
+}

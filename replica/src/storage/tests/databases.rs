@@ -1,0 +1,358 @@
+//! The real redb on a simulated disk, with power cuts, wrong bits and full disks.
+
+use fastrand::Rng;
+use redb::{ReadableTable, TableDefinition};
+
+use super::*;
+use crate::storage::{Checkpoint, Checkpoints, Database, Fault, FrozenCheckpoint, Piece, inspect};
+
+const ROWS: TableDefinition<u64, &[u8]> = TableDefinition::new("rows");
+const KEYS: u64 = 100;
+
+/// A process whose command `n` writes `n` into a row. So the rows show exactly which commands the database has.
+struct Process {
+    database: Database,
+    checkpoints: Checkpoints<SimulatedFiles>,
+    applied: u64,
+}
+
+impl Process {
+    fn start(disk: &SimulatedDisk) -> io::Result<Self> {
+        let owner = Owner { machine: MachineKind::OnDisk, listed_servers: 1, ..owner(1) };
+        let opened = open(disk.start_process(), &owner).map_err(io::Error::other)?;
+        let checkpoints = opened.snapshots.checkpoints().unwrap().clone();
+        let database = Database::open(checkpoints.open_or_create()?, 32 << 10)?;
+        let applied = opened.recovered.snapshot.map_or(0, |id| id.last.index.0);
+        Ok(Self { database, checkpoints, applied })
+    }
+
+    /// Returns a process whose last command is in a checkpoint.
+    fn filled(disk: &SimulatedDisk) -> Self {
+        let mut process = Self::start(disk).unwrap();
+        for _ in 0..3 {
+            process.apply(KEYS).unwrap();
+            process.checkpoint().unwrap();
+        }
+        process
+    }
+
+    fn apply(&mut self, count: u64) -> Result<(), redb::Error> {
+        let transaction = self.database.begin()?;
+        for number in self.applied + 1..=self.applied + count {
+            transaction.open_table(ROWS)?.insert(key(number), &value(number)[..])?;
+        }
+        transaction.commit()?;
+        self.applied += count;
+        Ok(())
+    }
+
+    /// Adds rows of 2 kB that no audit reads, and takes a checkpoint.
+    fn add_ballast(&self, rows: u64) {
+        let transaction = self.database.begin().unwrap();
+        for key in KEYS..KEYS + rows {
+            transaction.open_table(ROWS).unwrap().insert(key, &[1; 2_000][..]).unwrap();
+        }
+        transaction.commit().unwrap();
+        self.checkpoint().unwrap();
+    }
+
+    fn checkpoint(&self) -> io::Result<SnapshotId> {
+        let last = LogId { term: Term(1), index: Index(self.applied) };
+        self.checkpoints.prepare()?;
+        self.database.checkpoint(&Checkpoint { last, header: value(self.applied) })
+    }
+
+    /// Panics if a read succeeds, and the rows are not those of the applied commands.
+    fn audit(&self) -> Result<(), redb::Error> {
+        let mut expected: Vec<_> = (1..=self.applied).rev().take(KEYS as usize).collect();
+        expected.sort_by_key(|number| key(*number));
+        self.database.read(|transaction| {
+            let mut found = Vec::new();
+            if transaction.list_tables()?.count() > 1 {
+                for row in transaction.open_table(ROWS)?.range(..KEYS)? {
+                    found.push(row?.1.value().to_vec());
+                }
+            }
+            let is_exact = found.into_iter().eq(expected.into_iter().map(value));
+            assert!(is_exact, "the rows are not those of command {}", self.applied);
+            Ok(())
+        })?
+    }
+
+    fn freeze(&self) -> FrozenCheckpoint {
+        self.checkpoints.freeze(self.checkpoints.latest().unwrap()).unwrap()
+    }
+
+    /// Receives the rest of a checkpoint, up to an offset. Returns how many bytes of data that has taken.
+    fn receive(&self, from: &FrozenCheckpoint, end: u64) -> io::Result<u64> {
+        let mut incoming = self.checkpoints.receive(from.id())?;
+        let mut data_bytes = 0;
+        while incoming.received() < end {
+            let offset = incoming.received();
+            let piece = from.read(offset, (end - offset).min(10_000))?;
+            if let Piece::Data(_) = piece {
+                data_bytes += piece.length();
+            }
+            incoming.write(offset, &piece)?;
+        }
+        if end == from.id().size {
+            self.checkpoints.finish(incoming)?;
+        }
+        Ok(data_bytes)
+    }
+
+    /// Runs a whole pass of the scrub.
+    fn scrub(&self) -> io::Result<()> {
+        let mut offset = 0;
+        while let Some(next) = self.checkpoints.verify_part(offset)? {
+            offset = next;
+        }
+        Ok(())
+    }
+}
+
+fn key(number: u64) -> u64 {
+    number * 37 % KEYS
+}
+
+fn value(number: u64) -> Vec<u8> {
+    number.to_le_bytes().repeat(40)
+}
+
+fn new_disk() -> SimulatedDisk {
+    SimulatedDisk::new(512)
+}
+
+fn database_name(disk: &SimulatedDisk) -> String {
+    disk.names().into_iter().rfind(|name| name.ends_with(".database")).unwrap()
+}
+
+/// Flips a bit in each copy of a recent value.
+fn damage_a_value(disk: &SimulatedDisk, process: &Process) {
+    let value = value(process.applied - 1);
+    disk.damage(&database_name(disk), |file| {
+        for at in 0..file.len() {
+            if file[at] == value[0] && file[at..].starts_with(&value) {
+                file[at + 100] ^= 1;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_clean_close_keeps_no_command_after_the_checkpoint() {
+    let disk = new_disk();
+    let mut process = Process::filled(&disk);
+    process.apply(5).unwrap();
+    drop(process);
+    let process = Process::start(&disk).unwrap();
+    assert_eq!(process.applied, 3 * KEYS);
+    process.audit().unwrap();
+}
+
+#[test]
+fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_damage() {
+    for seed in 0..10 {
+        let mut random = Rng::with_seed(seed);
+        let disk = new_disk();
+        let mut possible = vec![0];
+        for _ in 0..15 {
+            let fault = random.choice([Fault::Crash, Fault::Crash, Fault::Error, Fault::Full]);
+            let limit = random.choice([10, 100, 400]).unwrap();
+            disk.inject(disk.changes() + random.u64(..limit), fault.unwrap());
+            if let Ok(mut process) = Process::start(&disk) {
+                assert!(possible.contains(&process.applied), "seed {seed}");
+                possible = vec![process.applied];
+                // The start may have survived the fault.
+                for _ in 0..30 {
+                    let Ok(()) = process.apply(random.u64(1..8)) else { break };
+                    if random.u8(..3) == 0 {
+                        possible.push(process.applied);
+                        let Ok(_) = process.checkpoint() else { break };
+                        possible = vec![process.applied];
+                    }
+                }
+            }
+            disk.cancel_faults();
+            if random.u8(..4) != 0 {
+                disk.cut_power_at_random(&mut random);
+            }
+            let copy = Process::start(&disk.copy()).unwrap();
+            assert!(possible.contains(&copy.applied), "seed {seed}");
+            copy.audit().unwrap();
+            copy.scrub().unwrap();
+        }
+    }
+}
+
+#[test]
+fn no_wrong_bit_gives_a_wrong_answer() {
+    let original = new_disk();
+    drop(Process::filled(&original));
+    let name = database_name(&original);
+    let content = original.content(&name).unwrap();
+    let is_written = |block: &usize| content[block * 4096..][..4096] != [0; 4096];
+    let written: Vec<usize> = (0..content.len() / 4096).filter(is_written).collect();
+    let mut random = Rng::with_seed(1);
+    let mut noticed = 0;
+    for flip in 0..1_000 {
+        // The first flips hit the mark and the checksums, and then the header with the choice of the checkpoint.
+        let place = match flip {
+            0..100 => flip * 3,
+            100..200 => 4096 + flip - 100,
+            _ => random.choice(&written).unwrap() * 4096 + random.usize(..4096),
+        };
+        let disk = original.copy();
+        disk.damage(&name, |file| file[place] ^= 1 << (place % 9 % 8));
+        let is_intact = Process::start(&disk).is_ok_and(|process| {
+            assert_eq!(process.applied, 3 * KEYS, "byte {place}");
+            process.audit().is_ok()
+        });
+        if !is_intact {
+            noticed += 1;
+            let error = Process::start(&disk).err().expect("the next start notices the damage");
+            assert!(error.to_string().contains("damaged"), "byte {place}: {error}");
+        }
+    }
+    assert!((300..1_000).contains(&noticed), "{noticed}");
+}
+
+#[test]
+fn the_scrub_marks_a_cold_page_and_an_inspection_finds_it() {
+    let disk = new_disk();
+    let process = Process::filled(&disk);
+    damage_a_value(&disk, &process);
+    assert!(inspect(disk.copy().start_process()).unwrap().recovered.damage.is_some());
+    assert!(Process::start(&disk.copy()).is_ok(), "a start reads the whole database");
+
+    assert_eq!(process.scrub().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    assert!(process.checkpoint().is_err());
+    assert!(Process::start(&disk).is_err());
+}
+
+#[test]
+fn a_start_reads_as_much_of_a_large_database_as_of_a_small_one() {
+    let reads_of_start = |rows: u64| {
+        let disk = new_disk();
+        let mut process = Process::filled(&disk);
+        process.add_ballast(rows);
+        process.apply(KEYS).unwrap();
+        drop(process);
+        let before = disk.reads();
+        Process::start(&disk).unwrap();
+        disk.reads() - before
+    };
+    assert!(reads_of_start(2_000) < reads_of_start(0) + 50);
+}
+
+#[test]
+fn a_view_keeps_its_checkpoint_while_the_database_changes() {
+    let leader_disk = new_disk();
+    let mut leader = Process::filled(&leader_disk);
+    leader.add_ballast(600);
+    let frozen = leader.freeze();
+    for _ in 0..5 {
+        leader.apply(KEYS).unwrap();
+        leader.checkpoint().unwrap();
+    }
+    assert_eq!(frozen.header().unwrap(), value(3 * KEYS));
+    let replaced = leader.checkpoints.freeze(frozen.id()).unwrap_err();
+    assert_eq!(replaced.kind(), io::ErrorKind::NotFound);
+
+    let disk = new_disk();
+    let size = frozen.id().size;
+    let data_bytes = Process::start(&disk).unwrap().receive(&frozen, size).unwrap();
+    let used = leader_disk.used_space() as u64;
+    assert!(used < size * 9 / 10, "the file of {size} bytes has few holes: {used}");
+    assert!(data_bytes <= used && disk.used_space() < size as usize * 9 / 10, "holes take space");
+    let follower = Process::start(&disk).unwrap();
+    assert_eq!(follower.applied, 3 * KEYS);
+    follower.audit().unwrap();
+}
+
+#[test]
+fn a_transfer_resumes_after_a_power_cut() {
+    let leader = Process::filled(&new_disk());
+    leader.add_ballast(600);
+    let frozen = leader.freeze();
+    let size = frozen.id().size;
+    for seed in 0..10 {
+        let disk = new_disk();
+        Process::start(&disk).unwrap().receive(&frozen, size - 1).unwrap();
+        disk.cut_power_at_random(&mut Rng::with_seed(seed));
+        let follower = Process::start(&disk).unwrap();
+        let has_file = disk.names().iter().any(|name| name.ends_with(".incoming"));
+        let received = follower.checkpoints.receive(frozen.id()).unwrap().received();
+        assert_eq!(received > 0, has_file);
+        follower.receive(&frozen, size).unwrap();
+    }
+}
+
+#[test]
+fn a_damaged_database_is_not_installed() {
+    let leader_disk = new_disk();
+    let leader = Process::filled(&leader_disk);
+    damage_a_value(&leader_disk, &leader);
+    let frozen = leader.freeze();
+    let disk = new_disk();
+    let follower = Process::start(&disk).unwrap();
+    let names = disk.names();
+    let error = follower.receive(&frozen, frozen.id().size).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    assert_eq!(disk.names(), names);
+}
+
+#[test]
+fn a_view_without_room_ends_and_the_database_goes_on() {
+    // The fault hits the view, or the write after it.
+    for later in 0..4 {
+        let disk = new_disk();
+        let mut process = Process::filled(&disk);
+        let frozen = process.freeze();
+        disk.inject(disk.changes() + later, Fault::Full);
+        process.apply(KEYS).unwrap();
+        process.checkpoint().unwrap();
+        process.audit().unwrap();
+        assert!(frozen.read(0, 1).is_err());
+    }
+}
+
+#[test]
+fn a_received_database_that_is_never_loaded_replaces_nothing() {
+    let leader = Process::filled(&new_disk());
+    let frozen = leader.freeze();
+    let disk = new_disk();
+    let mut follower = Process::start(&disk).unwrap();
+    follower.receive(&frozen, frozen.id().size).unwrap();
+    follower.checkpoints.keep_up().unwrap();
+    follower.apply(4 * KEYS).unwrap();
+    follower.checkpoint().unwrap();
+    assert_eq!(Process::start(&disk.copy()).unwrap().applied, 4 * KEYS);
+
+    follower.checkpoints.keep_up().unwrap();
+    assert!(database_name(&disk).ends_with("-000000000000-0.database"));
+}
+
+#[test]
+fn a_table_that_outlives_its_read_is_noticed() {
+    let process = Process::filled(&new_disk());
+    let table = process.database.read(|transaction| transaction.open_table(ROWS)).unwrap();
+    let is_noticed = || {
+        process.checkpoint().unwrap();
+        process.database.has_old_reader()
+    };
+    assert_eq!([is_noticed(), is_noticed(), is_noticed()], [false, true, true]);
+    drop(table);
+    assert!(!is_noticed());
+}
+
+#[test]
+fn each_kind_of_machine_refuses_the_directory_of_the_other() {
+    let on_disk = Owner { machine: MachineKind::OnDisk, ..owner(1) };
+    for (first, second) in [(&owner(1), &on_disk), (&on_disk, &owner(1))] {
+        let disk = new_disk();
+        open(disk.start_process(), first).unwrap();
+        let error = open(disk.start_process(), second).unwrap_err();
+        assert!(matches!(error, OpenError::OtherMachine { .. }), "{error}");
+    }
+}

@@ -1,0 +1,28 @@
+//! Takes the place of `database.rs` in a program without the feature `redb`, which refuses all databases.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use super::database_file::Checkpoint;
+use super::volume::{View, Volume};
+
+pub(super) fn create(_: &Arc<Volume>) -> io::Result<()> {
+    Err(unsupported())
+}
+
+pub(super) fn read_checkpoint(_: &View) -> io::Result<Checkpoint> {
+    Err(unsupported())
+}
+
+pub(super) fn check(_: &View) -> io::Result<()> {
+    Err(unsupported())
+}
+
+pub(super) fn measure(_: &View) -> io::Result<u64> {
+    Err(unsupported())
+}
+
+fn unsupported() -> io::Error {
+    let text = "the data belongs to a machine on disk; use a program with the feature `redb`";
+    io::Error::new(ErrorKind::Unsupported, text)
+}
