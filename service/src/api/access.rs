@@ -4,9 +4,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::{fmt, fs};
 
-use axum::http::HeaderMap;
-use axum::http::header::{AUTHORIZATION, HOST};
-use axum::http::uri::Authority;
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, Uri};
 use subtle::ConstantTimeEq;
 
 use crate::error::{Context, Error};
@@ -16,10 +15,11 @@ use crate::failure::{Code, Failure};
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Access {
-    /// Every program that reaches the port, but no web page. Use this at a loopback address.
+    /// Every program that reaches the port, but no web page of another site. Use this at a loopback address.
     ///
     /// A page can point its own name at this machine, which is called DNS rebinding. So the `Host` of a request must
-    /// be `localhost`, an IP address, or the host of a `public_url` in the configuration.
+    /// be `localhost`, an IP address, or the host of a `public_url` in the configuration. The same holds for an
+    /// `Origin`, whose address must also be one of loopback.
     Loopback,
     /// Clients with a bearer token.
     Tokens(Tokens),
@@ -51,29 +51,39 @@ impl Access {
         own_hosts: &[String],
     ) -> Result<(), Failure> {
         match self {
-            Self::Loopback => check_host(headers, own_hosts),
+            Self::Loopback => check_site(headers, own_hosts),
             Self::Tokens(tokens) => tokens.check(headers, needed),
             Self::Anyone => Ok(()),
         }
     }
 }
 
-fn check_host(headers: &HeaderMap, own_hosts: &[String]) -> Result<(), Failure> {
-    // A browser always sends this header.
-    let Some(header) = headers.get(HOST) else {
-        return Ok(());
-    };
-    let is_own = Authority::try_from(header.as_bytes()).is_ok_and(|authority| {
-        let host = authority.host();
-        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || host.eq_ignore_ascii_case("localhost")
-            || own_hosts.iter().any(|own| own.eq_ignore_ascii_case(host))
-    });
-    if !is_own {
-        let detail = "the Host must be localhost, an IP address, or that of a `public_url`";
-        return Err(Failure::new(Code::Forbidden, detail));
+/// Refuses requests from web pages of other sites. Browsers always send `Host`, and `Origin` with each POST.
+fn check_site(headers: &HeaderMap, own_hosts: &[String]) -> Result<(), Failure> {
+    if let Some(host) = headers.get(HOST) {
+        // A page can only rebind a name, so each address is safe here.
+        if !is_own(host, own_hosts, |_| true) {
+            let detail = "the Host must be localhost, an IP address, or that of a `public_url`";
+            return Err(Failure::new(Code::Forbidden, detail));
+        }
+    }
+    // The content type does not protect `/v1/ids`, which has no body.
+    if let Some(origin) = headers.get(ORIGIN) {
+        if !is_own(origin, own_hosts, |address| address.is_loopback()) {
+            return Err(Failure::new(Code::Forbidden, "web pages of other sites may not call"));
+        }
     }
     Ok(())
+}
+
+fn is_own(header: &HeaderValue, own_hosts: &[String], is_own_address: fn(IpAddr) -> bool) -> bool {
+    let Ok(uri) = Uri::try_from(header.as_bytes()) else {
+        return false;
+    };
+    let host = uri.host().unwrap_or_default();
+    host.eq_ignore_ascii_case("localhost")
+        || own_hosts.iter().any(|own| own.eq_ignore_ascii_case(host))
+        || host.trim_matches(['[', ']']).parse().is_ok_and(is_own_address)
 }
 
 impl Tokens {
@@ -158,13 +168,27 @@ mod tests {
     fn only_names_that_a_web_page_cannot_own_are_accepted() {
         let is_accepted = |host: &str| {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
-            check_host(&headers, &["shop.test".to_owned()]).is_ok()
+            check_site(&headers, &["shop.test".to_owned()]).is_ok()
         };
         for host in ["localhost", "LOCALHOST:80", "127.0.0.1:8081", "[::1]:80", "shop.test:443"] {
             assert!(is_accepted(host), "{host}");
         }
         for host in ["evil.test", "localhost.evil.test", "127.0.0.1.evil.test:80", ""] {
             assert!(!is_accepted(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn only_pages_of_this_machine_and_of_the_public_urls_may_call() {
+        let is_accepted = |origin: &str| {
+            let headers = HeaderMap::from_iter([(ORIGIN, origin.parse().unwrap())]);
+            check_site(&headers, &["shop.test".to_owned()]).is_ok()
+        };
+        for origin in ["http://localhost:3000", "http://[::1]:3000", "https://shop.test"] {
+            assert!(is_accepted(origin), "{origin}");
+        }
+        for origin in ["https://evil.test", "http://192.0.2.1", "null"] {
+            assert!(!is_accepted(origin), "{origin}");
         }
     }
 }

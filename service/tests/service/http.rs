@@ -1,6 +1,7 @@
 //! A client that can also misbehave, since it writes plain bytes.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -73,7 +74,7 @@ pub fn watch(body: &Value, unless: &str, seconds: u64) -> Request {
 }
 
 impl Request {
-    pub fn header(mut self, name: &'static str, value: impl ToString) -> Self {
+    pub fn header(mut self, name: &'static str, value: impl Display) -> Self {
         self.headers.insert(name, value.to_string());
         self
     }
