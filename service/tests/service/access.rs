@@ -1,4 +1,4 @@
-//! Tokens and TLS. These tests need `openssl` and `curl`.
+//! Tokens and TLS. One test needs `curl`.
 
 use std::fs;
 use std::process::Command;

@@ -1,10 +1,10 @@
 //! A service with every quirk that the tests need, and servers for it in this process.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::{fs, process};
 
 use clap::Parser;
 use raft_replica::Replica;
@@ -142,13 +142,10 @@ impl Site {
 
     /// Writes `NAME.pem` and `NAME.key`.
     pub fn create_certificate(&self, name: &str) {
-        let arguments = format!(
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -out {name}.pem \
-             -subj /CN={name} -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-        );
-        let mut openssl = process::Command::new("openssl");
-        openssl.args(arguments.split_whitespace()).current_dir(self.directory());
-        assert!(openssl.output().expect("openssl is missing").status.success());
+        let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        fs::write(self.path(&format!("{name}.pem")), certified.cert.pem()).unwrap();
+        fs::write(self.path(&format!("{name}.key")), certified.signing_key.serialize_pem())
+            .unwrap();
     }
 
     pub fn options(&self, pid: u32) -> Options {
