@@ -1,39 +1,38 @@
 //! The clients that users copy work with the example `bookings`.
 
 use std::io::{BufRead, BufReader, Lines};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::{env, fs};
 
-use tempfile::TempDir;
+use serde_json::json;
 
 /// A running example. Dropping this kills it.
 struct Example {
     process: Child,
     output: Lines<BufReader<ChildStdout>>,
-    _temporary_directory: TempDir,
 }
 
 impl Example {
     fn start(name: &str, arguments: &[&str]) -> Self {
         let test_program = env::current_exe().unwrap();
         let program = test_program.with_file_name("../examples").join(name);
-        let temporary_directory = tempfile::tempdir().unwrap();
         let mut command = Command::new(program);
-        command.args(arguments).env("TMPDIR", temporary_directory.path()).stdout(Stdio::piped());
+        command.args(arguments).env("RUST_LOG", "info").stdout(Stdio::piped());
         let mut process =
             command.spawn().expect("`cargo test` without `--test` builds the examples");
         let output = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self { process, output, _temporary_directory: temporary_directory }
+        Self { process, output }
     }
 
-    /// Skips the output up to the next line with this prefix, and returns the rest of that line.
-    fn expect(&mut self, prefix: &str) -> String {
+    /// Skips the output up to the next line with this text, and returns the rest of that line.
+    fn expect(&mut self, text: &str) -> String {
         for line in &mut self.output {
-            if let Some(rest) = line.unwrap().strip_prefix(prefix) {
+            if let Some((_, rest)) = line.unwrap().split_once(text) {
                 return rest.to_owned();
             }
         }
-        panic!("the example has ended before it printed {prefix:?}");
+        panic!("the example has ended before it printed {text:?}");
     }
 }
 
@@ -44,10 +43,22 @@ impl Drop for Example {
     }
 }
 
+/// Starts one server at a free port. With `--local`, concurrent tests would compete for the same port.
+fn start_bookings(directory: &Path) -> Example {
+    let url = format!("ipc://{}/socket", directory.display());
+    let info = json!({ "clients": "127.0.0.1:0", "folder": directory.join("data") });
+    let server = json!({ "mypid": 1, "url": url, "info": info });
+    let config = json!({ "object": { "total": 1, "Servers": [server] } });
+    let path = directory.join("config.json");
+    fs::write(&path, config.to_string()).unwrap();
+    Example::start("bookings", &["--pid", "1", "--config", path.to_str().unwrap()])
+}
+
 #[test]
 fn the_example_client_books_two_seats() {
-    let mut service = Example::start("bookings", &["--local", "1"]);
-    let url = service.expect("server 1: ");
+    let directory = tempfile::tempdir().unwrap();
+    let mut service = start_bookings(directory.path());
+    let url = service.expect("waits for clients at ");
 
     let mut client = Example::start("bookings_client", &[&url]);
 
@@ -65,8 +76,8 @@ fn the_python_client_of_the_readme_applies_each_command_once() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("readme.py"), code).unwrap();
     fs::write(directory.path().join("check.py"), include_str!("check_readme.py")).unwrap();
-    let mut service = Example::start("bookings", &["--local", "1"]);
-    let url = service.expect("server 1: ");
+    let mut service = start_bookings(directory.path());
+    let url = service.expect("waits for clients at ");
 
     let run = |script: &str| {
         let output = Command::new("python3").arg(directory.path().join(script)).arg(&url).output();
