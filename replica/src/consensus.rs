@@ -32,6 +32,10 @@
 //!    its leader has committed, and that it knows to match ([`Follower::handle_message`]). By 4, all later leaders have
 //!    the same entries there.
 //!
+//! Compaction removes only committed entries. By 4, each leader has the same ones, so a follower accepts any id before
+//! its snapshot ([`Log::matches`]). A leader sends a compacted entry from its disk only if its id is among those that it
+//! has committed ([`Progress::send_history`]).
+//!
 //! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
 //!
 //! The argument assumes that members follow the protocol, and that disks keep what they have synced. A message can show
@@ -609,7 +613,7 @@ impl Raft {
 
 /// Snapshots (§5.1), and the entries that they replace. The caller writes, reads and transfers them.
 impl Raft {
-    /// Returns the compacted entries that followers need. Pass each result to [`Self::handle_compacted_entries`].
+    /// Returns the compacted entries that followers need. Pass each result to [`Self::handle_history`].
     pub(crate) fn wanted_entries(&self) -> impl Iterator<Item = WantedEntries> {
         let bytes = self.node.config.max_inflight_bytes / 2;
         self.progress().filter_map(move |(follower, progress)| {
@@ -619,11 +623,11 @@ impl Raft {
     }
 
     /// Sends the entries that the disk has had for a follower. If there are none, the follower needs a snapshot.
-    pub(crate) fn handle_compacted_entries(&mut self, wanted: WantedEntries, entries: &[LogEntry]) {
+    pub(crate) fn handle_history(&mut self, wanted: WantedEntries, entries: &[LogEntry]) {
         if entries.is_empty() {
-            self.node.forget_up_to(wanted.after);
+            self.node.forget_history_up_to(wanted.after);
         }
-        self.with_leader(|leader, node| leader.send_compacted(node, wanted.follower, entries));
+        self.with_leader(|leader, node| leader.send_history(node, wanted.follower, entries));
     }
 
     /// Notes that a follower has installed a snapshot up to an index.

@@ -55,6 +55,7 @@ pub(crate) use self::membership::Link;
 use self::membership::Members;
 pub(crate) use self::output::{Answer, CallError, CallId};
 use self::output::{ApplyJob, LogJob, LogWrite, Output, Receipt, Report, SnapshotReport};
+pub(crate) use self::packet::InquiryId;
 use self::packet::{
     Baseline, Chunk, ChunkResult, Content, Eviction, Goal, Packet, PeerIdentity, Proposal,
     Retransmit, SetTarget, StatusRequest, StatusResponse, Versions,
@@ -288,7 +289,7 @@ impl Engine {
     }
 
     /// Begins an inquiry. Returns its id in [`Output::answers`].
-    pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> u64 {
+    pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> InquiryId {
         self.inquiries.begin(question, timeout)
     }
 
@@ -477,8 +478,9 @@ impl Engine {
             return;
         }
         for outvoted in self.divergence.outvoted(sessions, self.raft.log().membership()) {
-            let mark = self.admission.admit_mark(outvoted, &self.raft, &self.applying);
-            self.append(mark);
+            if let Some(mark) = self.admission.admit_mark(outvoted, &self.raft, &self.applying) {
+                self.append([mark]);
+            }
         }
     }
 

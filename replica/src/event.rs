@@ -26,7 +26,7 @@ pub enum Event {
     /// its limit.
     SnapshotFailed(String),
     /// The disk has failed to read entries for a follower that is behind. That follower gets a snapshot instead.
-    OldEntriesUnreadable(String),
+    HistoryUnreadable(String),
     /// The file of the latest snapshot is missing, damaged or unreadable. The server writes a new one. Check the disk.
     SnapshotDamaged(String),
     /// The disk has no room for further entries. The server continues once it has room again. Until then,
@@ -78,7 +78,7 @@ impl fmt::Display for Event {
                 write!(f, "the leader has sent a snapshot with all entries up to {index}")
             }
             Self::SnapshotFailed(cause) => write!(f, "cannot write or read a snapshot: {cause}"),
-            Self::OldEntriesUnreadable(cause) => {
+            Self::HistoryUnreadable(cause) => {
                 write!(f, "cannot read old entries, so a follower gets a snapshot: {cause}")
             }
             Self::SnapshotDamaged(cause) => {

@@ -6,8 +6,8 @@ use crossbeam_channel::Sender;
 
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::threads::input::PeerReceiver;
-use crate::threads::output::PeerSender;
+use crate::threads::input::peer_receiver::PeerReceiver;
+use crate::threads::output::peer_sender::PeerSender;
 use crate::transport::Outlet;
 
 /// A change of the cluster. The output thread applies its part first, and passes the change on. So

@@ -133,9 +133,9 @@ impl Leader {
         }
     }
 
-    pub(super) fn send_compacted(&mut self, node: &mut Node, id: MemberId, entries: &[LogEntry]) {
+    pub(super) fn send_history(&mut self, node: &mut Node, id: MemberId, entries: &[LogEntry]) {
         if let Some(progress) = self.followers.get_mut(&id) {
-            progress.send_compacted(node, id, entries);
+            progress.send_history(node, id, entries);
         }
     }
 

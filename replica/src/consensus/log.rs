@@ -71,7 +71,7 @@ impl Log {
     }
 
     /// Notes that the disk lacks the entry after an index. The earlier ones are useless then.
-    pub(super) fn forget_up_to(&mut self, index: Index) {
+    pub(super) fn forget_history_up_to(&mut self, index: Index) {
         self.compacted.forget_before(index.next());
     }
 

@@ -157,8 +157,8 @@ impl Node {
     }
 
     /// Notes that the disk lacks the compacted entry after an index.
-    pub(super) fn forget_up_to(&mut self, index: Index) {
-        self.log.forget_up_to(index);
+    pub(super) fn forget_history_up_to(&mut self, index: Index) {
+        self.log.forget_history_up_to(index);
     }
 }
 

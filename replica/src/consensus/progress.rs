@@ -3,10 +3,11 @@
 //! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
 //! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
 //!
-//! A follower that is behind the log in memory gets compacted entries, which the caller reads from the disk. They share
-//! the window and the probes with all other entries. Only if the disk lacks them does the follower need a snapshot.
+//! A follower that is behind the log in memory gets entries from the *history*: the old segments on the disk. They
+//! share the window and the probes with all other entries. The history also has overwritten entries, so each id is
+//! checked before it is sent. Only if the history lacks an entry does the follower need a snapshot.
 //!
-//! Only `matched` and `round` affect safety, since the leader counts them for commits and reads. `matched` rises only
+//! Of the fields, only `matched` and `round` affect safety, since the leader counts them for commits and reads. `matched` rises only
 //! to an entry of the leader's log that the follower has reported as durable in this term. Neither falls, unless the
 //! follower has provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
 
@@ -48,7 +49,7 @@ enum State {
     /// The leader sends only probes, until it knows that the follower has the log up to `sent`.
     #[default]
     Probe,
-    /// The leader sends entries as they come.
+    /// The leader sends entries as they come, from the memory or from the history.
     Replicate,
     /// The follower needs entries that are gone.
     Snapshot,
@@ -172,7 +173,7 @@ impl Progress {
     /// Sends compacted entries, as far as they are committed and continue the last message.
     ///
     /// The last one may exceed the window. Otherwise it would have to be read again.
-    pub(super) fn send_compacted(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
+    pub(super) fn send_history(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
         let mut rest = entries;
         while self.state == State::Replicate {
             let compacted = node.log().compacted();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use self::evidence::Evidence;
 use super::output::Answer;
-use super::packet::{Goal, PeerIdentity, StatusRequest, StatusResponse};
+use super::packet::{Goal, InquiryId, PeerIdentity, StatusRequest, StatusResponse};
 use super::routing::Router;
 use super::settings::Settings;
 use super::timer::Timer;
@@ -32,8 +32,8 @@ pub(crate) enum Question {
 #[derive(Debug)]
 pub(super) struct Inquiries {
     settings: Settings,
-    last_id: u64,
-    open: BTreeMap<u64, Inquiry>,
+    last_id: InquiryId,
+    open: BTreeMap<InquiryId, Inquiry>,
 }
 
 #[derive(Debug)]
@@ -48,15 +48,15 @@ struct Inquiry {
 impl Inquiries {
     /// The ids begin at a random `nonce`, so a response to an earlier process matches no inquiry.
     pub(super) fn new(settings: Settings, nonce: u64) -> Self {
-        Self { settings, last_id: nonce, open: BTreeMap::new() }
+        Self { settings, last_id: InquiryId(nonce), open: BTreeMap::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
-    pub(super) fn begin(&mut self, question: Question, timeout: Duration) -> u64 {
-        self.last_id = self.last_id.wrapping_add(1);
+    pub(super) fn begin(&mut self, question: Question, timeout: Duration) -> InquiryId {
+        self.last_id = InquiryId(self.last_id.0.wrapping_add(1));
         let inquiry = Inquiry {
             question,
             age: Duration::ZERO,
@@ -104,7 +104,7 @@ impl Inquiries {
         raft: &Raft,
         router: &Router,
         sessions: &Sessions,
-    ) -> Vec<(u64, Answer)> {
+    ) -> Vec<(InquiryId, Answer)> {
         let lifetime = self.settings.election_timeouts(MAX_WAIT);
         let mut answers = Vec::new();
         self.open.retain(|&id, Inquiry { question, age, timeout, evidence, .. }| {

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use super::packet::{Chunk, ChunkResult, Packet};
+use super::packet::{Chunk, ChunkResult, InquiryId, Packet};
 use super::refusal::GateChange;
 use super::settings::Settings;
 use crate::consensus::{ReadNumber, WantedEntries, WriteNumber};
@@ -32,7 +32,7 @@ pub(crate) struct Output {
     pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
     /// The inquiries that have ended, by their ids.
-    pub answers: Vec<(u64, Answer)>,
+    pub answers: Vec<(InquiryId, Answer)>,
     pub events: Vec<Event>,
     /// The queue of commands must get this before the engine gets another batch.
     pub gate: Option<GateChange>,

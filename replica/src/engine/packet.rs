@@ -195,10 +195,14 @@ pub(crate) enum Eviction {
     LostEntries,
 }
 
+/// Identifies an inquiry among those of all processes of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct InquiryId(pub u64);
+
 /// Asks a member for its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StatusRequest {
-    pub inquiry: u64,
+    pub inquiry: InquiryId,
     /// The age of the inquiry at this request.
     pub sent: Duration,
     /// Asks the leader for a baseline.

@@ -222,10 +222,10 @@ impl Snapshots {
     ) {
         self.history.handle_read(wanted.follower);
         match entries {
-            Ok(entries) => raft.handle_compacted_entries(wanted, &entries),
+            Ok(entries) => raft.handle_history(wanted, &entries),
             Err(error) => {
-                raft.handle_compacted_entries(wanted, &[]);
-                output.events.push(Event::OldEntriesUnreadable(error.to_string()));
+                raft.handle_history(wanted, &[]);
+                output.events.push(Event::HistoryUnreadable(error.to_string()));
             }
         }
     }

@@ -159,6 +159,9 @@ impl Commands {
     }
 
     /// Completes the oldest batch. Returns when its first command was submitted, unless the queue is closed.
+    ///
+    /// The order alone identifies the batch. The log applies the batches of a session once each, in the order of their
+    /// numbers. If a snapshot skips some, the applier takes their outcomes from that snapshot, in the same order.
     pub(crate) fn complete(&self, outcomes: Arc<Outcomes>, now: Instant) -> Option<Instant> {
         let mut state = self.state.lock();
         let Waiting { slot, count, bytes, since, freeing, refusal } = state.proposed.pop_front()?;

@@ -13,7 +13,7 @@ use raft_cluster::Pid;
 
 use crate::engine::output::{ApplyJob, LogJob, Output, ReadJob, Report, SnapshotJob};
 use crate::engine::packet::Packet;
-use crate::engine::{Answer, Call, CallId, Link, Setup, Stop};
+use crate::engine::{Answer, Call, CallId, InquiryId, Link, Setup, Stop};
 use crate::entry::{Terms, Timestamp};
 use crate::id::{Index, MemberId};
 use crate::machine::{Host, Machine, MachineError, Outcomes};
@@ -82,7 +82,7 @@ pub(super) struct Process {
     epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
-    pub answers: BTreeMap<u64, Answer>,
+    pub answers: BTreeMap<InquiryId, Answer>,
     /// The last entry that the state machine has applied.
     pub applied: Index,
     /// When the engine needs its next turn.

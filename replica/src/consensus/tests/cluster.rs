@@ -29,7 +29,7 @@ pub(super) struct Cluster {
     /// How many commands the next proposals have.
     pub(super) batch: u16,
     /// The disks keep the entries that a snapshot replaces.
-    pub(super) keeps_old_entries: bool,
+    pub(super) keeps_history: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -102,7 +102,7 @@ impl Cluster {
             audit: Audit::default(),
             number: seed << 32,
             batch: 1,
-            keeps_old_entries: false,
+            keeps_history: false,
         };
         for number in 1..=servers {
             let disk = Disk::default();
@@ -168,13 +168,13 @@ impl Cluster {
     }
 
     /// Reads the compacted entries that the followers of a server need.
-    pub(super) fn read_old_entries(&mut self, number: u64) {
+    pub(super) fn read_history(&mut self, number: u64) {
         let Server { disk, process: Some(process), .. } = self.server(number) else { return };
         let wanted: Vec<_> = process.raft.wanted_entries().collect();
         let disk = disk.clone();
         for wanted in wanted {
             let entries = disk.entries_after(wanted.after, 3);
-            self.act(number, |server| server.handle_compacted_entries(wanted, &entries));
+            self.act(number, |server| server.handle_history(wanted, &entries));
         }
     }
 

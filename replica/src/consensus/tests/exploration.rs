@@ -78,7 +78,7 @@ fn explore(seed: u64) {
         delivered: Vec::new(),
         random,
     };
-    exploration.cluster.keeps_old_entries = seed % 2 == 0;
+    exploration.cluster.keeps_history = seed % 2 == 0;
     exploration.choose_limits();
     for _ in 0..600 {
         exploration.step();
@@ -145,7 +145,7 @@ impl Exploration {
     fn pass_time(&mut self, number: u64, milliseconds: u64) {
         let time = Duration::from_millis(milliseconds);
         self.cluster.act_quietly(number, |server| server.tick(time));
-        self.cluster.read_old_entries(number);
+        self.cluster.read_history(number);
         self.cluster.send_snapshots(number);
     }
 

@@ -109,7 +109,7 @@ impl Cluster {
 
     /// Takes a snapshot of what a server has committed, and forgets the entries.
     pub(super) fn take_snapshot(&mut self, number: u64) {
-        let keeps_old_entries = self.keeps_old_entries;
+        let keeps_history = self.keeps_history;
         let server = self.server(number);
         let Some(process) = server.process.as_mut().filter(|process| !process.is_installing) else {
             return;
@@ -120,9 +120,9 @@ impl Cluster {
         let membership = Arc::clone(log.membership_at(commit));
         server.disk.snapshot = Log::after(entry.id, entry.time, membership);
         process.raft.compact(commit, 0);
-        if !keeps_old_entries {
+        if !keeps_history {
             let start = process.raft.log().start();
-            process.raft.node.forget_up_to(start.index.saturating_sub(1));
+            process.raft.node.forget_history_up_to(start.index.saturating_sub(1));
         }
     }
 
@@ -166,7 +166,7 @@ impl Cluster {
     pub(super) fn tick(&mut self, time: Duration) {
         for number in self.numbers() {
             self.act(number, |server| server.tick(time));
-            self.read_old_entries(number);
+            self.read_history(number);
             self.send_snapshots(number);
         }
         self.settle();

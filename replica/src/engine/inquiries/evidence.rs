@@ -178,7 +178,7 @@ fn unconfirmed(local: &Status) -> CheckError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::packet::StatusRequest;
+    use crate::engine::packet::{InquiryId, StatusRequest};
     use crate::status::{Role, ServerReport};
 
     const RECENT: u64 = 7;
@@ -186,7 +186,7 @@ mod tests {
     /// Returns the response of a member that has written and applied the log up to an index.
     fn response(term: u64, applied: u64) -> StatusResponse {
         StatusResponse {
-            request: StatusRequest { inquiry: 0, sent: Duration::ZERO, goal: None },
+            request: StatusRequest { inquiry: InquiryId(0), sent: Duration::ZERO, goal: None },
             baseline: None,
             version: 0,
             is_serving: true,

@@ -9,7 +9,7 @@ use super::acts::Act;
 use super::requests::TIMEOUT;
 use super::{CallTicket, Cluster};
 use crate::consensus::Raft;
-use crate::engine::{Answer, Call, CallError, Question};
+use crate::engine::{Answer, Call, CallError, InquiryId, Question};
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::Machine;
@@ -45,7 +45,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Begins an inquiry at a running server, and returns its id.
-    pub(in crate::testing) fn begin_inquiry(&mut self, pid: Pid, question: Question) -> u64 {
+    pub(in crate::testing) fn begin_inquiry(&mut self, pid: Pid, question: Question) -> InquiryId {
         // A turn sets the time of the engine first.
         self.wake(pid);
         self.run(self.servers[&pid].turn_delay);
@@ -53,7 +53,7 @@ impl<M: Machine> Cluster<M> {
         self.server(pid).process.as_mut().unwrap().parts.engine.inquire(question, TIMEOUT)
     }
 
-    pub(in crate::testing) fn wait_for_answer(&mut self, pid: Pid, inquiry: u64) -> Answer {
+    pub(in crate::testing) fn wait_for_answer(&mut self, pid: Pid, inquiry: InquiryId) -> Answer {
         self.run_until(TIMEOUT, |it| it.process(pid).unwrap().answers.contains_key(&inquiry));
         self.process(pid).unwrap().answers[&inquiry].clone()
     }

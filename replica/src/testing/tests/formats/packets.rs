@@ -111,7 +111,8 @@ fn proposals() -> Vec<Proposal> {
 
 fn inquiries() -> impl Iterator<Item = Content> {
     use Role::*;
-    let request = |goal| StatusRequest { inquiry: 1, sent: Duration::new(2, 3), goal: Some(goal) };
+    let request =
+        |goal| StatusRequest { inquiry: InquiryId(1), sent: Duration::new(2, 3), goal: Some(goal) };
     let response = move |role| StatusResponse {
         request: request(Goal::Probe),
         baseline: Some(Baseline { term: Term(4), index: Index(5), voters: [(PID, MEMBER)].into() }),
