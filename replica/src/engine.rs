@@ -732,8 +732,8 @@ impl Engine {
     /// Tells the log how many old segments stay. They go first when space is scarce.
     fn poll_retention(&mut self) {
         // A quota shows only in errors, so these count as a shortage too.
-        let has_error = self.problems.has_write_error() || self.snapshots.are_failing();
-        let retention = if self.space.is_short() || has_error {
+        let has_error = self.problems.has_write_error() || self.snapshots.have_write_error();
+        let retention = if self.space.is_disk_short() || has_error {
             Retention::NOTHING
         } else {
             self.snapshots.retention(self.raft.log().membership())

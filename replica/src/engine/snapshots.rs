@@ -76,6 +76,11 @@ impl Snapshots {
         self.failure.is_some()
     }
 
+    /// Returns whether the disk has recently refused a snapshot of this server, or one of the leader.
+    pub(super) fn have_write_error(&self) -> bool {
+        self.are_failing() || self.receiver.is_paused()
+    }
+
     /// Returns why the next process could not read the latest snapshot.
     pub(super) fn damage(&self) -> Option<&str> {
         self.scrub.damage()

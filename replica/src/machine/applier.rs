@@ -136,6 +136,7 @@ impl<M: Machine> Applier<M> {
         let sessions = &self.header.sessions;
         let older = (body.version > sessions.version()).then(|| sessions.older_than(body.version));
         let older = older.as_deref();
+        let version = sessions.get(*session).map_or(0, |proposer| proposer.version);
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
         let now = self.header.time;
         let mut outcomes = Outcomes::with_capacity(body.count());
@@ -150,12 +151,13 @@ impl<M: Machine> Applier<M> {
                 Item::Once(request, command) => {
                     self.header.requests.forget_old(now, self.request_limits);
                     // Such an outcome stays out of the checksum, since only some servers may still have the response.
-                    if let Some(outcome) = self.header.requests.answer(request, now) {
+                    if let Some(outcome) = self.header.requests.answer(request, version, now) {
                         outcomes.push(outcome, max_bytes);
                         continue;
                     }
                     let outcome = self.apply_command(writer, command, index, older, &mut buffer)?;
-                    self.header.requests.record(request, outcome.as_deref(), self.request_limits);
+                    let limits = self.request_limits;
+                    self.header.requests.record(request, version, outcome.as_deref(), limits);
                     outcome
                 }
                 Item::Time => encode_response(&now.to_system_time(), &mut buffer),

@@ -64,6 +64,8 @@ pub(super) struct Requests {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Record {
     digest: Digest,
+    /// The `VERSION` of the program that has encoded the command.
+    version: u32,
     /// If the command was not applied: the servers that had an older version.
     not_upgraded: Option<Arc<[Pid]>>,
 }
@@ -90,13 +92,17 @@ impl Requests {
     }
 
     /// Returns the outcome of a request whose command must not be applied. Returns `None` if the request is new.
+    ///
+    /// `version` is that of the proposer. Digests of different versions are not compared: a new field changes the
+    /// encoding of an honest retry, and `Reused` would make its client apply the command again under a new id.
     pub(super) fn answer(
         &self,
         request: Request,
+        version: u32,
         now: Timestamp,
     ) -> Option<Result<&[u8], NoResponse>> {
         match self.records.get(&request.id) {
-            Some(record) if record.digest == request.digest => {
+            Some(record) if record.digest == request.digest || record.version != version => {
                 Some(self.first_outcome(request.id, record))
             }
             Some(_) => Some(Err(NoResponse::Reused)),
@@ -123,12 +129,13 @@ impl Requests {
     pub(super) fn record(
         &mut self,
         request: Request,
+        version: u32,
         outcome: Result<&[u8], &NoResponse>,
         limits: RequestLimits,
     ) {
         let Request { id, digest } = request;
         assert!(Some(id) > self.floor, "a new id is above the floor");
-        let mut record = Record { digest, not_upgraded: None };
+        let mut record = Record { digest, version, not_upgraded: None };
         match outcome {
             Ok(bytes) => self.keep(id, Response::Encoded(bytes.into()), limits),
             Err(NoResponse::Invalid(cause)) => {
@@ -226,10 +233,10 @@ mod tests {
         response: &str,
     ) -> Result<String, NoResponse> {
         requests.forget_old(millisecond(now), LIMITS);
-        if let Some(outcome) = requests.answer(request(id), millisecond(now)) {
+        if let Some(outcome) = requests.answer(request(id), 0, millisecond(now)) {
             return outcome.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         }
-        requests.record(request(id), Ok(response.as_bytes()), LIMITS);
+        requests.record(request(id), 0, Ok(response.as_bytes()), LIMITS);
         assert!(requests.is_consistent());
         Ok(response.to_owned())
     }
@@ -244,6 +251,16 @@ mod tests {
         assert_eq!(propose(&mut requests, 19, 50, "b"), Err(NoResponse::Expired));
         assert_eq!(propose(&mut requests, 30, 50, "b").unwrap(), "a");
         assert_eq!(propose(&mut requests, 21, 50, "b").unwrap(), "b");
+    }
+
+    #[test]
+    fn a_retry_through_another_version_is_never_a_reuse() {
+        let mut requests = Requests::default();
+        propose(&mut requests, 1, 1, "first").unwrap();
+        let encoded_anew = Request { digest: Digest(7), ..request(1) };
+        let answer = |version| requests.answer(encoded_anew, version, millisecond(1));
+        assert_eq!(answer(0), Some(Err(NoResponse::Reused)));
+        assert_eq!(answer(1), Some(Ok(&b"first"[..])));
     }
 
     #[test]

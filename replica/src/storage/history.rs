@@ -61,19 +61,39 @@ impl<F: Files> History<F> {
         committed: &Terms,
         bytes: usize,
     ) -> io::Result<Vec<LogEntry>> {
+        if let Some(start) = self.take_bookmark(after) {
+            let entries = self.read_from(start, committed, bytes)?;
+            // The upkeep may have deleted the segment of the bookmark, although the next one has the entry.
+            if !entries.is_empty() {
+                return Ok(entries);
+            }
+        }
+        match self.find(after)? {
+            Some(start) => self.read_from(start, committed, bytes),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn read_from(
+        &mut self,
+        start: Bookmark,
+        committed: &Terms,
+        bytes: usize,
+    ) -> io::Result<Vec<LogEntry>> {
         let mut entries = Vec::new();
-        let Some(start) = self.find(after)? else { return Ok(entries) };
         let end = self.collect(start, committed, bytes, &mut entries)?;
         self.bookmarks.truncate(MAX_BOOKMARKS - 1);
         self.bookmarks.push_front(end);
         Ok(entries)
     }
 
+    fn take_bookmark(&mut self, index: Index) -> Option<Bookmark> {
+        let position = self.bookmarks.iter().position(|mark| mark.index == index)?;
+        self.bookmarks.remove(position)
+    }
+
     /// Returns where to look for the entry after an index.
-    fn find(&mut self, index: Index) -> io::Result<Option<Bookmark>> {
-        if let Some(position) = self.bookmarks.iter().position(|mark| mark.index == index) {
-            return Ok(self.bookmarks.remove(position));
-        }
+    fn find(&self, index: Index) -> io::Result<Option<Bookmark>> {
         for name in self.files.list()?.into_iter().rev() {
             let Name::Segment(segment) = name else { continue };
             let Some(file) = if_found(self.files.open(name))? else { continue };

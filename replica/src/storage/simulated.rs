@@ -41,6 +41,7 @@ struct State {
     faults: BTreeMap<u64, Fault>,
     /// How many bytes all files together can have, or `None` if there is no limit.
     space: Option<usize>,
+    is_space_hidden: bool,
     is_copy_on_write: bool,
     lacks_descriptors: bool,
     /// How many reads the processes have tried.
@@ -191,6 +192,11 @@ impl SimulatedDisk {
     /// Limits how many bytes all files together can have.
     pub(crate) fn limit_space(&self, space: Option<usize>) {
         self.state.lock().space = space;
+    }
+
+    /// Makes the limit a quota: the file system no longer tells how much space is free.
+    pub(crate) fn hide_space(&self) {
+        self.state.lock().is_space_hidden = true;
     }
 
     pub(crate) fn used_space(&self) -> usize {

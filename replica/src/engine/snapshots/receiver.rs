@@ -20,11 +20,15 @@ impl SnapshotReceiver {
 
     /// Returns whether another chunk may be written. If so, [`handle_written`](Self::handle_written) must follow.
     pub(super) fn admit(&mut self) -> bool {
-        let has_room = self.queued < MAX_QUEUED_CHUNKS && self.pause.has_expired();
+        let has_room = self.queued < MAX_QUEUED_CHUNKS && !self.is_paused();
         if has_room {
             self.queued += 1;
         }
         has_room
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        !self.pause.has_expired()
     }
 
     pub(super) fn handle_written(&mut self) {

@@ -126,6 +126,10 @@ impl SnapshotSender {
             }
         };
         self.transfers.remove(&from);
+        if end == Transferred::Damaged {
+            // This closes the file. Its repair may have the same id, and the other followers resume with that.
+            self.transfers.retain(|_, transfer| transfer.next.snapshot != chunk.snapshot);
+        }
         Some(end)
     }
 
@@ -242,6 +246,15 @@ mod tests {
         sender.retain(&[FOLLOWER], newer, patience);
         assert!(matches!(sender.poll_reads()[..], [ReadJob::Close(SNAPSHOT)]));
         assert!(sender.poll_reads().is_empty());
+    }
+
+    #[test]
+    fn damage_closes_a_snapshot_although_another_follower_receives_it() {
+        let mut sender = sender();
+        sender.begin(&[MemberId(3)], SNAPSHOT);
+        respond(&mut sender, 0, 0);
+        sender.handle_response(FOLLOWER, FIRST, ChunkResult::Damaged);
+        assert!(matches!(sender.poll_reads()[..], [ReadJob::Close(SNAPSHOT)]));
     }
 
     #[test]

@@ -118,6 +118,9 @@ impl Files for SimulatedFiles {
 
     fn disk_space(&self) -> Option<DiskSpace> {
         let state = self.disk.state.lock();
+        if state.is_space_hidden {
+            return None;
+        }
         let total = state.space?;
         let free = total.saturating_sub(state.used_space());
         Some(DiskSpace { total_bytes: total as u64, free_bytes: free as u64 })

@@ -58,6 +58,16 @@ fn each_read_continues_where_the_last_one_has_ended() {
 }
 
 #[test]
+fn a_read_continues_after_the_segment_of_the_last_one_is_deleted() {
+    let (disk, mut server) = compacted();
+    let in_first = batches(&disk, 2)[0].header.last.index;
+    let committed = terms(&entries(1, 1..=40));
+    server.history.read(in_first - 1, &committed, 1).unwrap();
+    disk.remove(&segment(1));
+    assert_eq!(read_after(&mut server, in_first.0), entries(1, in_first.0 + 1..=40));
+}
+
+#[test]
 fn overwritten_entries_are_skipped() {
     let (_, mut server) = Server::new(1024);
     for written in [entries(1, 1..=9), entries(2, 5..=20), entries(3, 8..=9), entries(1, 5..=6)] {

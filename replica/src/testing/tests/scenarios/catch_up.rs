@@ -1,6 +1,7 @@
 //! Followers that are behind the log in memory, and get their entries from old segments.
 
 use super::*;
+use crate::status::Warning;
 
 /// Returns servers that take a snapshot after about 25 commands, and keep about 700 of them on their disks.
 fn with_history(servers: u32) -> Scenario {
@@ -156,4 +157,54 @@ fn a_full_disk_drops_the_old_segments_first() {
     cluster.run(millis(500));
     write_slowly(&mut cluster, ONE, 1_000..1_100);
     assert_eq!(cluster.status(ONE).unwrap().warnings, []);
+}
+
+#[test]
+fn old_segments_give_way_to_a_snapshot_of_the_leader_under_a_quota() {
+    let mut cluster = with_history(3);
+    write_slowly(&mut cluster, ONE, 0..600);
+    cluster.kill(THREE);
+    write_slowly(&mut cluster, ONE, 600..2_000);
+    let disk = cluster.disk(THREE);
+    disk.limit_space(Some(disk.used_space() + 5_000));
+    disk.hide_space();
+    cluster.start(THREE);
+    cluster.assert_reads(THREE, 0..2_000);
+}
+
+#[test]
+fn an_unreadable_history_costs_only_a_snapshot() {
+    let mut cluster = with_absent_follower();
+    let name = &cluster.files(ONE, ".log")[2];
+    cluster.disk(ONE).make_unreadable(name, 0);
+    cluster.start(THREE);
+    cluster.assert_reads(THREE, 0..500);
+    assert!(cluster.events(ONE).iter().any(|event| matches!(event, Event::HistoryUnreadable(_))));
+}
+
+#[test]
+fn a_slow_snapshot_does_not_cost_the_history() {
+    let mut cluster = with_absent_follower();
+    for server in [ONE, TWO] {
+        cluster.server(server).snapshot_delay = seconds(10);
+    }
+    cluster.submit_all(ONE, (500..600).map(|id| Command::sized(id, 100)));
+    cluster.until(|it| it.status(ONE).unwrap().warnings.contains(&Warning::LogFull));
+    cluster.run(seconds(1));
+    cluster.start(THREE);
+    cluster.until(|it| it.committed(THREE).0 > 500);
+    assert_eq!(cluster.network.snapshot_bytes, 0);
+}
+
+#[test]
+fn a_large_state_has_a_history_of_its_own_size() {
+    let large = || Recorder { ids: vec![0; 25_000], ..Recorder::default() };
+    let mut cluster = Scenario::with(3, Settings { history_bytes: 1, ..small_log() }, large);
+    write_slowly(&mut cluster, ONE, 0..100);
+    cluster.kill(THREE);
+    write_slowly(&mut cluster, ONE, 100..1_000);
+    assert!(cluster.raft(ONE).unwrap().log().start().index.0 > 500);
+    cluster.start(THREE);
+    cluster.until(|it| it.committed(THREE).0 > 1_000);
+    assert_eq!(cluster.network.snapshot_bytes, 0);
 }

@@ -11,7 +11,7 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
     let load =
         |cluster: &mut Scenario, time| cluster.assert_available(&[ONE], seconds(time), millis(100));
     for absence in [40, 43, 46] {
-        let mut settings = Settings { history_bytes: 2_000_000, ..small_log() };
+        let mut settings = Settings { history_bytes: 800_000, ..small_log() };
         // As with the defaults, the window is smaller than the log in memory.
         settings.raft.max_inflight_bytes = 50_000;
         let mut cluster = Scenario::with(3, settings, large);
@@ -32,7 +32,8 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
         cluster.server(THREE).snapshot_delay = seconds(20);
         load(&mut cluster, 10);
         assert_eq!(cluster.problem(THREE), Some(Problem::LoadingSnapshot));
-        cluster.server(THREE).snapshot_delay = seconds(4);
+        // A follower needs snapshots of its own to make room, so only quicker ones let it gain on the leader.
+        cluster.server(THREE).snapshot_delay = seconds(1);
         load(&mut cluster, 30);
         let sent = cluster.network.snapshot_bytes;
         assert!(sent < STATE_BYTES * 13 / 10, "{sent} bytes were sent");
