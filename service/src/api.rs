@@ -28,11 +28,11 @@ use self::access::Right;
 pub use self::access::{Access, Tokens};
 use self::handlers::Handlers;
 use self::leader::PublicUrls;
+use crate::any_service::AnyService;
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::failure::{Code, Failure};
 use crate::metrics::Metrics;
-use crate::service::Service;
 
 const RAFT_LEADER: HeaderName = HeaderName::from_static("raft-leader");
 
@@ -83,7 +83,7 @@ impl Api {
     /// # Errors
     ///
     /// If a `public_url` is invalid, or if a thread cannot start.
-    pub fn new<S: Service>(
+    pub fn new<S: AnyService>(
         replica: Arc<Replica<S>>,
         config: &Config,
         access: Access,

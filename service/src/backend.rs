@@ -12,10 +12,10 @@ use raft_replica::{Event, Pending, Replica, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::any_service::AnyService;
 use crate::digest::Digest;
 use crate::failure::{Applied, Code, Failure};
 use crate::format::{Format, Payload, unencodable};
-use crate::service::Service;
 
 /// A replica whose commands, queries and results are bytes. No method panics.
 ///
@@ -53,7 +53,7 @@ pub(crate) struct Evaluation {
     pub bytes: Vec<u8>,
 }
 
-impl<S: Service> Backend for Replica<S> {
+impl<S: AnyService> Backend for Replica<S> {
     fn submit(&self, id: Option<RequestId>, command: &Payload) -> Result<Submitted, Failure> {
         let pending = catch_panic(|| {
             let command = command.decode()?;
@@ -70,7 +70,7 @@ impl<S: Service> Backend for Replica<S> {
     fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure> {
         catch_panic(|| {
             let decoded = query.decode()?;
-            let read = || self.read_local(|state| catch_panic(|| Ok(state.query(&decoded))));
+            let read = || self.read_local(|view| catch_panic(|| S::query(view, &decoded)));
             // `read_local` itself panics after `apply` has. That is no fault of this query.
             let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
                 return Err(Failure::stopping());

@@ -5,6 +5,7 @@
 //! | your program has | it uses |
 //! |---|---|
 //! | only business logic | [`Service`] and [`run`] |
+//! | a state that is larger than the memory | `DiskService` and [`run`], with the feature `redb` |
 //! | further options, threads or routes | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |
 
@@ -18,9 +19,12 @@
     clippy::cast_sign_loss
 ))]
 
+mod any_service;
 mod api;
 mod backend;
 mod digest;
+#[cfg(feature = "redb")]
+mod disk_service;
 mod error;
 mod failure;
 mod format;
@@ -39,11 +43,16 @@ mod server;
 mod service;
 mod stop;
 
+pub use any_service::AnyService;
 pub use api::{Access, Api, Tokens};
 pub use axum;
+#[cfg(feature = "redb")]
+pub use disk_service::DiskService;
 pub use error::Error;
 pub use options::Options;
 pub use program::run;
 pub use raft_replica::{self, Entry, StateMachine};
+#[cfg(feature = "redb")]
+pub use raft_replica::{DiskMachine, OnDisk, redb};
 pub use server::Server;
 pub use service::Service;

@@ -9,18 +9,18 @@ use raft_replica::{Config, Pid, ServerEntry};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::any_service::AnyService;
 use crate::api::Access;
 use crate::error::{Context, Error};
 use crate::options::{HttpSettings, ReplicaSettings, Settings};
 use crate::sample::samples;
 use crate::server::Server;
-use crate::service::Service;
 
 /// Server 1 prefers the port after this one, and so on.
 const BASE_PORT: u16 = 8080;
 
 /// Runs until a signal arrives, and then deletes the data.
-pub(crate) fn run<S: Service>(count: u16, new_state: impl Fn() -> S) -> Result<(), Error> {
+pub(crate) fn run<S: AnyService>(count: u16, new_state: impl Fn() -> S) -> Result<(), Error> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     let mut servers = Vec::new();
     for settings in plan(count, directory.path())? {

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use crate::any_service::AnyService;
 use crate::error::Error;
 use crate::local;
 use crate::log::Log;
 use crate::options::Options;
 use crate::server::Server;
-use crate::service::Service;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -31,11 +31,11 @@ struct Args {
 /// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM or SIGINT.
 ///
 /// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
-/// The [front page](crate) has an example, and lists the options.
+/// For a state on disk, it returns an `OnDisk`. The [front page](crate) has an example, and lists the options.
 ///
 /// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. A wrong command line
 /// ends the process with 2.
-pub fn run<S: Service>(new_state: impl Fn() -> S) -> ExitCode {
+pub fn run<S: AnyService>(new_state: impl Fn() -> S) -> ExitCode {
     match serve(Args::parse(), new_state) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -46,7 +46,7 @@ pub fn run<S: Service>(new_state: impl Fn() -> S) -> ExitCode {
     }
 }
 
-fn serve<S: Service>(args: Args, new_state: impl Fn() -> S) -> Result<(), Error> {
+fn serve<S: AnyService>(args: Args, new_state: impl Fn() -> S) -> Result<(), Error> {
     match (args.server, args.local) {
         (Some(options), _) => {
             let _log = Log::start("info")?;

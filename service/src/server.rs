@@ -6,11 +6,11 @@ use std::sync::Arc;
 use axum::Router;
 use raft_replica::{Pid, Replica};
 
+use crate::any_service::AnyService;
 use crate::api::{Api, not_found};
 use crate::error::{Context, Error};
 use crate::frontend::Frontend;
 use crate::options::{Options, ReplicaSettings, Settings};
-use crate::service::Service;
 
 /// A replica with its HTTP API, for a program that has a `main` of its own.
 ///
@@ -46,15 +46,16 @@ use crate::service::Service;
 /// The server has a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
 /// installs the subscriber.
 #[must_use = "a server answers no request until `run`"]
-pub struct Server<S: Service> {
+pub struct Server<S: AnyService> {
     pid: Pid,
     replica: Arc<Replica<S>>,
     api: Api,
     frontend: Frontend,
 }
 
-impl<S: Service> Server<S> {
-    /// Takes the address for clients, and starts the replica. `state` is the state before the first command.
+impl<S: AnyService> Server<S> {
+    /// Takes the address for clients, and starts the replica. `state` is the state before the first command, or
+    /// an `OnDisk`.
     ///
     /// From now on, the process catches SIGTERM and SIGINT. This also raises its soft limit of open files, if the
     /// connections need that.
@@ -121,13 +122,13 @@ impl<S: Service> Server<S> {
     }
 }
 
-impl<S: Service> fmt::Debug for Server<S> {
+impl<S: AnyService> fmt::Debug for Server<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Server").field("pid", &self.pid).finish_non_exhaustive()
     }
 }
 
-fn start_replica<S: Service>(settings: &ReplicaSettings, state: S) -> Result<Replica<S>, Error> {
+fn start_replica<S: AnyService>(settings: &ReplicaSettings, state: S) -> Result<Replica<S>, Error> {
     let mut builder = Replica::builder(&settings.config, settings.pid, &settings.directory);
     if settings.is_join_only {
         builder = builder.join_only();

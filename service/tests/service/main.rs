@@ -1,9 +1,10 @@
 //! Real servers with real sockets: the parts work together.
 //!
-//! Some tests run the example `bookings`. `cargo test -p raft-service` builds it, but `--test service` alone does not.
+//! Some tests run the examples. `cargo test -p raft-service` builds them, but `--test service` alone does not.
 
 mod access;
 mod commands;
+mod documents;
 mod full_scale;
 mod hostile;
 mod http;

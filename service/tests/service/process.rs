@@ -1,4 +1,4 @@
-//! Runs the example `bookings`.
+//! Runs the examples.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -18,7 +18,11 @@ pub struct Process {
 }
 
 pub fn program() -> PathBuf {
-    let program = env::current_exe().unwrap().with_file_name("../examples/bookings");
+    example("bookings")
+}
+
+pub fn example(name: &str) -> PathBuf {
+    let program = env::current_exe().unwrap().with_file_name("../examples").join(name);
     assert!(program.exists(), "run `cargo test -p raft-service`, which builds the example");
     program
 }

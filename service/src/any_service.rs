@@ -1,0 +1,69 @@
+//! What the two kinds of service have in common.
+
+use raft_replica::Machine;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::failure::Failure;
+use crate::service::Service;
+
+/// A service of either kind: each [`Service`], and with the feature `redb` the `OnDisk` of each `DiskService`.
+///
+/// You cannot implement this trait. Use it as a bound, for code that works with both kinds.
+#[expect(private_bounds, reason = "this seals the trait")]
+pub trait AnyService: Machine + Methods {}
+
+/// Calls the methods that the user has written.
+pub(crate) trait Methods: Machine {
+    type Query: Serialize + DeserializeOwned;
+    type Answer: Serialize;
+
+    fn query(view: &Self::View, query: &Self::Query) -> Result<Self::Answer, Failure>;
+
+    fn check(command: &Self::Command) -> Result<(), String>;
+}
+
+impl<S: Service> AnyService for S {}
+
+impl<S: Service> Methods for S {
+    type Query = S::Query;
+    type Answer = S::Answer;
+
+    fn query(state: &S, query: &S::Query) -> Result<S::Answer, Failure> {
+        Ok(Service::query(state, query))
+    }
+
+    fn check(command: &S::Command) -> Result<(), String> {
+        <S as Service>::check(command)
+    }
+}
+
+#[cfg(feature = "redb")]
+mod on_disk {
+    use raft_replica::OnDisk;
+    use raft_replica::redb::ReadTransaction;
+
+    use super::{AnyService, Methods};
+    use crate::disk_service::DiskService;
+    use crate::failure::{Code, Failure};
+
+    impl<D: DiskService> AnyService for OnDisk<D> {}
+
+    impl<D: DiskService> Methods for OnDisk<D> {
+        type Query = D::Query;
+        type Answer = D::Answer;
+
+        fn query(tx: &ReadTransaction, query: &D::Query) -> Result<D::Answer, Failure> {
+            D::query(tx, query).map_err(|error| {
+                // The error can name a file, so only the log has it.
+                tracing::warn!("a query cannot read the database: {error}");
+                let detail = "this server cannot read its database, and its log says why; try another server";
+                Failure::new(Code::Unavailable, detail)
+            })
+        }
+
+        fn check(command: &D::Command) -> Result<(), String> {
+            D::check(command)
+        }
+    }
+}

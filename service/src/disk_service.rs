@@ -1,0 +1,37 @@
+//! The trait that users implement for a state on disk.
+
+use raft_replica::DiskMachine;
+use raft_replica::redb::{self, ReadTransaction};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A [`DiskMachine`] that other programs can call. Its state may be larger than the memory.
+///
+/// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). The [front page](crate#state-larger-than-memory) has an
+/// example. Both methods run on ordinary threads, several at a time. A panic in one of them fails only its request.
+pub trait DiskService: DiskMachine {
+    /// A question about the state, usually an enum.
+    type Query: Serialize + DeserializeOwned;
+
+    /// The result of a query. As for a [service in memory](crate::Service::Answer), it must not contain a `HashSet`.
+    type Answer: Serialize + DeserializeOwned;
+
+    /// Answers a query. The result must follow from the rows and the query alone, since watchers share it.
+    ///
+    /// This may block on the disk, and the server applies commands meanwhile. The whole answer is in memory, so limit
+    /// how many rows it can have.
+    ///
+    /// # Errors
+    ///
+    /// Pass on each error of the database. The server logs it, and the client gets 503, so that it tries another server.
+    fn query(tx: &ReadTransaction, query: &Self::Query) -> Result<Self::Answer, redb::Error>;
+
+    /// Checks a client's command before it is proposed, as [`Service::check`](crate::Service::check) does.
+    ///
+    /// # Errors
+    ///
+    /// The client gets the text, with the status 400.
+    fn check(_command: &Self::Command) -> Result<(), String> {
+        Ok(())
+    }
+}

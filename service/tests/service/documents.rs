@@ -1,0 +1,78 @@
+//! A service whose state is on disk: the example `documents`.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::http::{await_condition, await_watchers, command, get, post, query, watch};
+use crate::process::{Process, example};
+use crate::tally::Site;
+
+struct Server {
+    url: String,
+    _process: Process,
+}
+
+#[test]
+fn documents_and_request_ids_survive_a_crash_of_all_servers() {
+    let site = Site::new(3);
+    let servers = start(&site, [1, 2, 3]);
+    let get_a = json!({"Get": {"key": "a"}});
+    let missing = query(&get_a).send(&servers[2].url);
+    assert_eq!(missing.ok(), Value::Null);
+    let mut watcher = watch(&get_a, missing.header("etag"), 300).begin(&servers[2].url);
+    await_watchers(&servers[2].url, 1);
+
+    let url = &servers[0].url;
+    let id = post("/v1/ids", "").send(url).ok();
+    let first = command(&put("a", "first")).header("Idempotency-Key", id.as_str().unwrap());
+    assert_eq!(first.send(url).ok(), json!({"existed": false}));
+    assert_eq!(watcher.response().unwrap().ok(), json!("first"));
+    assert_eq!(command(&put("a", "second")).send(url).ok(), json!({"existed": true}));
+    command(&put("b", "deleted")).send(url).ok();
+    command(&json!({"Delete": {"key": "b"}})).send(url).ok();
+    assert_eq!(command(&put("", "no key")).send(url).problem(), "400 refused no");
+
+    drop(servers);
+    for server in &start(&site, [1, 2, 3]) {
+        assert_eq!(first.send(&server.url).ok(), json!({"existed": false}));
+        assert_eq!(query(&get_a).send(&server.url).ok(), json!("second"));
+        assert_eq!(query(&json!("Count")).send(&server.url).ok(), json!(1));
+    }
+}
+
+#[test]
+fn a_range_comes_in_pages() {
+    let site = Site::new(1);
+    let [server] = start(&site, [1]);
+    let url = &server.url;
+    let large = "x".repeat(300_000);
+    for (key, value) in [("a", "1"), ("b", &large), ("c", "3"), ("d", "4")] {
+        command(&put(key, value)).send(url).ok();
+    }
+    let page = |range: Value| query(&json!({"Range": range})).send(url).ok();
+
+    let first = page(json!({"from": "", "to": "d"}));
+    assert_eq!(first, json!({"documents": {"a": "1", "b": large}, "next": "c"}));
+    let second = page(json!({"from": "c", "to": "d"}));
+    assert_eq!(second, json!({"documents": {"c": "3"}, "next": null}));
+    assert_eq!(page(json!({"from": "c"}))["documents"], json!({"c": "3", "d": "4"}));
+    assert_eq!(page(json!({"from": "d", "to": "a"}))["documents"], json!({}));
+}
+
+fn start<const N: usize>(site: &Site, pids: [u32; N]) -> [Server; N] {
+    let servers = pids.map(|pid| {
+        let mut command = Command::new(example("documents"));
+        command.args(["--pid", &pid.to_string(), "--config"]).arg(site.path("config.json"));
+        let process = Process::start(&mut command);
+        Server { url: process.await_url("waits for clients"), _process: process }
+    });
+    for server in &servers {
+        await_condition(|| get("/ready").send(&server.url).status == 200);
+    }
+    servers
+}
+
+fn put(key: &str, value: &str) -> Value {
+    json!({"Put": {"key": key, "value": value}})
+}
