@@ -3,6 +3,8 @@
 //! All writers use the same counter, and move to the next one every 10 ms. So the history of
 //! each counter is short enough for an exhaustive check.
 
+pub mod on_disk;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -59,6 +61,11 @@ impl Key {
     pub fn at(nanos: i64) -> Self {
         Self(nanos / KEY_NANOS)
     }
+
+    /// Returns this counter, and the two where a stale copy most likely lacks a write.
+    fn sample(self, last_written: Self) -> [Self; 3] {
+        [self, last_written, Self(last_written.0 + 1)]
+    }
 }
 
 impl Add {
@@ -80,7 +87,7 @@ impl Counters {
 
     /// Returns one counter, and the two where a stale copy most likely lacks a write.
     pub fn sample(&self, key: Key) -> BTreeMap<Key, u64> {
-        let keys = [key, self.last_written, Key(self.last_written.0 + 1)];
+        let keys = key.sample(self.last_written);
         keys.map(|key| (key, self.sums.get(&key).copied().unwrap_or(0))).into()
     }
 

@@ -8,4 +8,5 @@ pub enum Role {
     Messages,
     Replica,
     Service,
+    DiskService,
 }

@@ -24,15 +24,29 @@ use proxy::{Ids, Proxies};
 /// The control ends after the first fault that ends later than this.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 
-pub fn soak(end: Instant, random: &mut Rng) -> Result<()> {
-    let history = record_history(Ids::Keep, end, random)?;
+/// The kind of the state machine, and the load that suits it.
+pub struct Setup {
+    role: Role,
+    max_padding_bytes: usize,
+}
+
+impl Setup {
+    pub const IN_MEMORY: Self = Self { role: Role::Service, max_padding_bytes: 2 << 10 };
+
+    /// Large commands make checkpoints frequent, and soon make a wiped server need a transfer.
+    pub const ON_DISK: Self = Self { role: Role::DiskService, max_padding_bytes: 32 << 10 };
+}
+
+pub fn soak(setup: &Setup, end: Instant, random: &mut Rng) -> Result<()> {
+    let history = record_history(setup, Ids::Keep, end, random)?;
     log(&format!("linearizable: {}", history.check()?));
     Ok(())
 }
 
 /// Shows that the soak can fail: the same run, with proxies that remove the request ids.
 pub fn control(random: &mut Rng) -> Result<()> {
-    let history = record_history(Ids::Remove, Instant::now() + CONTROL_TIME, random)?;
+    let end = Instant::now() + CONTROL_TIME;
+    let history = record_history(&Setup::IN_MEMORY, Ids::Remove, end, random)?;
     match history.check() {
         Ok(summary) => bail!("the control has no ids, but it is linearizable: {summary}"),
         Err(violation) => log(&format!("without ids, the check fails as it must. {violation}")),
@@ -40,21 +54,23 @@ pub fn control(random: &mut Rng) -> Result<()> {
     Ok(())
 }
 
-fn record_history(ids: Ids, end: Instant, random: &mut Rng) -> Result<History> {
+fn record_history(setup: &Setup, ids: Ids, end: Instant, random: &mut Rng) -> Result<History> {
     let machines = network::machines(SERVERS + 1)?;
     let (client_machine, machines) = machines.split_last().context("there is no machine")?;
     let machines = machines.try_into()?;
     client_machine.namespace.enter(|| {
-        let mut cluster = Cluster::on_machines(&Role::Service, machines)?;
+        let mut cluster = Cluster::on_machines(&setup.role, machines)?;
         cluster.settle()?;
         let proxies = Proxies::start((0..SERVERS).map(|at| cluster.address(at)), ids)?;
-        let clients = Clients::start(&cluster.urls(), proxies.urls())?;
+        let clients = Clients::start(&cluster.urls(), proxies.urls(), setup.max_padding_bytes)?;
 
         while Instant::now() < end && clients.are_running() {
             run_round(&mut cluster, machines, random)?;
         }
 
-        cluster.settle()?;
+        let leader = cluster.settle()?;
+        let snapshot = cluster.metric(leader, "raft_replica_snapshot_index")?;
+        log(&format!("the leader's snapshot has the entries up to {snapshot}"));
         let history = clients.finish(&cluster.urls())?;
         let dropped = proxies.dropped_responses();
         log(&format!("the proxies have dropped {dropped} responses"));

@@ -41,6 +41,7 @@ pub struct Clients {
 
 #[derive(Default)]
 struct Shared {
+    max_padding_bytes: usize,
     history: Mutex<History>,
     is_stopping: AtomicBool,
     not_applied: AtomicU64,
@@ -49,8 +50,13 @@ struct Shared {
 }
 
 impl Clients {
-    pub fn start(server_urls: &[String], proxy_urls: &[String]) -> Result<Self> {
-        let mut clients = Self { shared: Arc::default(), threads: Vec::new() };
+    pub fn start(
+        server_urls: &[String],
+        proxy_urls: &[String],
+        max_padding_bytes: usize,
+    ) -> Result<Self> {
+        let shared = Arc::new(Shared { max_padding_bytes, ..Shared::default() });
+        let mut clients = Self { shared, threads: Vec::new() };
         let mut writer = 0;
         for urls in [server_urls, proxy_urls] {
             for max_pause in WRITER_PAUSES {
@@ -129,7 +135,7 @@ impl Shared {
     fn write_one(&self, client: &Client, writer: u32, number: u32) -> Result<()> {
         let begun = now()?;
         let add = Add { key: Key::at(begun), writer, number };
-        let padding = vec![b' '; fastrand::usize(..2 << 10)];
+        let padding = vec![b' '; fastrand::usize(..self.max_padding_bytes)];
         let command = (add, Bytes::from(padding));
         self.history.lock().record(Record::Invoked { add, begun });
 
