@@ -28,6 +28,7 @@ use self::access::Right;
 pub use self::access::{Access, Tokens};
 use self::handlers::Handlers;
 use self::leader::PublicUrls;
+pub(crate) use self::pool::log_panics_of_requests;
 use crate::any_service::AnyService;
 use crate::backend::Backend;
 use crate::error::Error;

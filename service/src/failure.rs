@@ -137,3 +137,35 @@ impl Code {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_replica::Pid;
+
+    use super::*;
+
+    #[test]
+    fn each_error_of_a_proposal_has_the_status_that_the_readme_lists() {
+        use Applied::{No, Unknown, Yes};
+        let errors: [(ProposeError<()>, _, _, _); 12] = [
+            (ProposeError::InvalidCommand(String::new()), 400, "malformed", No),
+            (ProposeError::NotUpgraded(vec![Pid::new(2)]), 409, "not_upgraded", No),
+            (ProposeError::Expired, 410, "expired", Unknown),
+            (ProposeError::TooLarge { size: 2, limit: 1 }, 413, "too_large", No),
+            (ProposeError::Reused, 422, "reused", No),
+            (ProposeError::WrongClock, 422, "wrong_clock", Unknown),
+            (ProposeError::InvalidResponse(String::new()), 500, "invalid_response", Yes),
+            (ProposeError::ResponseLost, 500, "response_lost", Unknown),
+            (ProposeError::Busy, 503, "busy", No),
+            (ProposeError::Diverged, 503, "unavailable", No),
+            (ProposeError::Stopped, 503, "unavailable", Unknown),
+            (ProposeError::NoSpace, 507, "no_space", No),
+        ];
+        for (error, status, name, applied) in errors {
+            let failure = Failure::from(error);
+            assert_eq!(failure.code.status().as_u16(), status, "{failure:?}");
+            assert_eq!(failure.code.name(), name, "{failure:?}");
+            assert_eq!(failure.applied, applied, "{failure:?}");
+        }
+    }
+}

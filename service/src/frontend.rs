@@ -1,6 +1,6 @@
 //! The private async runtime of a server, with its listeners and its signals.
 
-use std::net::SocketAddr;
+use std::net::TcpListener;
 use std::num::NonZero;
 use std::thread;
 use std::time::Duration;
@@ -36,11 +36,11 @@ pub(crate) struct Frontend {
 }
 
 impl Frontend {
-    /// Takes the addresses, and from now on catches the signals.
-    pub(crate) fn bind(
-        address: SocketAddr,
+    /// Starts the runtime, and from now on catches the signals.
+    pub(crate) fn new(
+        socket: TcpListener,
         certificate: Option<Certificate>,
-        monitoring_address: Option<SocketAddr>,
+        monitoring_socket: Option<TcpListener>,
     ) -> Result<Self, Error> {
         // The replica and the user's code need cores too.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
@@ -51,12 +51,12 @@ impl Frontend {
             .build()
             .context("cannot start the threads for HTTP")?;
         let context = runtime.enter();
-        let mut clients = Listener::bind(address, connection_limit())?;
+        let mut clients = Listener::new(socket, connection_limit())?;
         if let Some(certificate) = certificate {
             clients.encrypt(certificate)?;
         }
-        let monitoring = monitoring_address
-            .map(|address| Listener::bind(address, MAX_MONITORING_CONNECTIONS))
+        let monitoring = monitoring_socket
+            .map(|socket| Listener::new(socket, MAX_MONITORING_CONNECTIONS))
             .transpose()?;
         let terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
         let interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;

@@ -6,7 +6,8 @@ mod table;
 mod tracked;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{self, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -50,11 +51,11 @@ struct Connections {
 }
 
 impl Listener {
-    /// Listens for plain HTTP. This must run in the context of a runtime.
-    pub(crate) fn bind(address: SocketAddr, max_connections: u32) -> Result<Self, Error> {
-        let failed = format!("cannot listen at {address}");
-        let socket = listen(address).context(&failed)?;
-        let address = socket.local_addr().context(&failed)?;
+    /// Prepares a socket for plain HTTP. This must run in the context of a runtime.
+    pub(crate) fn new(socket: net::TcpListener, max_connections: u32) -> Result<Self, Error> {
+        let failed = "cannot listen for clients";
+        let socket = register(socket).context(failed)?;
+        let address = socket.local_addr().context(failed)?;
         Ok(Self { socket, address, tls: None, max_connections })
     }
 
@@ -93,13 +94,33 @@ impl Listener {
                 },
             }
         }
-        drop(self.socket);
+        if let Err(error) = connections.add_backlog(self.socket).await {
+            tracing::warn!("cannot accept the last clients: {error}");
+        }
         // This cannot fail, since nothing closes the semaphore.
         let _ = connections.permits.acquire_many(self.max_connections).await;
     }
 }
 
 impl Connections {
+    /// Accepts the connections that wait, and closes the listener. That would reset them, although their requests may
+    /// be complete.
+    async fn add_backlog(&self, listener: TcpListener) -> io::Result<()> {
+        // Only the kernel knows whether the backlog is empty. tokio may not have seen the latest connections.
+        let listener = listener.into_std()?;
+        for _ in 0..BACKLOG {
+            let socket = match listener.accept() {
+                Ok((socket, _)) => socket,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                Err(error) => return Err(error),
+            };
+            socket.set_nonblocking(true)?;
+            self.add(TcpStream::from_std(socket)?).await;
+        }
+        Ok(())
+    }
+
     async fn add(&self, socket: TcpStream) {
         if self.permits.available_permits() == 0 {
             self.table.lock().make_room();
@@ -121,9 +142,39 @@ impl Connections {
     }
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
+/// Hands a socket to the runtime. It listens a second time, since the standard library cannot choose the backlog.
+fn register(socket: net::TcpListener) -> io::Result<TcpListener> {
+    socket.set_nonblocking(true)?;
+    let descriptor = OwnedFd::from(socket);
+    TcpSocket::from_std_stream(descriptor.into()).listen(BACKLOG)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use axum::routing::get;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stopping_listener_answers_the_requests_in_its_backlog() {
+        let socket = net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = Listener::new(socket, 16).unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..8 {
+            let mut client = net::TcpStream::connect(listener.address).unwrap();
+            client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+            clients.push(client);
+        }
+        let stop = Stop::default();
+        stop.request();
+
+        let router = Router::new().route("/", get(|| async { "answered" }));
+        listener.serve(router, Metrics::default(), stop).await;
+
+        for client in clients {
+            assert!(io::read_to_string(client).unwrap().ends_with("answered"));
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Runs a whole cluster in one process, to try a service.
 
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::{panic, thread};
 
@@ -48,26 +48,23 @@ pub(crate) fn run<S: AnyService>(count: u16, new_state: impl Fn() -> S) -> Resul
 
 fn plan(count: u16, directory: &Path) -> Result<Vec<Settings>, Error> {
     let mut builder = Config::builder();
-    let mut addresses = Vec::new();
-    // These keep the ports until all are chosen, so that no two servers get the same one.
-    let mut reservations = Vec::new();
+    let mut sockets = Vec::new();
     for number in 1..=count {
-        let reservation = TcpListener::bind((Ipv4Addr::LOCALHOST, BASE_PORT + number))
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, BASE_PORT + number))
             .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
             .context("cannot find a free port")?;
-        let address = reservation.local_addr().context("cannot find a free port")?;
+        let address = socket.local_addr().context("cannot find a free port")?;
         let url = format!("ipc://{}/{number}.socket", directory.display());
         let info = json!({"public_url": format!("http://{address}")});
         builder = builder.entry(ServerEntry::new(Pid::new(number.into()), url).info(info));
-        addresses.push(address);
-        reservations.push(reservation);
+        sockets.push(socket);
     }
     let config = builder.build().context("cannot configure the servers")?;
-    let servers = config.pids().iter().zip(addresses);
-    Ok(servers.map(|(&pid, address)| settings(&config, pid, address, directory)).collect())
+    let servers = config.pids().iter().zip(sockets);
+    Ok(servers.map(|(&pid, socket)| settings(&config, pid, socket, directory)).collect())
 }
 
-fn settings(config: &Config, pid: Pid, address: SocketAddr, directory: &Path) -> Settings {
+fn settings(config: &Config, pid: Pid, socket: TcpListener, directory: &Path) -> Settings {
     let replica = ReplicaSettings {
         config: config.clone(),
         pid,
@@ -76,7 +73,7 @@ fn settings(config: &Config, pid: Pid, address: SocketAddr, directory: &Path) ->
         secret_key: None,
     };
     let access = Access::Loopback;
-    let http = HttpSettings { address, monitoring_address: None, certificate: None, access };
+    let http = HttpSettings { socket, monitoring_socket: None, certificate: None, access };
     Settings { replica, http }
 }
 
@@ -101,13 +98,15 @@ fn introduction(
     let first = &urls[0];
     let last = &urls[urls.len() - 1];
 
-    lines.push(
-        "\nSend a command to any server. With a key, it is applied at most once:\n".to_owned(),
-    );
-    let key = format!(r#"-H "Idempotency-Key: $(curl -sX POST {first}/v1/ids)" "#);
-    lines.extend(curl_lines(&format!("{first}/v1/command"), &key, commands));
+    lines.extend(command_lines(first, last, commands));
     lines.push("\nEvery server has the result:\n".to_owned());
-    lines.extend(curl_lines(&format!("{last}/v1/query"), "", queries));
+    let query_url = format!("{last}/v1/query");
+    if queries.is_empty() {
+        lines.push(format!("(There is no example of a query. Post its JSON to {query_url}.)"));
+    }
+    for query in queries {
+        lines.push(curl(&query_url, query));
+    }
     lines.push(format!(
         "\nThe data is in {}. Ctrl-C stops the servers, and deletes it.\n",
         directory.display()
@@ -115,11 +114,52 @@ fn introduction(
     lines.join("\n")
 }
 
-fn curl_lines(url: &str, options: &str, bodies: &[String]) -> Vec<String> {
-    if bodies.is_empty() {
-        return vec![format!("(There is no example for this type. Post its JSON to {url}.)")];
+/// Sends each command to the first server, and repeats one at the last server.
+fn command_lines(first: &str, last: &str, commands: &[String]) -> Vec<String> {
+    let Some((command, further)) = commands.split_first() else {
+        return vec![format!(
+            "\n(There is no example of a command. Post its JSON to {first}/v1/command.)"
+        )];
+    };
+    let with_key = |server: &str, command: &str| {
+        let post = curl(&format!("{server}/v1/command"), command);
+        format!(r#"{post} -H "Idempotency-Key: $KEY""#)
+    };
+    // curl leaves out an empty header, so the command must not run without its key.
+    let with_new_key = |command: &str| {
+        format!("KEY=$(curl -fsS -X POST {first}/v1/ids) && {}", with_key(first, command))
+    };
+    let mut lines = vec![
+        "\nSend a command to any server, with a new key:\n".to_owned(),
+        with_new_key(command),
+        "\nRepeat it with the same key. It gets the same response, and is not applied again:\n"
+            .to_owned(),
+        with_key(last, command),
+    ];
+    if !further.is_empty() {
+        lines.push("\nTry other commands:\n".to_owned());
     }
-    let curl = format!(r"curl -sSw '\n' {url} -H 'Content-Type: application/json' {options}");
-    let quoted = bodies.iter().map(|body| body.replace('\'', r"'\''"));
-    quoted.map(|body| format!("{curl}-d '{body}'")).collect()
+    for command in further {
+        lines.push(with_new_key(command));
+    }
+    lines
+}
+
+fn curl(url: &str, body: &str) -> String {
+    let quoted = body.replace('\'', r"'\''");
+    format!(r"curl -sSw '\n' {url} -H 'Content-Type: application/json' -d '{quoted}'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_keeps_its_ports_from_other_programs() {
+        let directory = Path::new("/unused");
+        let one = plan(1, directory).unwrap();
+        let other = plan(1, directory).unwrap();
+        let address = |plan: &[Settings]| plan[0].http.socket.local_addr().unwrap();
+        assert_ne!(address(&one), address(&other));
+    }
 }

@@ -1,6 +1,6 @@
 //! The command line of a server, and the settings that follow from it.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 
 use raft_replica::{Config, Pid, SecretKey};
@@ -54,7 +54,7 @@ struct Info {
     metrics: Option<String>,
 }
 
-/// All that a server needs to start. The files are read, and the rules are checked.
+/// All that a server needs to start. The files are read, the rules are checked, and the ports are taken.
 pub(crate) struct Settings {
     pub replica: ReplicaSettings,
     pub http: HttpSettings,
@@ -69,8 +69,8 @@ pub(crate) struct ReplicaSettings {
 }
 
 pub(crate) struct HttpSettings {
-    pub address: SocketAddr,
-    pub monitoring_address: Option<SocketAddr>,
+    pub socket: TcpListener,
+    pub monitoring_socket: Option<TcpListener>,
     pub certificate: Option<Certificate>,
     pub access: Access,
 }
@@ -120,13 +120,19 @@ impl Options {
         }
         let access = match &self.tokens {
             Some(file) => Access::Tokens(Tokens::load(file)?),
-            // With TLS, a browser itself refuses a name that the certificate lacks.
-            None if is_loopback && certificate.is_none() => Access::Loopback,
+            None if is_loopback => Access::Loopback,
             None => Access::Anyone,
         };
         let monitoring_address = info.metrics.as_deref().map(resolve).transpose()?;
-        Ok(HttpSettings { address, monitoring_address, certificate, access })
+        let socket = listen(address)?;
+        // This address may be beyond loopback, as probes need it. It can neither read nor change the state.
+        let monitoring_socket = monitoring_address.map(listen).transpose()?;
+        Ok(HttpSettings { socket, monitoring_socket, certificate, access })
     }
+}
+
+fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
+    TcpListener::bind(address).context(format_args!("cannot listen at {address}"))
 }
 
 fn resolve(address: &str) -> Result<SocketAddr, Error> {

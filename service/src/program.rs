@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::any_service::AnyService;
+use crate::api::log_panics_of_requests;
 use crate::error::Error;
 use crate::local;
 use crate::log::Log;
@@ -33,6 +34,8 @@ struct Args {
 /// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
 /// For a state on disk, it returns an `OnDisk`. The [front page](crate) has an example, and lists the options.
 ///
+/// A panic that fails only its request goes to the log. All other panics go to the previous panic hook.
+///
 /// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. A wrong command line
 /// ends the process with 2.
 pub fn run<S: AnyService>(new_state: impl Fn() -> S) -> ExitCode {
@@ -47,6 +50,7 @@ pub fn run<S: AnyService>(new_state: impl Fn() -> S) -> ExitCode {
 }
 
 fn serve<S: AnyService>(args: Args, new_state: impl Fn() -> S) -> Result<(), Error> {
+    log_panics_of_requests();
     match (args.server, args.local) {
         (Some(options), _) => {
             let _log = Log::start("info")?;

@@ -70,7 +70,7 @@ impl<S: AnyService> Server<S> {
 
     pub(crate) fn with_settings(settings: Settings, state: S) -> Result<Self, Error> {
         let Settings { replica: own, http } = settings;
-        let frontend = Frontend::bind(http.address, http.certificate, http.monitoring_address)?;
+        let frontend = Frontend::new(http.socket, http.certificate, http.monitoring_socket)?;
         let replica = Arc::new(start_replica(&own, state)?);
         let api = Api::new(Arc::clone(&replica), &own.config, http.access)?;
         Ok(Self { pid: own.pid, replica, api, frontend })

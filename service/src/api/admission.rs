@@ -11,11 +11,23 @@ use crate::format::Payload;
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request takes one place, and one more for each this many bytes of its body.
-const PLACE_BYTES: usize = 4 << 10;
+/// The largest body of a small request.
+const SMALL_BYTES: usize = 4 << 10;
 
+/// Small and large requests have separate limits. Otherwise a few large ones could keep out all others.
 #[derive(Debug)]
-pub(super) struct Admission(Arc<Semaphore>);
+pub(super) struct Admission {
+    small_requests: Arc<Semaphore>,
+    large_bytes: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// How many small requests may wait.
+    pub small_requests: usize,
+    /// How many bytes the bodies of all other requests may have.
+    pub large_bytes: usize,
+}
 
 /// The places of a request. They are free again when this is dropped.
 pub(super) type Places = OwnedSemaphorePermit;
@@ -28,8 +40,11 @@ pub(super) struct Admitted {
 }
 
 impl Admission {
-    pub(super) fn new(places: usize) -> Self {
-        Self(Arc::new(Semaphore::new(places)))
+    pub(super) fn new(limits: Limits) -> Self {
+        Self {
+            small_requests: Arc::new(Semaphore::new(limits.small_requests)),
+            large_bytes: Arc::new(Semaphore::new(limits.large_bytes)),
+        }
     }
 
     pub(super) fn admit(&self, payload: Payload) -> Result<Admitted, Failure> {
@@ -38,8 +53,12 @@ impl Admission {
     }
 
     pub(super) fn reserve(&self, body_bytes: usize) -> Result<Places, Failure> {
-        let count = u32::try_from(1 + body_bytes / PLACE_BYTES).unwrap_or(u32::MAX);
-        let places = Arc::clone(&self.0).try_acquire_many_owned(count);
+        let places = if body_bytes <= SMALL_BYTES {
+            Arc::clone(&self.small_requests).try_acquire_owned()
+        } else {
+            let bytes = u32::try_from(body_bytes).unwrap_or(u32::MAX);
+            Arc::clone(&self.large_bytes).try_acquire_many_owned(bytes)
+        };
         places.map_err(|_| Failure::new(Code::Busy, "too many requests wait; try another server"))
     }
 }

@@ -10,7 +10,7 @@ use raft_replica::prometheus::prometheus_client::encoding::text;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
 use tokio::time::timeout;
 
-use super::admission::{Admission, Admitted, REQUEST_TIMEOUT};
+use super::admission::{Admission, Admitted, Limits, REQUEST_TIMEOUT};
 use super::coalesced::Coalesced;
 use super::leader::Leader;
 use super::outbox::{Content, Outbox};
@@ -25,20 +25,22 @@ use crate::format::Format;
 use crate::metrics::Metrics;
 use crate::stop::Stop;
 
-/// How many commands and plain queries may wait.
-const MAX_REQUESTS: usize = 8_192;
+/// How many commands may wait, and how many plain queries.
+const LIMITS: Limits = Limits { small_requests: 8_192, large_bytes: 32 << 20 };
 
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// Commands share no limit with queries, so that readers cannot take the places of writers.
 pub(super) struct Handlers {
     pub leader: Leader,
     pub stop: Stop,
     backend: Arc<dyn Backend>,
-    admission: Admission,
-    outbox: Arc<Outbox>,
+    command_admission: Admission,
+    command_outbox: Arc<Outbox>,
     /// Commands have threads of their own, since queries block while the state changes.
     command_pool: Pool,
+    query_admission: Admission,
     queries: Arc<Queries>,
     watches: Watches,
     readiness: Coalesced<bool>,
@@ -51,19 +53,19 @@ impl Handlers {
         let mut registry = Registry::default();
         backend.register_metrics(&mut registry);
         metrics.register(&mut registry);
-        let outbox = Arc::new(Outbox::new());
         let queries = Arc::new(Queries {
             backend: Arc::clone(&backend),
             pool: Pool::start("service-query").context("cannot start a thread")?,
-            outbox: Arc::clone(&outbox),
+            outbox: Arc::new(Outbox::new()),
         });
         Ok(Self {
             leader: Leader::follow(backend.events())?,
             stop: Stop::default(),
             backend,
-            admission: Admission::new(MAX_REQUESTS),
-            outbox,
+            command_admission: Admission::new(LIMITS),
+            command_outbox: Arc::new(Outbox::new()),
             command_pool: Pool::start("service-command").context("cannot start a thread")?,
+            query_admission: Admission::new(LIMITS),
             watches: Watches::new(Arc::clone(&queries), metrics.clone()),
             queries,
             readiness: Coalesced::default(),
@@ -76,8 +78,9 @@ impl Handlers {
         let id = request::request_id(request.headers())?;
         let command = request::payload(request).await?;
         let format = command.format;
-        let command = self.admission.admit(command)?;
-        let execution = execute(Arc::clone(&self.backend), Arc::clone(&self.outbox), id, command);
+        let command = self.command_admission.admit(command)?;
+        let outbox = Arc::clone(&self.command_outbox);
+        let execution = execute(Arc::clone(&self.backend), outbox, id, command);
         let content = timeout(REQUEST_TIMEOUT, self.command_pool.spawn(execution)).await;
         let content = content.map_err(|_| Failure::timed_out().applied(Applied::Unknown))??;
         Ok(response::ok(format.media_type(), content))
@@ -88,7 +91,7 @@ impl Handlers {
         let query = request::payload(request).await?;
         let format = query.format;
         let answer = match watch {
-            None => self.queries.answer(self.admission.admit(query)?).await?,
+            None => self.queries.answer(self.query_admission.admit(query)?).await?,
             Some(watch) => {
                 let news = tokio::select! {
                     () = self.stop.requested() => return Err(Failure::stopping()),
@@ -104,7 +107,7 @@ impl Handlers {
     }
 
     pub(super) async fn new_id(&self) -> Result<Response, Failure> {
-        let _place = self.admission.reserve(0)?;
+        let _place = self.command_admission.reserve(0)?;
         let time = timeout(REQUEST_TIMEOUT, self.backend.cluster_time()?).await;
         // Another attempt is harmless, whatever has happened to this one.
         let Ok(Ok(time)) = time else {

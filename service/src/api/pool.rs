@@ -1,13 +1,22 @@
 //! The threads that run the user's code.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::cell::Cell;
 use std::num::NonZero;
-use std::{io, thread};
+use std::{io, panic, thread};
 
 use async_task::{Runnable, Task};
 use crossbeam_channel::{Sender, unbounded};
 
 /// The user's types decode recursively, and their frames can be large. A stack takes memory only as far as it is used.
 const STACK_BYTES: usize = 16 << 20;
+
+/// The most characters of a logged panic. Its message may quote a request.
+const MAX_PANIC_CHARS: usize = 4_096;
+
+thread_local! {
+    static IS_IN_POOL: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Runs futures that may block.
 ///
@@ -29,6 +38,7 @@ impl Pool {
             let runnables = runnables.clone();
             let builder = thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
             builder.spawn(move || {
+                IS_IN_POOL.set(true);
                 for runnable in runnables {
                     runnable.run();
                 }
@@ -49,5 +59,62 @@ impl Pool {
         });
         runnable.schedule();
         task
+    }
+}
+
+/// Sends the panics of requests to the log. The default hook blocks while stderr is full. A query holds the lock of the
+/// state meanwhile, so a client could stop `apply`.
+///
+/// Other panics may be fatal, and the log may drop or filter lines. So these still go to the previous hook.
+pub(crate) fn log_panics_of_requests() {
+    if cfg!(panic = "abort") {
+        return;
+    }
+    let previous_hook = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        if !IS_IN_POOL.get() {
+            return previous_hook(panic);
+        }
+        let mut report: String = panic.to_string().chars().take(MAX_PANIC_CHARS).collect();
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            report = format!("{report}\n{backtrace}");
+        }
+        tracing::error!("a request has {report}");
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use parking_lot::Mutex;
+    use tempfile::NamedTempFile;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_panics_of_requests_go_to_the_log() {
+        static PRINTED: Mutex<String> = Mutex::new(String::new());
+        let default_hook = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            PRINTED.lock().push_str(&panic.to_string());
+            default_hook(panic);
+        }));
+        log_panics_of_requests();
+
+        let log = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+        let request = async {
+            let _default = tracing::subscriber::set_default(subscriber);
+            panic::catch_unwind(|| panic!("in a query")).unwrap_err();
+        };
+        Pool::start("test").unwrap().spawn(request).await;
+        panic::catch_unwind(|| panic!("in apply")).unwrap_err();
+
+        assert!(fs::read_to_string(log.path()).unwrap().contains("in a query"));
+        let printed = PRINTED.lock().clone();
+        assert!(printed.contains("in apply"));
+        assert!(!printed.contains("in a query"));
     }
 }

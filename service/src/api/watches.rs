@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::admission::{Admission, Admitted, REQUEST_TIMEOUT};
+use super::admission::{Admission, Admitted, Limits, REQUEST_TIMEOUT};
 use super::pacer::Pacer;
 use super::queries::{Answer, Queries};
 use crate::digest::Digest;
@@ -24,8 +24,11 @@ use crate::failure::Failure;
 use crate::format::Payload;
 use crate::metrics::Metrics;
 
-/// How many watchers may wait.
+/// How many watchers with a small query may wait.
 const MAX_WATCHERS: u32 = 10_240;
+
+/// Each round decodes the queries again, so large ones get little room.
+const LIMITS: Limits = Limits { small_requests: MAX_WATCHERS as usize, large_bytes: 4 << 20 };
 
 /// The average time between two admitted watchers.
 const ADMISSION_INTERVAL: Duration = Duration::from_micros(500);
@@ -64,7 +67,7 @@ struct Watcher {
 
 impl Watches {
     pub(super) fn new(queries: Arc<Queries>, metrics: Metrics) -> Self {
-        let admission = Admission::new(MAX_WATCHERS as usize);
+        let admission = Admission::new(LIMITS);
         let pacer = Pacer::new(ADMISSION_INTERVAL, MAX_WATCHERS);
         Self { queries, metrics, admission, pacer, arrivals: OnceLock::new() }
     }

@@ -18,7 +18,7 @@ use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
@@ -37,6 +37,10 @@ const CROWD: usize = 2_048;
 
 /// For how long a closing connection discards what the client still sends.
 const LINGER: Duration = Duration::from_secs(2);
+
+/// How long a stopping server waits for the first request of a connection. That request may have arrived unnoticed, or
+/// may wait for the handshake.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
 /// What all connections of a listener share.
 pub(super) struct Protocol {
@@ -65,11 +69,15 @@ impl Protocol {
     async fn exchange(&self, socket: &mut TcpStream, tracker: &Arc<Tracker>) -> io::Result<()> {
         socket.set_nodelay(true)?;
         let socket = TrackedSocket::new(socket, tracker);
+        let too_late = async {
+            self.stop.requested().await;
+            Box::pin(sleep(FIRST_REQUEST_GRACE)).await;
+        };
         // The boxes keep the state of each step out of the task, which is as large as its largest step.
         let (stream, head) = tokio::select! {
             biased;
             opened = Box::pin(self.open(socket)) => opened?,
-            () = self.stop.requested() => return Ok(()),
+            () = too_late => return Ok(()),
         };
         let (reader, writer) = split(stream);
         let stream = join(Cursor::new(head).chain(reader), writer);
@@ -101,11 +109,13 @@ impl Protocol {
     ) -> hyper::Result<()> {
         let service = service_fn(|request: Request<Incoming>| {
             let is_post = request.method() == Method::POST;
-            let request = request.map(|body| TrackedBody::new(body, Arc::clone(tracker)));
-            let response = self.router.clone().call(request);
+            let mut router = self.router.clone();
             let tracker = Arc::clone(tracker);
             async move {
-                let Ok(mut response) = response.await;
+                // The client's deadline must last until the handler runs. hyper may read a pipelined request while
+                // the last response is unsent, and then never poll this future.
+                let request = request.map(|body| TrackedBody::new(body, Arc::clone(&tracker)));
+                let Ok(mut response) = router.call(request).await;
                 tracker.record(Activity::Responded);
                 let is_client = is_post && response.status().is_success();
                 if !is_client && tracker.count_connections() > CROWD {

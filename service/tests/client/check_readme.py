@@ -1,6 +1,6 @@
 """Tests the client of the README, which is the module `readme`. The argument is the url of a booking service."""
 
-import http.server, sys, threading, urllib.request
+import http.server, sys, threading, urllib.request, uuid
 
 from readme import Client, Failed, Unknown
 
@@ -52,6 +52,7 @@ error = error_of(lambda: client.propose(restock))
 assert isinstance(error, Unknown), error
 assert isinstance(error_of(lambda: Client([DEAD], timeout=0).propose(restock, error.id)), Unknown)
 assert client.propose(restock, error.id) == {"Ok": {"Restocked": {"stock": 2}}}
+assert client.propose(restock, uuid.UUID(error.id)) == {"Ok": {"Restocked": {"stock": 2}}}
 
 # A refusal of the only attempt is certain.
 direct = Client([DEAD, SERVER])

@@ -43,7 +43,7 @@ impl Drop for Example {
     }
 }
 
-/// Starts one server at a free port. With `--local`, concurrent tests would compete for the same port.
+/// Starts one server at a free port.
 fn start_bookings(directory: &Path) -> Example {
     let url = format!("ipc://{}/socket", directory.display());
     let info = json!({ "clients": "127.0.0.1:0", "folder": directory.join("data") });

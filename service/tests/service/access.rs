@@ -1,10 +1,10 @@
-//! Tokens and TLS. One test needs `curl`.
+//! Tokens and TLS. Two tests need `curl`.
 
 use std::fs;
 use std::process::Command;
 
 use raft_service::Server;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http::{await_condition, command, get, post, query};
 use crate::tally::{Running, Site, Tally, add};
@@ -76,6 +76,23 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     install_certificate(&site, "new");
     await_condition(|| is_trusted_by("new.pem", "1.3"));
     assert!(!is_trusted_by("old.pem", "1.3"));
+}
+
+#[test]
+fn tls_without_tokens_keeps_web_pages_out() {
+    let site = Site::new(1);
+    site.create_certificate("server");
+    let mut options = site.options(1);
+    options.tls_cert = Some(site.path("server.pem"));
+    options.tls_key = Some(site.path("server.key"));
+    let server = Running::start(&options);
+
+    let mut curl = Command::new("curl");
+    curl.args(["--noproxy", "*", "--cacert"]).arg(site.path("server.pem"));
+    curl.args(["-X", "POST", "-H", "Origin: https://evil.test"]);
+    let output = curl.arg(format!("{}/v1/ids", server.url)).output().expect("curl is missing");
+    let response: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(response["code"], "forbidden");
 }
 
 #[test]

@@ -1,12 +1,20 @@
 //! Hostile clients get an error or are disconnected, while probes and other clients are served.
 
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use raft_replica::{Config, Pid, Replica};
+use raft_service::{Access, Api};
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tower_service::Service;
 
 use crate::http::{
     Connection, Request, await_condition, await_watchers, command, get, metric, post, query, watch,
 };
 use crate::process::{Process, server_command};
-use crate::tally::Site;
+use crate::tally::{Site, Tally};
 
 pub const MEBIBYTE: usize = 1 << 20;
 
@@ -122,4 +130,29 @@ fn unread_responses_make_room_for_new_ones() {
     query(&json!("All")).send(&server.url).ok();
     await_condition(|| large.send(&server.url).status == 200);
     assert!(deaf.response().is_err());
+}
+
+/// Posts a body of the largest size, and returns the code of the error.
+async fn code_for_large_body(mut router: Router, path: &str) -> Value {
+    let request = axum::http::Request::post(path).header("content-type", "application/json");
+    let request = request.body(Body::from(vec![b' '; MEBIBYTE])).unwrap();
+    let Ok(response) = router.call(request).await;
+    let body = to_bytes(response.into_body(), MEBIBYTE).await.unwrap();
+    serde_json::from_slice::<Value>(&body).unwrap()["code"].take()
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_queries_leave_room_for_commands() {
+    // The other servers never start, so the queries wait.
+    let site = Site::new(3);
+    let config = Config::load(site.path("config.json")).unwrap();
+    let replica = Replica::builder(&config, Pid::new(1), site.path("1")).start(Tally::default());
+    let router = Api::new(Arc::new(replica.unwrap()), &config, Access::Anyone).unwrap().router();
+
+    let mut queries = JoinSet::new();
+    for _ in 0..33 {
+        queries.spawn(code_for_large_body(router.clone(), "/v1/query"));
+    }
+    assert_eq!(queries.join_next().await.unwrap().unwrap(), "busy");
+    assert_ne!(code_for_large_body(router, "/v1/command").await, "busy");
 }

@@ -16,16 +16,17 @@ fn the_commands_that_local_prints_work_as_they_stand() {
     let mut process =
         Process::start(bookings.args(["--local", "3"]).env("TMPDIR", site.directory()));
     let lines = process.lines_until("Ctrl-C");
-    let run = |line: &String| -> Value {
-        let output = Command::new("sh").args(["-c", line]).env("no_proxy", "*").output().unwrap();
-        serde_json::from_slice(&output.stdout).unwrap()
-    };
-    let results: Vec<_> = lines.iter().filter(|line| line.starts_with("curl")).map(run).collect();
+    let script: Vec<_> = lines.iter().filter(|line| line.contains("curl")).cloned().collect();
+    let mut shell = Command::new("sh");
+    let output = shell.args(["-c", &script.join("\n")]).env("no_proxy", "*").output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    let results: Vec<Value> = output.lines().map(|line| line.parse().unwrap()).collect();
 
-    let [restocked, booked, _cancelled, stock, bookings] = &results[..] else {
+    let [restocked, repeated, booked, _cancelled, stock, bookings] = &results[..] else {
         panic!("{lines:#?}");
     };
     assert_eq!(*restocked, json!({"Ok": {"Restocked": {"stock": 1}}}));
+    assert_eq!(repeated, restocked);
     assert_eq!(*stock, json!({"Stock": 0}));
     let booking = booked["Ok"]["Booked"]["booking"].as_str().unwrap();
     assert_eq!(*bookings, json!({"Bookings": {booking: "example"}}));

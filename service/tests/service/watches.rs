@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::hostile::MEBIBYTE;
 use crate::http::{await_watchers, command, metric, query, watch};
 use crate::tally::{Site, add};
 
@@ -65,15 +66,16 @@ fn large_queries_of_watchers_leave_room_for_other_requests() {
     let site = Site::new(1);
     let [server] = site.start([1]);
     let url = &server.url;
-    let large = json!({"Get": "x".repeat(1_000_000)});
-    let first = query(&large).send(url);
-    let request = watch(&large, first.header("etag"), 300);
-    // Each takes 245 of the 10,240 places. All at once would exceed the limit of incomplete requests.
-    let mut watchers = Vec::new();
-    for count in [20, 41] {
-        watchers.resize_with(count, || request.begin(url));
-        await_watchers(url, count);
-    }
+    let small = json!({"Get": "a"});
+    let first = query(&small).send(url);
+    let tag = first.header("etag");
+    // Four of these fill the limit to its last byte.
+    let large = json!({"Get": "x".repeat(MEBIBYTE - r#"{"Get":""}"#.len())});
+    let request = watch(&large, tag, 300);
+    let _watchers: Vec<_> = (0..4).map(|_| request.begin(url)).collect();
+    await_watchers(url, 4);
+
     assert_eq!(request.send(url).problem(), "503 busy");
+    assert_eq!(watch(&small, tag, 0).send(url).status, 204);
     assert_eq!(query(&large).send(url).status, 200);
 }
