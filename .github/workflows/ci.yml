@@ -40,7 +40,8 @@ jobs:
       # The `rust-version` of Cargo.toml.
       - run: rustup toolchain install 1.85 --profile minimal
       - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
+      # Only the feature `redb` needs a later Rust.
+      - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing
 
   macos:
     name: Test (macOS)

@@ -526,9 +526,7 @@ impl Engine {
                 }
             }
             Report::Retired => self.lifecycle.end_waiting(),
-            Report::Measured { space, free_page_bytes } => {
-                self.space.handle_measured(space, free_page_bytes);
-            }
+            Report::Measured(space) => self.space.handle_measured(space),
             Report::Applied(applied) => self.handle_applied(&applied),
             Report::Snapshot(report) => self.handle_snapshot_report(report),
         }
@@ -541,6 +539,9 @@ impl Engine {
         self.proposer.handle_answered(applied.answered);
         self.deadlines.handle_applied(applied.deadline);
         self.divergence.handle_applied(applied.checksums);
+        if applied.needs_checkpoint {
+            self.snapshots.handle_changed_pages();
+        }
     }
 
     fn handle_snapshot_report(&mut self, report: SnapshotReport) {
@@ -560,8 +561,8 @@ impl Engine {
             SnapshotReport::CheckpointPrepared(result) => {
                 self.snapshots.handle_prepared(result, output);
             }
-            SnapshotReport::FreePagesCounted(result) => {
-                self.snapshots.handle_counted(result, output);
+            SnapshotReport::DatabaseTrimmed(result) => {
+                self.snapshots.handle_trimmed(result, output);
             }
             SnapshotReport::Unreadable => self.snapshots.handle_unreadable(),
             SnapshotReport::EntriesRead { wanted, entries } => {
@@ -719,7 +720,7 @@ impl Engine {
             self.snapshots.hurry();
         }
         if self.space.is_disk_short() {
-            self.snapshots.count_free_pages(&mut self.output);
+            self.snapshots.trim_database(&mut self.output);
         }
         if let Some(room) = self.space.poll_report(&self.raft) {
             self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));

@@ -5,7 +5,8 @@
 //!
 //! This page is a course: [a first service](#a-first-service), [waiting](#waiting), [time](#time),
 //! [clients](#clients-of-your-service), [testing](#testing), [upgrading](#upgrading), [large states](#large-states),
-//! [async](#async) and [keys](#keys). The [guarantees](#guarantees) and the operation of a cluster follow.
+//! [state larger than memory](#state-larger-than-memory), [async](#async) and [keys](#keys).
+//! The [guarantees](#guarantees) and the operation of a cluster follow.
 //!
 //! # A first service
 //!
@@ -263,7 +264,7 @@
 //!
 //! # Large states
 //!
-//! The state must fit in memory, and twice while a snapshot is written or loaded. For a snapshot, the server clones the
+//! A [`StateMachine`] must fit in memory, and twice while a snapshot is written or loaded. For a snapshot, the server clones the
 //! state, and another thread encodes the clone. Commands wait only for the clone. That thread then drops the clone, and
 //! decodes the file as a [check](State#failed-snapshots). If the second state may not fit, it skips the check with a warning.
 //!
@@ -271,6 +272,74 @@
 //! [`Bytes`]. For a file format of your own, implement [`State`] instead of deriving `Serialize`.
 //!
 //! To load much data, [`submit`](Replica::submit) many commands before you wait for them. They share their writes to disk.
+//!
+//! # State larger than memory
+//!
+//! With the feature `redb`, the state can be in a [redb](https://docs.rs/redb) database. That needs Rust 1.90. Implement
+//! `DiskMachine` instead of `StateMachine`, and start the server with `OnDisk`:
+//!
+//! ```
+//! use raft_replica::redb::{self, TableDefinition, WriteTransaction};
+//! use raft_replica::{Config, DiskMachine, Entry, OnDisk, Pid, Replica};
+//!
+//! const DOCUMENTS: TableDefinition<&str, &str> = TableDefinition::new("documents");
+//!
+//! struct Documents;
+//!
+//! impl DiskMachine for Documents {
+//!     /// A key and its text.
+//!     type Command = (String, String);
+//!     /// Whether the key is new.
+//!     type Response = bool;
+//!
+//!     fn apply(tx: &WriteTransaction, (key, text): Self::Command, _: &Entry) -> Result<bool, redb::Error> {
+//!         let mut documents = tx.open_table(DOCUMENTS)?;
+//!         let old = documents.insert(key.as_str(), text.as_str())?;
+//!         Ok(old.is_none())
+//!     }
+//! }
+//!
+//! # let temporary = tempfile::tempdir()?;
+//! # let directory = temporary.path().join("data");
+//! let machine = OnDisk::<Documents>::new().table(DOCUMENTS);
+//! let replica = Replica::start(&Config::local(1), Pid::new(1), directory, machine)?;
+//! assert!(replica.propose(("greeting".into(), "hello".into()))?);
+//!
+//! let text = replica.read(|tx| -> Result<_, redb::Error> {
+//!     let documents = tx.open_table(DOCUMENTS)?;
+//!     let text = documents.get("greeting")?;
+//!     Ok(text.map(|text| text.value().to_owned()))
+//! })??;
+//! assert_eq!(text.as_deref(), Some("hello"));
+//! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
+//! ```
+//!
+//! The library owns the database, and commits its transactions. After 64 MiB of commands or changed pages, it makes them durable,
+//! together with their position in the log. Such a *checkpoint* takes the place of a snapshot. A restart continues from the
+//! last one, so each command takes effect exactly once. `testing::DiskSimulation` checks your `apply`.
+//!
+//! Choose a machine in memory if the state fits there twice, and will stay so small:
+//!
+//! | | `StateMachine` | `DiskMachine` |
+//! |---|---|---|
+//! | the state is | any Rust value | tables of sorted keys |
+//! | a command costs | about its own code | also a change of a B-tree, which may read and write the disk |
+//! | reads | wait for `apply`, and delay it | run beside `apply`, and may wait for the disk |
+//! | a snapshot writes | the whole state | the pages that have changed |
+//! | a restart reads | the whole state, and the log after it | the log after the checkpoint, and the pages that it changes |
+//! | damage | is replaced by the next snapshot | stops the server, which then rejoins |
+//!
+//! The choice is for good: each kind refuses the directories and backups of the other. To change it, copy the data to a new
+//! cluster by commands.
+//!
+//! **Never put a database of your own behind [`State`].** A start would apply commands to it that it already has.
+//!
+//! Each block of the database has a checksum, so a wrong bit causes an error instead of a wrong answer. The server then
+//! stops, and rejoins at its next start. It also checks the unused data in the background, at 2 MiB in five seconds.
+//!
+//! Beside the database, the disk needs room for 1 GB.
+//! A transfer or a backup keeps the pages that change meanwhile: at most a second copy. It fails
+//! if they find no room. Old entries take spare room, up to the length of the file.
 //!
 //! # Async
 //!
@@ -365,7 +434,7 @@
 //! **Never copy a data directory, and never restore one**, not even by a snapshot of a virtual machine. The
 //! cluster cannot always recognize an old directory, and could lose answered commands. Delete it instead.
 //!
-//! The disk needs room for five times the size of a snapshot, and 600 MB. That includes old entries, with which a server
+//! For a machine in memory, the disk needs room for five times the size of a snapshot, and 600 MB. That includes old entries, with which a server
 //! catches up after an outage: up to 256 MiB, or the size of a snapshot if that is more. So deleted data stays on the disk
 //! for a while. The entries since the last snapshot are also in memory: usually up to 80 MB, or a quarter of a snapshot.
 //! [Request ids](Replica::propose_once) add up to about 45 MB to a snapshot.

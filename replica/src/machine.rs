@@ -47,6 +47,7 @@ use crate::request_id::RequestId;
 /// The state of a service, and how commands change it.
 ///
 /// Each server has a copy, and applies the same commands in the same order. The state must fit in memory.
+/// For one that does not, see [State larger than memory](crate#state-larger-than-memory).
 ///
 /// ```
 /// use raft_replica::{Entry, StateMachine};
@@ -170,6 +171,9 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// limit on its data or address space. An overflow aborts the process, so let `apply` limit the depth that clients cause.
 ///
 /// # Your own format
+///
+/// **Do not put a database behind this trait.** A start applies the log to the state that it gets, so commands would take
+/// effect twice. Each snapshot would also copy the whole database. Use a [machine on disk](crate#state-larger-than-memory).
 ///
 /// Other types implement the trait themselves. Add a [check](Snapshot::with_check) if `restore` can reject a file.
 ///

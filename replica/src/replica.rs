@@ -235,7 +235,8 @@ impl<M: Machine> Replica<M> {
     /// Reads the state. The closure sees every command that was answered before this call, on any server.
     ///
     /// This waits until the leader has confirmed that it still leads, but writes nothing to disk. The
-    /// closure runs in this thread. No command is applied meanwhile, so it should be quick.
+    /// closure runs in this thread. A machine in memory applies no command meanwhile, so it should be quick.
+    /// For a machine on disk, the closure gets a transaction, and runs beside `apply`.
     ///
     /// # Errors
     ///
@@ -382,7 +383,8 @@ impl<M: Machine> Replica<M> {
 
     /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the
     /// server is cut off. After a start, it has the first state until the server has read its data directory and
-    /// heard the leader. The call blocks while the state machine applies commands or loads a snapshot.
+    /// heard the leader. The call blocks while a machine in memory applies commands or loads a snapshot.
+    /// For a machine on disk, the transaction may return errors once the server has stopped.
     ///
     /// # Panics
     ///

@@ -1,7 +1,7 @@
 //! Tests a state machine without threads, sockets and disks.
 //!
 //! - A [`Simulation`] applies random commands to several copies of a state machine, and finds the mistakes that make
-//!   them differ. Every state machine should have this test.
+//!   them differ. Every state machine should have this test. `DiskSimulation` does the same for a machine on disk.
 //! - A [`Cluster`] runs whole servers in virtual time, for scenarios that you write step by step.
 //!
 //! Enable the feature `testing` in your `[dev-dependencies]`.
@@ -21,4 +21,6 @@ pub(crate) mod tests;
 pub use cluster::{Cluster, Ticket};
 /// The random generator of a [`Simulation`], from the crate `fastrand`.
 pub use fastrand::Rng;
+#[cfg(feature = "redb")]
+pub use simulation::DiskSimulation;
 pub use simulation::{Failure, Simulation};

@@ -88,16 +88,14 @@ pub(crate) enum ApplyJob {
 #[derive(Debug)]
 pub(crate) enum SnapshotJob {
     Write(CapturedSnapshot),
-    /// Syncs the database, so that the checkpoint after it is quick.
-    PrepareCheckpoint,
     Verify {
         snapshot: SnapshotId,
         offset: u64,
     },
     /// Verifies all of a database at once. Its report is that of a part at offset 0.
     VerifyCheckpoint(SnapshotId),
-    /// Counts the free pages of the database. The upkeep reports their size.
-    CountFreePages,
+    /// Gives the free pages of the database back to the file system.
+    TrimDatabase,
     WriteChunk {
         from: MemberId,
         chunk: Chunk,
@@ -105,7 +103,7 @@ pub(crate) enum SnapshotJob {
     },
 }
 
-/// Reads files for a follower that is behind.
+/// Reads files for a follower that is behind, or does other short work on them.
 #[derive(Debug)]
 pub(crate) enum ReadJob {
     /// Reads compacted entries from the segments.
@@ -114,6 +112,8 @@ pub(crate) enum ReadJob {
     Chunk { to: MemberId, chunk: Chunk, length: u64 },
     /// Closes a snapshot that no follower receives any more.
     Close(SnapshotId),
+    /// Syncs the database, so that the checkpoint after it is quick. The snapshot worker may be busy for minutes.
+    PrepareCheckpoint,
 }
 
 /// The result of a job.
@@ -128,10 +128,7 @@ pub(crate) enum Report {
     WriteDelayed(io::Error),
     Retired,
     /// The upkeep has measured the disk. Some file systems do not tell their space.
-    Measured {
-        space: Option<DiskSpace>,
-        free_page_bytes: u64,
-    },
+    Measured(Option<DiskSpace>),
     Applied(Applied),
     Snapshot(SnapshotReport),
 }
@@ -141,7 +138,7 @@ pub(crate) enum SnapshotReport {
     Captured(io::Result<CapturedSnapshot>),
     CheckpointPrepared(io::Result<()>),
     Written(io::Result<WrittenSnapshot>),
-    FreePagesCounted(io::Result<()>),
+    DatabaseTrimmed(io::Result<()>),
     Verified {
         snapshot: SnapshotId,
         offset: u64,
@@ -189,7 +186,8 @@ impl Report {
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
-            Self::Measured { .. } => false,
+            Self::Measured(_) => false,
+            Self::Applied(applied) if applied.needs_checkpoint => true,
             // The engine wakes up for a heartbeat well before a later deadline.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {
                 deadline.time.since_epoch() < time.since_epoch() + settings.election_timeouts(2)

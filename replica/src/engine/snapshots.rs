@@ -5,6 +5,7 @@ mod history;
 mod receiver;
 mod scrub;
 mod sender;
+mod trim;
 
 use std::io;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use self::history::HistoryReader;
 use self::receiver::SnapshotReceiver;
 use self::scrub::Scrub;
 use self::sender::{SnapshotSender, Transferred};
-use super::output::{ApplyJob, LogJob, Output, Receipt, SnapshotJob, WrittenSnapshot};
+use self::trim::Trim;
+use super::output::{ApplyJob, LogJob, Output, ReadJob, Receipt, SnapshotJob, WrittenSnapshot};
 use super::packet::{Chunk, ChunkResult, Content};
 use super::routing::Router;
 use super::settings::Settings;
@@ -33,6 +35,10 @@ use crate::storage::{Retention, Verified};
 /// For how many election timeouts the leader waits for a silent follower.
 const MAX_ABSENCE: u32 = 60;
 
+/// For how many election timeouts the transfer of a database may stall. Beginning again costs much, and the follower is
+/// silent while it checks the file.
+const MAX_DATABASE_STALL: u32 = 1_200;
+
 /// Carries out the decisions of the parts in this module.
 #[derive(Debug)]
 pub(super) struct Snapshots {
@@ -46,9 +52,7 @@ pub(super) struct Snapshots {
     written: Option<WrittenSnapshot>,
     /// Why the last attempt has failed, if it has.
     failure: Option<String>,
-    /// The last checkpoint whose free pages the worker has begun to count.
-    counted: Option<SnapshotId>,
-    is_counting: bool,
+    trim: Trim,
 }
 
 impl Snapshots {
@@ -61,8 +65,7 @@ impl Snapshots {
             history: HistoryReader::default(),
             written: None,
             failure: None,
-            counted: None,
-            is_counting: false,
+            trim: Trim::default(),
             settings,
         }
     }
@@ -125,10 +128,18 @@ impl Snapshots {
         self.sender.tick(elapsed);
         self.receiver.tick(elapsed);
         self.scrub.tick(elapsed);
+        self.trim.tick(elapsed);
     }
 
     pub(super) fn request(&mut self) {
         self.compaction.request();
+    }
+
+    /// Takes a checkpoint, since many pages of the database have changed. One that is under way suffices.
+    pub(super) fn handle_changed_pages(&mut self) {
+        if !self.compaction.is_writing() {
+            self.compaction.request();
+        }
     }
 
     /// Takes a snapshot early, since space is scarce. That waits while a follower receives one, because an open file
@@ -190,6 +201,10 @@ impl Snapshots {
         match self.sender.handle_response(from, chunk, result) {
             Some(Transferred::Intact) => raft.handle_snapshot_sent(from, chunk.snapshot.last.index),
             Some(Transferred::Damaged) => self.scrub.suspect(),
+            // The follower's check may have outlasted the transfer. Later checkpoints are in the same file.
+            None if result == ChunkResult::Damaged && chunk.snapshot.is_checkpoint() => {
+                self.scrub.suspect();
+            }
             None => {}
         }
     }
@@ -209,7 +224,8 @@ impl Snapshots {
         };
         let ended = self.sender.handle_response(to, chunk, ChunkResult::Damaged);
         // A newer snapshot may have replaced the file before it was opened. The next transfer takes that one.
-        if self.compaction.latest() != Some(chunk.snapshot) {
+        let is_replaced = chunk.snapshot.is_checkpoint() && error.kind() == io::ErrorKind::NotFound;
+        if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
             return;
         }
         if ended.is_some() {
@@ -243,20 +259,22 @@ impl Snapshots {
         output.apply.push(ApplyJob::Capture);
     }
 
-    /// Counts the free pages of the database, once for each checkpoint. That reads all other pages.
-    pub(super) fn count_free_pages(&mut self, output: &mut Output) {
-        let checkpoint = self.compaction.latest().filter(|latest| latest.is_checkpoint());
-        if checkpoint != self.counted && !self.is_counting && !self.compaction.is_writing() {
-            self.counted = checkpoint;
-            self.is_counting = true;
-            output.snapshots.push(SnapshotJob::CountFreePages);
+    /// Gives the free pages of the database back to the file system, if there is a new checkpoint.
+    pub(super) fn trim_database(&mut self, output: &mut Output) {
+        let Some(latest) = self.compaction.latest() else { return };
+        if latest.is_checkpoint() && !self.compaction.is_writing() && self.trim.begin(latest) {
+            output.snapshots.push(SnapshotJob::TrimDatabase);
         }
     }
 
-    pub(super) fn handle_counted(&mut self, result: io::Result<()>, output: &mut Output) {
-        self.is_counting = false;
-        if let Err(error) = result {
-            output.events.push(Event::SnapshotFailed(error.to_string()));
+    pub(super) fn handle_trimmed(&mut self, result: io::Result<()>, output: &mut Output) {
+        match result {
+            Ok(()) => self.trim.handle_done(),
+            Err(error) => {
+                self.trim.handle_failed(&self.settings);
+                let cause = format!("the database cannot give its free pages back: {error}");
+                output.events.push(Event::SnapshotFailed(cause));
+            }
         }
     }
 
@@ -354,20 +372,13 @@ impl Snapshots {
             self.compact_backup(dispatched, raft);
         }
         if self.compaction.poll_capture() {
-            self.begin(output);
+            match self.settings.machine {
+                MachineKind::InMemory => output.apply.push(ApplyJob::Capture),
+                MachineKind::OnDisk => output.file_reads.push(ReadJob::PrepareCheckpoint),
+            }
         }
         output.file_reads.extend(self.history.poll_reads(raft));
         self.send(raft, router, output);
-    }
-
-    /// Begins a snapshot. A checkpoint does not wait for a worker that reads the whole database.
-    fn begin(&self, output: &mut Output) {
-        let is_checking = self.scrub.reading_for() > self.settings.peer_timeout();
-        if self.settings.machine == MachineKind::OnDisk && !is_checking && !self.is_counting {
-            output.snapshots.push(SnapshotJob::PrepareCheckpoint);
-        } else {
-            output.apply.push(ApplyJob::Capture);
-        }
     }
 
     /// Replaces the entries of a restored backup by a snapshot of the new cluster.
@@ -384,7 +395,10 @@ impl Snapshots {
     fn send(&mut self, raft: &Raft, router: &mut Router, output: &mut Output) {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
-        let patience = self.settings.election_timeouts(MAX_ABSENCE);
+        let patience = self.settings.election_timeouts(match self.settings.machine {
+            MachineKind::InMemory => MAX_ABSENCE,
+            MachineKind::OnDisk => MAX_DATABASE_STALL,
+        });
         self.sender.retain(&behind, self.compaction.latest(), patience);
         if let Some(snapshot) = self.sendable() {
             self.sender.begin(&behind, snapshot);

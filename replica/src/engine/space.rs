@@ -32,8 +32,6 @@ const TRANSFER_PAUSE: u32 = 10;
 pub(super) struct Space {
     settings: Settings,
     disk: Disk,
-    /// The free space within the file of the database. Deleting rows does not shrink that.
-    free_page_bytes: u64,
     /// Runs while the log is full, and waits for a snapshot.
     log_wait: Option<Timer>,
     /// Runs during a snapshot and shortly after it, until the measurements show the deletion of the old files.
@@ -57,7 +55,6 @@ impl Space {
         Self {
             settings,
             disk: Disk::default(),
-            free_page_bytes: 0,
             log_wait: None,
             compacting: Timer::default(),
             reports: BTreeMap::new(),
@@ -127,9 +124,8 @@ impl Space {
         });
     }
 
-    pub(super) fn handle_measured(&mut self, space: Option<DiskSpace>, free_page_bytes: u64) {
+    pub(super) fn handle_measured(&mut self, space: Option<DiskSpace>) {
         self.disk.handle_measured(space);
-        self.free_page_bytes = free_page_bytes;
     }
 
     /// Counts the entries that a turn passes to the log.
@@ -182,7 +178,6 @@ impl Space {
             snapshot: compaction.snapshot_bytes() as u64,
             entries: compaction.committed_bytes() as u64,
             growth: self.settings.growth_bytes(),
-            free_pages: self.free_page_bytes,
             is_compacting: has_files && !self.compacting.has_expired(),
         });
     }

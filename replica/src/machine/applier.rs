@@ -53,6 +53,8 @@ pub(crate) struct Applied {
     pub deadline: Option<Deadline>,
     /// The time of the last entry.
     pub time: Timestamp,
+    /// Many pages of the database have changed. Only the worker knows that.
+    pub needs_checkpoint: bool,
 }
 
 impl<M: Machine> Applier<M> {
@@ -78,7 +80,14 @@ impl<M: Machine> Applier<M> {
         let answered = self.header.sessions.get(self.own).map_or(0, |session| session.last);
         let index = self.header.last.index;
         let deadline = self.deadline().map(|time| Deadline { time, after: index });
-        Applied { index, answered, checksums: self.checksums, deadline, time: self.header.time }
+        Applied {
+            index,
+            answered,
+            checksums: self.checksums,
+            deadline,
+            time: self.header.time,
+            needs_checkpoint: false,
+        }
     }
 
     /// Applies the entries that follow the last applied one. Returns the outcomes of the batches of this process.

@@ -1,5 +1,7 @@
 //! State machines whose state is in a database.
 
+mod table;
+
 use std::fmt;
 use std::io;
 use std::marker::PhantomData;
@@ -8,12 +10,12 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::RwLock;
 use redb::{
-    Key, MultimapTableDefinition, ReadTransaction, TableDefinition, TableError, Value,
-    WriteTransaction,
+    Key, MultimapTableDefinition, ReadTransaction, TableDefinition, Value, WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::table::Table;
 use super::Entry;
 use super::error::MachineError;
 use super::host::{Captured, Host, Machine};
@@ -43,7 +45,8 @@ const CACHE_BYTES: usize = 32 << 20;
 ///     type Response = u64;
 ///
 ///     fn apply(tx: &WriteTransaction, name: String, entry: &Entry) -> Result<u64, redb::Error> {
-///         tx.open_table(NAMES)?.insert(entry.index, name.as_str())?;
+///         let mut names = tx.open_table(NAMES)?;
+///         names.insert(entry.index, name.as_str())?;
 ///         Ok(entry.index)
 ///     }
 /// }
@@ -54,7 +57,8 @@ const CACHE_BYTES: usize = 32 << 20;
 ///
 /// let id = replica.propose("Ada".to_owned())?;
 /// let name = replica.read(|tx| -> Result<_, redb::Error> {
-///     let name = tx.open_table(NAMES)?.get(id)?;
+///     let names = tx.open_table(NAMES)?;
+///     let name = names.get(id)?;
 ///     Ok(name.map(|name| name.value().to_owned()))
 /// })??;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -140,10 +144,8 @@ pub struct OnDisk<D> {
 #[derive(Clone)]
 struct Options {
     cache_bytes: usize,
-    tables: Vec<Arc<CreateTable>>,
+    tables: Vec<Arc<dyn Table>>,
 }
-
-type CreateTable = dyn Fn(&WriteTransaction) -> Result<(), TableError> + Send + Sync;
 
 impl<D: DiskMachine> OnDisk<D> {
     /// Returns the default options. The database of a new server is empty.
@@ -154,13 +156,14 @@ impl<D: DiskMachine> OnDisk<D> {
 
     /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command has opened it.
     ///
-    /// The server does not start if the table exists with other types.
+    /// The server does not start if the table exists with other types. A command must not delete a declared table: it
+    /// would return at the next start, and so only on some servers.
     pub fn table<K, V>(mut self, table: TableDefinition<'static, K, V>) -> Self
     where
         K: Key + Send + Sync + 'static,
         V: Value + Send + Sync + 'static,
     {
-        self.options.tables.push(Arc::new(move |tx| tx.open_table(table).map(drop)));
+        self.options.tables.push(Arc::new(table));
         self
     }
 
@@ -170,7 +173,7 @@ impl<D: DiskMachine> OnDisk<D> {
         K: Key + Send + Sync + 'static,
         V: Key + Send + Sync + 'static,
     {
-        self.options.tables.push(Arc::new(move |tx| tx.open_multimap_table(table).map(drop)));
+        self.options.tables.push(Arc::new(table));
         self
     }
 
@@ -181,17 +184,32 @@ impl<D: DiskMachine> OnDisk<D> {
         self.options.cache_bytes = bytes;
         self
     }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
+        self.options.open(file)
+    }
+
+    /// Returns a line for each row of the declared tables.
+    #[cfg(feature = "testing")]
+    pub(crate) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
+        let mut rows = Vec::new();
+        for table in &self.options.tables {
+            table.describe(tx, &mut rows)?;
+        }
+        Ok(rows)
+    }
 }
 
 impl Options {
-    fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Arc<Database>> {
+    fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
         let database = Database::open(file, self.cache_bytes)?;
         let transaction = database.begin()?;
-        for create in &self.tables {
-            create(&transaction).map_err(|error| database.explain(error))?;
+        for table in &self.tables {
+            table.create(&transaction).map_err(|error| database.explain(error))?;
         }
         transaction.commit().map_err(|error| database.explain(error))?;
-        Ok(Arc::new(database))
+        Ok(database)
     }
 }
 
@@ -259,7 +277,7 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
     ) -> io::Result<Self> {
         let checkpoints = snapshots.checkpoints().ok_or(io::ErrorKind::Unsupported)?;
         let database = options.open(checkpoints.open_or_create()?)?;
-        Ok(Self { options, current: RwLock::new(database) })
+        Ok(Self { options, current: RwLock::new(Arc::new(database)) })
     }
 
     fn read<R>(
@@ -314,7 +332,7 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         // The first checkpoint of a process is that of the database which it has just opened.
         if !Arc::ptr_eq(self.database().file(), &file) {
             let database = self.options.open(file).map_err(MachineError::Database)?;
-            let old = std::mem::replace(&mut *self.current.write(), database);
+            let old = std::mem::replace(&mut *self.current.write(), Arc::new(database));
             // This can take a while, so it must not hold the lock.
             drop(old);
         }

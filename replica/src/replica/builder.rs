@@ -121,7 +121,7 @@ impl<M: Machine> Builder<M> {
     /// Sets after how many bytes of entries the server takes a snapshot. The default is 64 MiB.
     ///
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. The server always
-    /// waits for a quarter of the size of its last snapshot.
+    /// waits for a quarter of the size of its last snapshot, unless it has a machine on disk.
     ///
     /// Four times as many bytes of older entries stay on the disk, or the size of the last snapshot if that is more. A
     /// server that has missed no more than that catches up without a snapshot.

@@ -15,10 +15,11 @@ use crate::engine::output::{
 };
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
+use crate::entry::LogEntry;
 use crate::id::Index;
 use crate::machine::{
-    Applier, Captured, CapturedSnapshot, Host, Machine, MachineError, Outcomes, SnapshotCheck,
-    StoredSnapshot,
+    Applied, Applier, Captured, CapturedSnapshot, Host, Machine, MachineError, Outcomes,
+    SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
     Checkpoints, DiskSpace, Files, History, Incoming, Opened, Outgoing, Snapshots, Upkeep, Wal,
@@ -27,6 +28,9 @@ use crate::storage::{
 
 /// The time between two runs of the upkeep.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// About how many commands share a transaction at most.
+const TRANSACTION_COMMANDS: u64 = 1_024;
 
 /// The parts of a process, one for each thread.
 pub(crate) struct Parts<F: Files> {
@@ -51,6 +55,7 @@ impl<F: Files> Parts<F> {
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let machine = Arc::new(M::Host::open(machine, &snapshots)?);
         setup.settings.machine = M::Host::KIND;
+        let database_reserve_bytes = setup.settings.database_reserve_bytes;
         let response_bytes = setup.settings.response_bytes;
         let request_limits = setup.settings.requests;
         let engine = Engine::new(setup, recovered, snapshot);
@@ -65,6 +70,8 @@ impl<F: Files> Parts<F> {
             upkeep,
             apply: Box::new(MachineWorker {
                 applier,
+                database_reserve_bytes,
+                has_unplanned_checkpoint: false,
                 checkpoints: snapshots.checkpoints().cloned(),
             }),
             reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
@@ -175,8 +182,7 @@ pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<UpkeepR
             UPKEEP_INTERVAL
         }
     };
-    let free_page_bytes = upkeep.free_page_bytes();
-    Ok(UpkeepResult { report: Report::Measured { space, free_page_bytes }, pause })
+    Ok(UpkeepResult { report: Report::Measured(space), pause })
 }
 
 /// Runs the state machine, and hides its type.
@@ -194,14 +200,51 @@ struct MachineWorker<M: Machine, F: Files> {
     applier: Applier<M>,
     /// Keeps the directory locked for as long as the machine can write to its database.
     checkpoints: Option<Checkpoints<F>>,
+    database_reserve_bytes: u64,
+    /// The database has a checkpoint that the engine does not know.
+    has_unplanned_checkpoint: bool,
+}
+
+impl<M: Machine, F: Files> MachineWorker<M, F> {
+    /// Applies entries. Until the next checkpoint, each changed page of a database takes further space and memory. A
+    /// backlog of small commands could change gigabytes before the engine's checkpoint gets its turn.
+    fn apply(&mut self, entries: &[LogEntry]) -> Result<Vec<Arc<Outcomes>>, MachineError> {
+        if self.checkpoints.is_none() {
+            return self.applier.apply(entries);
+        }
+        let mut outcomes = Vec::new();
+        let mut rest = entries;
+        while let Some(first) = rest.first() {
+            let end = first.id.index + TRANSACTION_COMMANDS;
+            let (part, later) = rest.split_at(rest.partition_point(|entry| entry.id.index < end));
+            outcomes.extend(self.applier.apply(part)?);
+            if self.changed_bytes() > self.database_reserve_bytes / 4 * 3 {
+                self.applier.capture()?;
+                self.has_unplanned_checkpoint = true;
+            }
+            rest = later;
+        }
+        Ok(outcomes)
+    }
+
+    fn applied(&self) -> Applied {
+        let has_changed_much = self.changed_bytes() > self.database_reserve_bytes / 4;
+        let needs_checkpoint = has_changed_much || self.has_unplanned_checkpoint;
+        Applied { needs_checkpoint, ..self.applier.applied() }
+    }
+
+    fn changed_bytes(&self) -> u64 {
+        self.checkpoints.as_ref().map_or(0, Checkpoints::changed_bytes)
+    }
 }
 
 impl<M: Machine, F: Files> ApplyWorker for MachineWorker<M, F> {
     fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError> {
         let outcomes = match job {
-            ApplyJob::Apply(entries) => self.applier.apply(&entries)?,
+            ApplyJob::Apply(entries) => self.apply(&entries)?,
             ApplyJob::LoadSnapshot(snapshot) => self.applier.load_snapshot(snapshot)?,
             ApplyJob::Capture => {
+                self.has_unplanned_checkpoint = false;
                 let report = match self.applier.capture()? {
                     Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
                     Captured::Checkpoint { id, has_old_reader } => {
@@ -217,7 +260,7 @@ impl<M: Machine, F: Files> ApplyWorker for MachineWorker<M, F> {
                 return Ok(ApplyResult { report: Report::Snapshot(report), outcomes: Vec::new() });
             }
         };
-        Ok(ApplyResult { report: Report::Applied(self.applier.applied()), outcomes })
+        Ok(ApplyResult { report: Report::Applied(self.applied()), outcomes })
     }
 }
 
@@ -247,6 +290,10 @@ impl<F: Files> ReadWorker<F> {
             }
             ReadJob::Chunk { to, chunk, length } => {
                 SnapshotReport::ChunkRead { to, chunk, data: self.read_chunk(chunk, length) }
+            }
+            ReadJob::PrepareCheckpoint => {
+                let checkpoints = self.snapshots.checkpoints();
+                SnapshotReport::CheckpointPrepared(checkpoints.map_or(Ok(()), Checkpoints::prepare))
             }
             ReadJob::Close(id) => {
                 self.open.retain(|file| file.id() != id);
@@ -304,11 +351,8 @@ impl<F: Files> SnapshotWorker<F> {
                 let result = self.snapshots.verify_checkpoint();
                 SnapshotReport::Verified { snapshot, offset: 0, result }
             }
-            SnapshotJob::PrepareCheckpoint => {
-                SnapshotReport::CheckpointPrepared(checkpoints.map_or(Ok(()), Checkpoints::prepare))
-            }
-            SnapshotJob::CountFreePages => {
-                SnapshotReport::FreePagesCounted(checkpoints.map_or(Ok(()), Checkpoints::measure))
+            SnapshotJob::TrimDatabase => {
+                SnapshotReport::DatabaseTrimmed(checkpoints.map_or(Ok(()), Checkpoints::trim))
             }
             SnapshotJob::WriteChunk { from, chunk, data } => {
                 SnapshotReport::ChunkWritten { from, chunk, result: self.write_chunk(chunk, &data) }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 pub(crate) use self::frozen::{FrozenCheckpoint, Piece};
 pub(crate) use self::incoming::IncomingDatabase;
 use super::database;
-use super::database_file::DatabaseFile;
+use super::database_file::{DatabaseFile, Trimming};
 use super::error::{Damage, is_shortage};
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
@@ -51,15 +51,6 @@ struct State {
     temporary_files: u64,
     /// The current pass of the scrub has found a wrong checksum.
     has_mismatch: bool,
-    free_pages: Option<FreePages>,
-}
-
-/// A measurement of the database in use.
-#[derive(Clone, Copy, Debug)]
-struct FreePages {
-    bytes: u64,
-    /// The space that the file had then.
-    file_bytes: u64,
 }
 
 /// A database that recovery has found.
@@ -95,6 +86,11 @@ impl FoundDatabase {
             database::check(&view)?;
         }
         Ok(Self { origin, checkpoint: SnapshotId { last, size, nonce: Some(0) }, is_marked })
+    }
+
+    /// Ensures that the disk has the checkpoint. The process before may have ended before its sync.
+    pub(super) fn settle(self, files: &MemberFiles<impl Files>) -> io::Result<()> {
+        open_volume(files, Name::Database(self.origin))?.settle()
     }
 }
 
@@ -144,7 +140,7 @@ impl<F: Files> Checkpoints<F> {
     /// Opens a checkpoint. Fails with `NotFound` if a later one has replaced it.
     pub(crate) fn freeze(&self, id: SnapshotId) -> io::Result<FrozenCheckpoint> {
         if let Some(database) = self.databases().into_iter().find(|it| it.checkpoint() == id) {
-            let frozen = self.freeze_database(database)?;
+            let frozen = FrozenCheckpoint::new(database, self.side_file()?);
             if frozen.id() == id {
                 return Ok(frozen);
             }
@@ -181,9 +177,16 @@ impl<F: Files> Checkpoints<F> {
         Err(error)
     }
 
+    /// Returns how much of the database in use was written since its checkpoint. Each block counts once.
+    pub(crate) fn changed_bytes(&self) -> u64 {
+        self.in_use().map_or(0, |database| database.changed_bytes())
+    }
+
     /// Syncs the database in use, so that its next checkpoint pauses the state machine only briefly.
     pub(crate) fn prepare(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
+        // The second sync has only the pages that have changed during the first one.
+        database.volume().sync()?;
         database.volume().sync()?;
         let last = database.checkpoint().last;
         self.files.remove_if(|name| name.is_superseded_by(last))
@@ -212,7 +215,7 @@ impl<F: Files> Checkpoints<F> {
     /// An error raises the fence of the database, unless only the view has lacked room.
     pub(crate) fn check(&self) -> io::Result<()> {
         let Some(database) = self.latest_database() else { return Ok(()) };
-        let frozen = self.freeze_database(Arc::clone(&database))?;
+        let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.side_file()?);
         let Err(error) = frozen.check() else {
             self.state.lock().has_mismatch = false;
             return Ok(());
@@ -227,27 +230,17 @@ impl<F: Files> Checkpoints<F> {
         Err(error)
     }
 
-    /// Measures the free pages of the database in use. This reads all other pages.
-    pub(crate) fn measure(&self) -> io::Result<()> {
+    /// Turns the free pages of the database in use into holes. This reads all other pages.
+    ///
+    /// Counting them as room would not do: redb may fill the holes of its file before it reuses a large free range.
+    pub(crate) fn trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
-        let file_bytes = database.volume().used_bytes()?;
-        let needed_bytes = self.freeze_database(database)?.measure()?;
-        let bytes = file_bytes.saturating_sub(needed_bytes);
-        self.state.lock().free_pages = Some(FreePages { bytes, file_bytes });
-        Ok(())
-    }
-
-    /// Returns how many bytes the database can take before its file needs more space, as far as that is known.
-    pub(super) fn free_page_bytes(&self) -> u64 {
-        let Some(measured) = self.state.lock().free_pages else { return 0 };
-        let Some(database) = self.in_use() else { return 0 };
-        // redb fills some holes before it splits a large free range. Beyond that, the free pages are used up.
-        let limit = measured.file_bytes + 2 * self.files.directory.segment_size();
-        match database.volume().used_bytes() {
-            Ok(file_bytes) if file_bytes <= limit => measured.bytes,
-            // A broken disk fails its writes too.
-            Ok(_) | Err(_) => 0,
+        let Trimming { view, mut needed, earlier_reads } = database.begin_trim(self.side_file()?);
+        needed.extend(&database::reachable_blocks(&view)?);
+        if earlier_reads.iter().any(|read| read.strong_count() > 0) {
+            return Err(io::Error::other("an old read transaction still needs them"));
         }
+        view.discard_all_but(&needed)
     }
 
     /// Removes the databases that the one in use has overtaken. Fails if that one was deleted.
@@ -276,20 +269,19 @@ impl<F: Files> Checkpoints<F> {
         }
     }
 
-    fn freeze_database(&self, database: Arc<DatabaseFile>) -> io::Result<FrozenCheckpoint> {
+    /// Returns a file in which a view saves blocks. Its space is free as soon as it is dropped.
+    fn side_file(&self) -> io::Result<Option<Box<dyn File>>> {
         if self.access == Access::Tool {
-            return Ok(FrozenCheckpoint::new(database, None));
+            return Ok(None);
         }
         let name = self.temporary_name();
-        let side: Box<dyn File> = match self.files.create(name) {
-            Ok(file) => Box::new(file),
+        let file = match self.files.create(name) {
             // A server must start on a full disk. The view works until the next write.
-            Err(error) if is_shortage(&error) => return Ok(FrozenCheckpoint::new(database, None)),
-            Err(error) => return Err(error),
+            Err(error) if is_shortage(&error) => return Ok(None),
+            result => result?,
         };
-        // Its space is free as soon as the view is dropped.
         self.files.remove(name)?;
-        Ok(FrozenCheckpoint::new(database, Some(side)))
+        Ok(Some(Box::new(file)))
     }
 
     fn add(&self, origin: LogId, id: SnapshotId) -> io::Result<Arc<DatabaseFile>> {

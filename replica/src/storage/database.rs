@@ -9,6 +9,7 @@
 //! A checkpoint uses redb's *quick repair*, so an open reads only a few pages. That implies a two-phase commit, which the
 //! volume needs: otherwise redb would read the blocks of a torn commit to find out that it is torn.
 
+mod backend;
 mod readers;
 
 use std::io;
@@ -16,14 +17,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use redb::{
-    BackendError, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend,
-    TableDefinition, WriteTransaction,
+    Durability, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
 };
 
+use self::backend::Backend;
 use self::readers::Readers;
 use super::database_file::{Checkpoint, DatabaseFile};
 use super::error::Damage;
 use super::scratch::Scratch;
+use super::volume::blocks::BlockSet;
 use super::volume::{View, Volume};
 use crate::encoding::{decode, encode};
 use crate::id::{LogId, SnapshotId};
@@ -47,7 +49,6 @@ pub(crate) struct Database {
 
 impl Database {
     pub(crate) fn open(file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Self> {
-        file.volume().settle_size()?;
         let redb =
             open(file.volume(), cache_bytes).map_err(|error| explain(file.volume(), error))?;
         file.set_in_use();
@@ -79,10 +80,10 @@ impl Database {
 
     /// Makes all commits durable, together with their position and the library's header.
     pub(crate) fn checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<SnapshotId> {
-        self.readers.handle_checkpoint();
-        let commit =
-            || commit_checkpoint(&self.redb, checkpoint).map_err(|error| self.explain(error));
-        self.file.advance(checkpoint.last, commit)
+        self.file.advance(checkpoint.last, || {
+            commit_checkpoint(&self.redb, checkpoint).map_err(|error| self.explain(error))?;
+            Ok(self.readers.handle_checkpoint())
+        })
     }
 
     /// Returns whether a read has lasted from before the previous checkpoint. It keeps pages from being reused.
@@ -120,7 +121,7 @@ pub(super) fn create(volume: &Arc<Volume>) -> io::Result<()> {
 
 /// Returns the checkpoint of a view. This reads only a few pages beside it.
 pub(super) fn read_checkpoint(view: &View) -> io::Result<Checkpoint> {
-    examine(view, |redb| {
+    examine(&Scratch::new(view.clone()), |redb| {
         let table = redb.begin_read()?.open_table(CHECKPOINT)?;
         let mut last = None;
         let mut header = Vec::new();
@@ -140,29 +141,26 @@ pub(super) fn read_checkpoint(view: &View) -> io::Result<Checkpoint> {
 
 /// Verifies each page that the checkpoint of a view reaches, and how the pages refer to each other.
 pub(super) fn check(view: &View) -> io::Result<()> {
-    examine(view, |redb| match redb.check_integrity()? {
-        true => Ok(()),
-        false => Err(redb::Error::Corrupted("the database needs a repair".into())),
-    })
+    reachable_blocks(view).map(drop)
 }
 
-/// Returns how many bytes the pages of a view's checkpoint take. This reads all of them.
-pub(super) fn measure(view: &View) -> io::Result<u64> {
-    examine(view, |redb| {
-        // The pages that the checkpoint has given up become free with the next commit.
-        redb.begin_write()?.commit()?;
-        let stats = redb.begin_write()?.stats()?;
-        Ok(stats.allocated_pages() * stats.page_size() as u64)
-    })
+/// Checks a view, and returns the blocks of the file that the check has read. These include all that the checkpoint
+/// reaches: redb verifies the checksum of each such page, and begins with an empty cache.
+pub(super) fn reachable_blocks(view: &View) -> io::Result<BlockSet> {
+    let scratch = Scratch::new(view.clone());
+    examine(&scratch, |redb| match redb.check_integrity()? {
+        true => Ok(()),
+        false => Err(redb::Error::Corrupted("the database needs a repair".into())),
+    })?;
+    Ok(scratch.take_read_blocks())
 }
 
 /// Runs a closure on a private copy of a view. Any failure is [`Damage`], unless the view itself has failed.
 fn examine<R>(
-    view: &View,
+    scratch: &Arc<Scratch>,
     run: impl FnOnce(&mut redb::Database) -> Result<R, redb::Error>,
 ) -> io::Result<R> {
-    let scratch = Arc::new(Scratch::new(view.clone()));
-    let volume = Volume::new(scratch.clone(), view.path().into());
+    let volume = Volume::new(scratch.clone(), scratch.path().into());
     // redb may panic on pages that have correct checksums, but do not belong together.
     let result = catch_unwind(AssertUnwindSafe(|| {
         let mut redb = open(&volume, VIEW_CACHE_BYTES)?;
@@ -176,12 +174,12 @@ fn examine<R>(
     match result {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(redb::Error::Io(error))) if Damage::of(&error).is_some() => Err(error),
-        Ok(Err(_)) | Err(_) => Err(Damage { path: view.path().into(), offset: 0 }.into()),
+        Ok(Err(_)) | Err(_) => Err(Damage { path: scratch.path().into(), offset: 0 }.into()),
     }
 }
 
 fn open(volume: &Arc<Volume>, cache_bytes: usize) -> Result<redb::Database, redb::Error> {
-    let backend = Backend(Arc::clone(volume));
+    let backend = Backend::new(Arc::clone(volume));
     Ok(redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(backend)?)
 }
 
@@ -199,30 +197,4 @@ fn commit_checkpoint(redb: &redb::Database, checkpoint: &Checkpoint) -> Result<(
     }
     drop(table);
     Ok(transaction.commit()?)
-}
-
-#[derive(Debug)]
-struct Backend(Arc<Volume>);
-
-impl StorageBackend for Backend {
-    fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.0.length()?)
-    }
-
-    /// redb accepts a file that is too long, since a crash can leave one.
-    fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        Ok(self.0.grow(length)?)
-    }
-
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), BackendError> {
-        Ok(self.0.read(offset, buffer)?)
-    }
-
-    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
-        Ok(self.0.write(offset, bytes)?)
-    }
-
-    fn sync_data(&self) -> Result<(), BackendError> {
-        Ok(self.0.sync()?)
-    }
 }

@@ -1,13 +1,14 @@
 //! The file of a database, and the checkpoint that it has at present.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::files::File;
+use super::volume::blocks::BlockSet;
 use super::volume::{View, Volume};
 use crate::id::{LogId, SnapshotId};
 
@@ -28,14 +29,38 @@ pub(crate) struct DatabaseFile {
     volume: Arc<Volume>,
     /// This is locked during a checkpoint, so a view always has the one that it names.
     checkpoint: Mutex<SnapshotId>,
+    /// The reads that may have begun before that checkpoint. They have ended when nothing refers to these tickets.
+    earlier_reads: Mutex<Vec<Weak<()>>>,
+    /// How much the commit of that checkpoint has written.
+    commit_bytes: AtomicU64,
     /// A random number of this process.
     seed: u64,
     is_in_use: AtomicBool,
 }
 
+/// The beginning of a trim.
+///
+/// The present state, each later one and each later read use only pages of the view's checkpoint, and pages that are
+/// written after its commit has begun. So all other blocks are free, once the earlier reads have ended.
+#[derive(Debug)]
+pub(super) struct Trimming {
+    pub view: View,
+    /// The blocks that were written between the commit and the freeze. The view knows the later ones.
+    pub needed: BlockSet,
+    pub earlier_reads: Vec<Weak<()>>,
+}
+
 impl DatabaseFile {
     pub(super) fn new(origin: LogId, volume: Arc<Volume>, id: SnapshotId, seed: u64) -> Self {
-        Self { origin, volume, checkpoint: Mutex::new(id), seed, is_in_use: AtomicBool::new(false) }
+        Self {
+            origin,
+            volume,
+            checkpoint: Mutex::new(id),
+            earlier_reads: Mutex::default(),
+            commit_bytes: AtomicU64::new(0),
+            seed,
+            is_in_use: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn origin(&self) -> LogId {
@@ -59,15 +84,22 @@ impl DatabaseFile {
         self.is_in_use.store(true, Ordering::Release);
     }
 
-    /// Runs the commit of a checkpoint, and returns its id.
+    /// Returns how much was written since the checkpoint. Call this in the thread that takes checkpoints.
+    pub(super) fn changed_bytes(&self) -> u64 {
+        self.volume.written_bytes() - self.commit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Runs the commit of a checkpoint, and returns its id. The closure returns the reads that have begun before.
     pub(super) fn advance(
         &self,
         last: LogId,
-        commit: impl FnOnce() -> io::Result<()>,
+        commit: impl FnOnce() -> io::Result<Vec<Weak<()>>>,
     ) -> io::Result<SnapshotId> {
         let mut id = self.checkpoint.lock();
+        self.volume.forget_writes();
         // After a failure, the file may have either checkpoint.
-        commit().inspect_err(|error| self.volume.fence(error))?;
+        *self.earlier_reads.lock() = commit().inspect_err(|error| self.volume.fence(error))?;
+        self.commit_bytes.store(self.volume.written_bytes(), Ordering::Relaxed);
         let previous = id.nonce.unwrap_or_default();
         let nonce = xxh3_64_with_seed(&previous.to_le_bytes(), self.seed);
         *id = SnapshotId { last, size: self.volume.size()?, nonce: Some(nonce) };
@@ -80,5 +112,12 @@ impl DatabaseFile {
     pub(super) fn freeze(&self, side: Option<Box<dyn File>>) -> (SnapshotId, View) {
         let id = self.checkpoint.lock();
         (*id, self.volume.freeze(id.size, side))
+    }
+
+    pub(super) fn begin_trim(&self, side: Option<Box<dyn File>>) -> Trimming {
+        let checkpoint = self.checkpoint.lock();
+        let view = self.volume.freeze(checkpoint.size, side);
+        let needed = self.volume.written();
+        Trimming { view, needed, earlier_reads: self.earlier_reads.lock().clone() }
     }
 }

@@ -154,9 +154,15 @@ impl File for DirectoryFile {
         Ok(with_path(&self.path, self.file.metadata())?.len())
     }
 
-    fn used_bytes(&self) -> io::Result<u64> {
-        // The unit is the same on all systems.
-        Ok(with_path(&self.path, self.file.metadata())?.blocks().saturating_mul(512))
+    #[cfg(target_os = "linux")]
+    fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        with_path(&self.path, retry_on_intr(|| fallocate(&self.file, flags, offset, length)))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn discard(&self, _: u64, _: u64) -> io::Result<()> {
+        with_path(&self.path, Err(Errno::NOTSUP))
     }
 
     fn grow(&self, size: u64) -> io::Result<()> {

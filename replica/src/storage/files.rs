@@ -61,9 +61,6 @@ pub(crate) struct DiskSpace {
 pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
 
-    /// Returns how much space the file takes. Holes take none.
-    fn used_bytes(&self) -> io::Result<u64>;
-
     /// Fills the buffer.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
@@ -74,6 +71,9 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
 
     /// Sets a size that is at least the present one. The new bytes read as zeros, and take no space until they are written.
     fn grow(&self, size: u64) -> io::Result<()>;
+
+    /// Frees the space of whole blocks of 4 KiB, which then read as zeros. Some file systems cannot do that.
+    fn discard(&self, offset: u64, length: u64) -> io::Result<()>;
 
     /// Frees the page cache of the synced bytes before an offset, if the system can.
     fn drop_cache(&self, _end: u64) {}

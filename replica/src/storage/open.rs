@@ -188,6 +188,9 @@ fn resume<F: Files>(
 ) -> io::Result<Opened<F>> {
     // The process before may have ended between a rename and its sync.
     files.directory.sync()?;
+    if let Some(database) = found.database {
+        database.settle(&files)?;
+    }
     // On a full disk, this makes room for the writes below.
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),

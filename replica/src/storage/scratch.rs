@@ -5,31 +5,43 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::files::File;
 use super::volume::View;
-use super::volume::blocks::{BLOCK, BLOCK_BYTES, parts};
+use super::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet, parts};
 
 #[derive(Debug)]
 pub(super) struct Scratch {
     view: View,
-    changes: Mutex<Changes>,
+    state: Mutex<State>,
     /// The first error of the view. It tells a failing disk from a damaged database.
     error: Mutex<Option<io::Error>>,
 }
 
 #[derive(Debug)]
-struct Changes {
+struct State {
     size: u64,
     blocks: BTreeMap<u64, Vec<u8>>,
+    read: BlockSet,
 }
 
 impl Scratch {
-    pub(super) fn new(view: View) -> Self {
-        let changes = Changes { size: view.size(), blocks: BTreeMap::new() };
-        Self { view, changes: Mutex::new(changes), error: Mutex::default() }
+    pub(super) fn new(view: View) -> Arc<Self> {
+        let state = State { size: view.size(), blocks: BTreeMap::new(), read: BlockSet::default() };
+        Arc::new(Self { view, state: Mutex::new(state), error: Mutex::default() })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.view.path()
+    }
+
+    /// Returns the blocks of the file that were read.
+    pub(super) fn take_read_blocks(&self) -> BlockSet {
+        std::mem::take(&mut self.state.lock().read)
     }
 
     pub(super) fn take_error(&self) -> Option<io::Error> {
@@ -55,21 +67,22 @@ impl Scratch {
 
 impl File for Scratch {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.changes.lock().size)
+        Ok(self.state.lock().size)
     }
 
-    fn used_bytes(&self) -> io::Result<u64> {
-        self.size()
+    fn discard(&self, _: u64, _: u64) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let changes = self.changes.lock();
-        if offset.saturating_add(buffer.len() as u64) > changes.size {
+        let mut state = self.state.lock();
+        if offset.saturating_add(buffer.len() as u64) > state.size {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         self.read_view(buffer, offset)?;
         for part in parts(offset, buffer.len()) {
-            if let Some(block) = changes.blocks.get(&part.block) {
+            state.read.insert(part.block);
+            if let Some(block) = state.blocks.get(&part.block) {
                 buffer[part.in_buffer].copy_from_slice(&block[part.in_block]);
             }
         }
@@ -77,9 +90,9 @@ impl File for Scratch {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut changes = self.changes.lock();
+        let mut state = self.state.lock();
         for part in parts(offset, bytes.len()) {
-            let block = match changes.blocks.entry(part.block) {
+            let block = match state.blocks.entry(part.block) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => {
                     let mut block = vec![0; BLOCK];
@@ -89,7 +102,7 @@ impl File for Scratch {
             };
             block[part.in_block].copy_from_slice(&bytes[part.in_buffer]);
         }
-        changes.size = changes.size.max(offset + bytes.len() as u64);
+        state.size = state.size.max(offset + bytes.len() as u64);
         Ok(())
     }
 
@@ -98,7 +111,7 @@ impl File for Scratch {
     }
 
     fn grow(&self, size: u64) -> io::Result<()> {
-        self.changes.lock().size = size;
+        self.state.lock().size = size;
         Ok(())
     }
 

@@ -119,11 +119,6 @@ impl<F: Files> Upkeep<F> {
         self.files.directory.disk_space()
     }
 
-    /// Returns how many bytes are free within the database, as far as that is known.
-    pub(crate) fn free_page_bytes(&self) -> u64 {
-        self.checkpoints.as_ref().map_or(0, Checkpoints::free_page_bytes)
-    }
-
     pub(super) fn write_note(&mut self) -> io::Result<()> {
         let note = self.shared.progress.lock().note;
         self.notes.write(note)

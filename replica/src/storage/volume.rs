@@ -13,20 +13,21 @@
 //!   block of its last checkpoint, and never reads a free one.
 //! - **Nothing reaches the file after the fence.** redb makes all commits durable when it closes. The file would then have
 //!   commands after the position of its checkpoint, and the next process would apply them again.
-//! - **The file never shrinks.** So a view needs to save only the blocks that are overwritten.
+//! - **The file never shrinks.** So a view needs to save only the blocks that are overwritten, or become holes.
 
 pub(super) mod blocks;
 mod saved;
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::blocks::{BLOCK, BLOCK_BYTES};
+use self::blocks::{BLOCK, BLOCK_BYTES, BlockSet, parts};
 use self::saved::Saved;
 use super::error::{Damage, is_shortage};
 use super::files::{File, SECTOR, is_zero};
@@ -49,6 +50,7 @@ pub(super) struct Volume {
     path: PathBuf,
     /// The open views. This is locked during each change of the file, and each read that must not overlap one.
     views: Mutex<Vec<Weak<Mutex<Saved>>>>,
+    written: Mutex<BlockSet>,
     syncing: Mutex<()>,
     /// Why all operations fail.
     fence: OnceLock<String>,
@@ -91,9 +93,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Sets the size again. The process before may have ended because its sync failed.
-    pub(super) fn settle_size(&self) -> io::Result<()> {
-        self.file.grow(self.file.size()?)
+    /// Writes the size and the header again, and syncs them. An earlier sync of these may have failed.
+    pub(super) fn settle(&self) -> io::Result<()> {
+        self.file.grow(self.file.size()?)?;
+        let header = self.file.read_range(offset_of(0), SECTOR as u64)?;
+        self.file.write_and_sync(&header, offset_of(0))
     }
 
     /// Reads the beginning of the header, or whole blocks.
@@ -172,6 +176,9 @@ impl Volume {
         bytes: &[u8],
         offset: u64,
     ) -> io::Result<()> {
+        for part in parts(offset, bytes.len()) {
+            self.written.lock().insert(part.block);
+        }
         views.retain(|view| view.strong_count() > 0);
         for view in views.iter().filter_map(Weak::upgrade) {
             view.lock().save(&*self.file, offset..offset + bytes.len() as u64);
@@ -194,6 +201,7 @@ impl Volume {
     pub(super) fn new(file: Arc<dyn File>, path: PathBuf) -> Arc<Self> {
         Arc::new(Self {
             file,
+            written: Mutex::default(),
             path,
             views: Mutex::default(),
             syncing: Mutex::default(),
@@ -210,8 +218,17 @@ impl Volume {
         self.file.is_in_place()
     }
 
-    pub(super) fn used_bytes(&self) -> io::Result<u64> {
-        self.file.used_bytes()
+    /// Returns the blocks of the file that were written since [`forget_writes`](Self::forget_writes).
+    pub(super) fn written(&self) -> BlockSet {
+        self.written.lock().clone()
+    }
+
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written.lock().count() * BLOCK_BYTES
+    }
+
+    pub(super) fn forget_writes(&self) {
+        *self.written.lock() = BlockSet::default();
     }
 
     /// Makes all writes durable. An error raises the fence, since Linux reports it to only one caller.
@@ -306,9 +323,50 @@ impl View {
         self.volume.check_fence()
     }
 
+    /// Turns the blocks of the database into holes, unless they are needed or have changed since the freeze.
+    pub(super) fn discard_all_but(&self, needed: &BlockSet) -> io::Result<()> {
+        for group in 0..self.size.div_ceil(GROUP_BYTES) {
+            self.discard_in_group(group, needed)?;
+        }
+        self.saved.lock().check()
+    }
+
+    fn discard_in_group(&self, group: u64, needed: &BlockSet) -> io::Result<()> {
+        let volume = &*self.volume;
+        let mut views = volume.views.lock();
+        volume.check_fence()?;
+        let mut table = volume.file.read_range(group * GROUP_BYTES, BLOCK_BYTES)?;
+        let mut free: Vec<Range<u64>> = Vec::new();
+        for (number, stored) in (group * GROUP..).zip(table.chunks_mut(CHECKSUM)) {
+            let offset = offset_of(number);
+            let in_file = offset / BLOCK_BYTES;
+            let is_free = !needed.contains(in_file) && self.saved.lock().is_unchanged(in_file);
+            if number == 0 || !is_free || is_zero(stored) {
+                continue;
+            }
+            stored.fill(0);
+            match free.last_mut() {
+                Some(last) if last.end == offset => last.end += BLOCK_BYTES,
+                _ => free.push(offset..offset + BLOCK_BYTES),
+            }
+        }
+        if free.is_empty() {
+            return Ok(());
+        }
+        for bytes in free {
+            // Another view may have an earlier checkpoint.
+            let all = views.iter().filter_map(Weak::upgrade);
+            for other in all.filter(|view| !Arc::ptr_eq(view, &self.saved)) {
+                other.lock().save(&*volume.file, bytes.clone());
+            }
+            volume.file.discard(bytes.start, bytes.end - bytes.start)?;
+        }
+        volume.overwrite(&mut views, &table, group * GROUP_BYTES)
+    }
+
     /// Returns whether the view could not save a block, and has ended.
     pub(super) fn has_ended(&self) -> bool {
-        self.saved.lock().has_ended()
+        self.saved.lock().check().is_err()
     }
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use super::database_file::Checkpoint;
+use super::volume::blocks::BlockSet;
 use super::volume::{View, Volume};
 
 pub(super) fn create(_: &Arc<Volume>) -> io::Result<()> {
@@ -18,7 +19,7 @@ pub(super) fn check(_: &View) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(super) fn measure(_: &View) -> io::Result<u64> {
+pub(super) fn reachable_blocks(_: &View) -> io::Result<BlockSet> {
     Err(unsupported())
 }
 

@@ -243,7 +243,7 @@ impl<M: Machine> Cluster<M> {
             let mut changes = 8;
             let mut workers = vec![Worker::Log, Worker::Snapshots, Worker::Upkeep];
             if process.parts.engine.settings().machine == MachineKind::OnDisk {
-                workers.push(Worker::Apply);
+                workers.extend([Worker::Apply, Worker::Reader]);
                 changes = 32;
             }
             server.disk.inject(server.disk.changes() + random.u64(..changes), Fault::Crash);

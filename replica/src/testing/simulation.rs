@@ -6,9 +6,12 @@
 mod clock;
 mod copies;
 mod difference;
+#[cfg(feature = "redb")]
+mod disk;
 mod effect;
 mod failure;
 mod log;
+mod shrinking;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -19,13 +22,13 @@ use std::ops::Range;
 use fastrand::Rng;
 
 use self::copies::{Copies, Subject};
+#[cfg(feature = "redb")]
+pub use self::disk::DiskSimulation;
 pub use self::failure::Failure;
-use self::failure::{Check, Finding};
+use self::failure::Finding;
 use self::log::{Generator, Step};
+use self::shrinking::{FailedLog, reproduce};
 use crate::machine::StateMachine;
-
-/// How often a shrunk log is tried. Two instances of a `HashMap` can have the same order by chance.
-const ATTEMPTS: usize = 16;
 
 /// The log of a failure that no entry has caused.
 const NO_ENTRIES: &[Step] = &[];
@@ -76,12 +79,6 @@ type NewCommand<M, C> = dyn Fn(&M, &mut Rng) -> C;
 struct Exploration {
     log: Vec<Step>,
     finding: Option<Finding>,
-}
-
-/// A log whose last entry fails a check.
-struct FailedLog {
-    log: Vec<Step>,
-    finding: Finding,
 }
 
 impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simulation<M> {
@@ -153,8 +150,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         for seed in self.seeds.clone() {
             let Exploration { log, finding } = self.explore(seed)?;
             if let Some(finding) = finding {
-                if self.reproduce(&log, finding.check).is_some() {
-                    return Err(self.shrink(seed, FailedLog { log, finding }));
+                if reproduce(&log, finding.check, |log| self.replay(log)).is_some() {
+                    return Err(FailedLog { log, finding }.shrink(seed, |log| self.replay(log)));
                 }
                 // Perhaps a second has just ended. The check of the clock can shrink that.
                 unrepeatable.get_or_insert(Failure::new(seed, &log, finding));
@@ -175,7 +172,9 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         let mut generator = Generator::new(seed, copies.version(), self.entries);
         let mut log = Vec::new();
         while log.len() < self.entries {
-            let step = generator.next(&log, copies.state(), &self.command, self.may_repeat);
+            let state = copies.state();
+            let command = |random: &mut Rng| (self.command)(state, random);
+            let step = generator.next::<M>(&log, state.deadline(), command, self.may_repeat);
             let step = step.map_err(|finding| Failure::new(seed, NO_ENTRIES, finding))?;
             let result = copies.apply(&step);
             log.push(step);
@@ -184,22 +183,6 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
             }
         }
         Ok(Exploration { log, finding: None })
-    }
-
-    /// Removes entries as long as the same check fails.
-    fn shrink(&self, seed: u64, mut failed: FailedLog) -> Failure {
-        let check = failed.finding.check;
-        loop {
-            let shorter = log::reductions(&failed.log).find_map(|log| self.reproduce(&log, check));
-            match shorter {
-                Some(shorter) => failed = shorter,
-                None => return Failure::new(seed, &failed.log, failed.finding),
-            }
-        }
-    }
-
-    fn reproduce(&self, log: &[Step], check: Check) -> Option<FailedLog> {
-        (0..ATTEMPTS).filter_map(|_| self.replay(log)).find(|failed| failed.finding.check == check)
     }
 
     /// Returns the log up to the first failed check.

@@ -3,6 +3,7 @@
 mod admin;
 mod backups;
 mod commands;
+mod databases;
 mod directories;
 mod harness;
 mod keys;

@@ -19,8 +19,7 @@ pub(super) struct Scrub {
     /// Where the next part begins.
     offset: u64,
     pause: Timer,
-    /// For how long the worker has had its job.
-    reading: Option<Duration>,
+    is_reading: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +34,7 @@ impl Scrub {
     pub(super) fn new(settings: &Settings) -> Self {
         let interval = settings.election_timeouts(INTERVAL);
         let pause = Timer::after(interval);
-        Self { interval, condition: Condition::Intact, offset: 0, pause, reading: None }
+        Self { interval, condition: Condition::Intact, offset: 0, pause, is_reading: false }
     }
 
     pub(super) fn is_intact(&self) -> bool {
@@ -49,16 +48,8 @@ impl Scrub {
         }
     }
 
-    /// Returns for how long the worker has verified the current part.
-    pub(super) fn reading_for(&self) -> Duration {
-        self.reading.unwrap_or_default()
-    }
-
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.pause.tick(elapsed);
-        if let Some(time) = &mut self.reading {
-            *time = time.saturating_add(elapsed);
-        }
     }
 
     /// Begins with a new file, which its writer has just verified.
@@ -79,10 +70,10 @@ impl Scrub {
 
     pub(super) fn poll(&mut self, latest: Option<SnapshotId>) -> Option<SnapshotJob> {
         let snapshot = latest?;
-        if self.reading.is_some() || !self.pause.has_expired() {
+        if self.is_reading || !self.pause.has_expired() {
             return None;
         }
-        self.reading = Some(Duration::ZERO);
+        self.is_reading = true;
         if snapshot.is_checkpoint() && self.condition == Condition::Suspect {
             // The parts would not show a page that is intact but out of date.
             self.offset = 0;
@@ -99,7 +90,7 @@ impl Scrub {
         result: Verified,
         latest: Option<SnapshotId>,
     ) {
-        self.reading = None;
+        self.is_reading = false;
         // A checkpoint does not replace the file of its database.
         let is_replaced = latest != Some(snapshot) && !snapshot.is_checkpoint();
         if is_replaced || offset != self.offset {

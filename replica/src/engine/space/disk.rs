@@ -32,8 +32,6 @@ pub(super) struct Needs {
     pub entries: u64,
     /// The reserve for the growth of a database.
     pub growth: u64,
-    /// The free pages of that database. It mostly uses these before it grows.
-    pub free_pages: u64,
     /// The disk may have two snapshots at present, or obsolete files.
     pub is_compacting: bool,
 }
@@ -86,9 +84,7 @@ impl Disk {
 
 impl Needs {
     fn level_at(self, free_bytes: u64) -> Level {
-        // The count of the free pages may be out of date, so they never replace all of that reserve.
-        let growth = self.growth.saturating_sub(self.free_pages).max(self.growth / 4);
-        let short_at = self.reserve + self.snapshot + growth;
+        let short_at = self.reserve + self.snapshot + self.growth;
         let low_at = short_at + self.reserve + self.snapshot / 4 + self.entries;
         if free_bytes <= short_at {
             Level::Short
@@ -105,14 +101,8 @@ mod tests {
     use super::Level::{Ample, Low, Short};
     use super::*;
 
-    const IDLE: Needs = Needs {
-        reserve: 40,
-        snapshot: 100,
-        entries: 5,
-        growth: 0,
-        free_pages: 0,
-        is_compacting: false,
-    };
+    const IDLE: Needs =
+        Needs { reserve: 40, snapshot: 100, entries: 5, growth: 0, is_compacting: false };
     const COMPACTING: Needs = Needs { is_compacting: true, ..IDLE };
 
     fn measure(disk: &mut Disk, free_bytes: u64, needs: Needs) -> Level {
@@ -145,13 +135,12 @@ mod tests {
     }
 
     #[test]
-    fn free_pages_replace_most_of_the_reserve_of_a_database() {
-        let level = |free_bytes, free_pages| {
-            let needs = Needs { snapshot: 0, growth: 200, free_pages, ..IDLE };
-            measure(&mut Disk::default(), free_bytes, needs)
+    fn a_database_has_a_reserve_of_at_most_a_quarter_of_the_disk() {
+        let level = |free_bytes, growth| {
+            measure(&mut Disk::default(), free_bytes, Needs { snapshot: 0, growth, ..IDLE })
         };
-        assert_eq!([level(240, 0), level(100, 140), level(90, 900)], [Short; 3]);
-        assert_eq!([level(241, 0), level(100, 141), level(91, 900)], [Low; 3]);
+        assert_eq!([level(240, 200), level(290, 900)], [Short; 2]);
+        assert_eq!([level(241, 200), level(291, 900)], [Low; 2]);
     }
 
     #[test]

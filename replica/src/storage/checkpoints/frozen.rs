@@ -70,12 +70,6 @@ impl FrozenCheckpoint {
         database::check(&self.view)
     }
 
-    /// Returns how many bytes these pages take, with their checksums.
-    pub(super) fn measure(&self) -> io::Result<u64> {
-        let page_bytes = database::measure(&self.view)?;
-        Ok(page_bytes + self.id.size / 512)
-    }
-
     pub(super) fn has_ended(&self) -> bool {
         self.view.has_ended()
     }

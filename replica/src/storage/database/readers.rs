@@ -34,13 +34,17 @@ impl Readers {
         state.close_unused();
     }
 
-    pub(super) fn handle_checkpoint(&self) {
+    /// Notes a commit. Returns the tickets of the reads that may have begun before it.
+    pub(super) fn handle_checkpoint(&self) -> Vec<Weak<()>> {
         let mut state = self.0.lock();
         state.close_unused();
         let Ticket(ended) = mem::take(&mut state.current);
         let previous = mem::replace(&mut state.previous, Arc::downgrade(&ended));
         state.older.push(previous);
         state.older.retain(|ticket| ticket.strong_count() > 0);
+        let mut earlier = state.older.clone();
+        earlier.push(state.previous.clone());
+        earlier
     }
 
     /// Returns whether a read has stayed open during the last two checkpoints.

@@ -172,9 +172,15 @@ impl File for SimulatedFile {
         Ok(())
     }
 
-    fn used_bytes(&self) -> io::Result<u64> {
-        let _alive = self.files.state()?;
-        Ok(self.content.lock().used_space() as u64)
+    fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
+        let _alive = self.files.change()?;
+        let offset = usize::try_from(offset).map_err(io::Error::other)?;
+        let zeros = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        let content = &mut *self.content.lock();
+        content.holes.extend(offset / PAGE..(offset + zeros.len()) / PAGE);
+        write(&mut content.cached, offset, &zeros);
+        content.unsynced.push((offset, zeros));
+        Ok(())
     }
 
     fn grow(&self, size: u64) -> io::Result<()> {

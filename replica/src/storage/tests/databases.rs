@@ -46,6 +46,13 @@ impl Process {
         Ok(())
     }
 
+    /// Adds a large row that no audit reads, so that the file has to grow now and then.
+    fn grow(&self, random: &mut Rng) -> Result<(), redb::Error> {
+        let transaction = self.database.begin()?;
+        transaction.open_table(ROWS)?.insert(random.u64(KEYS..), &[1; 30_000][..])?;
+        Ok(transaction.commit()?)
+    }
+
     /// Adds rows of 2 kB that no audit reads, and takes a checkpoint.
     fn add_ballast(&self, rows: u64) {
         let transaction = self.database.begin().unwrap();
@@ -166,6 +173,13 @@ fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_damage() {
                 // The start may have survived the fault.
                 for _ in 0..30 {
                     let Ok(()) = process.apply(random.u64(1..8)) else { break };
+                    if random.u8(..8) == 0 && process.grow(&mut random).is_err() {
+                        break;
+                    }
+                    if random.u8(..4) == 0 && process.checkpoints.trim().is_ok() {
+                        // The fault may hit this too. Only wrong rows and damage matter.
+                        drop(process.audit());
+                    }
                     if random.u8(..3) == 0 {
                         possible.push(process.applied);
                         let Ok(_) = process.checkpoint() else { break };
@@ -183,6 +197,36 @@ fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_damage() {
             copy.scrub().unwrap();
         }
     }
+}
+
+#[test]
+fn a_kill_during_a_checkpoint_and_a_power_cut_during_the_next_start_are_no_damage() {
+    let original = new_disk();
+    drop(Process::filled(&original));
+    for change in 0.. {
+        let disk = original.copy();
+        let mut process = Process::start(&disk).unwrap();
+        process.apply(1).unwrap();
+        disk.inject(disk.changes() + change, Fault::Crash);
+        if process.checkpoint().is_ok() {
+            return;
+        }
+        open(disk.start_process(), &Owner { machine: MachineKind::OnDisk, ..owner(1) }).unwrap();
+        disk.cut_power(|_| false);
+        Process::start(&disk).unwrap().audit().unwrap();
+    }
+}
+
+#[test]
+fn checkpoints_at_the_same_entry_have_different_ids() {
+    let disk = new_disk();
+    let process = Process::filled(&disk);
+    assert_ne!(process.checkpoint().unwrap(), process.checkpoint().unwrap());
+    let id_in_process = |number| {
+        let owner = Owner { machine: MachineKind::OnDisk, ..owner(number) };
+        open(disk.start_process(), &owner).unwrap().recovered.snapshot
+    };
+    assert_ne!(id_in_process(2), id_in_process(3));
 }
 
 #[test]
@@ -344,6 +388,31 @@ fn a_table_that_outlives_its_read_is_noticed() {
     assert_eq!([is_noticed(), is_noticed(), is_noticed()], [false, true, true]);
     drop(table);
     assert!(!is_noticed());
+}
+
+#[test]
+fn a_trim_frees_the_pages_of_deleted_rows_but_none_that_a_reader_needs() {
+    let disk = new_disk();
+    let mut process = Process::filled(&disk);
+    process.add_ballast(600);
+    let frozen = process.freeze();
+    let old_table =
+        process.database.read(|transaction| transaction.open_table(ROWS)).unwrap().unwrap();
+    let transaction = process.database.begin().unwrap();
+    transaction.open_table(ROWS).unwrap().retain(|key, _| key < KEYS).unwrap();
+    transaction.commit().unwrap();
+    process.checkpoint().unwrap();
+    assert!(process.checkpoints.trim().unwrap_err().to_string().contains("old read"));
+    assert_eq!(old_table.iter().unwrap().map(Result::unwrap).count(), 700);
+
+    drop(old_table);
+    process.apply(KEYS).unwrap();
+    let before = disk.used_space();
+    process.checkpoints.trim().unwrap();
+    assert!(disk.used_space() < before / 3, "{} of {before} bytes stay", disk.used_space());
+    process.audit().unwrap();
+    frozen.check().unwrap();
+    assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.damage, None);
 }
 
 #[test]

@@ -31,8 +31,18 @@ impl Saved {
         Self { side, blocks, failure: None }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        self.failure.is_some()
+    /// Fails if the view has ended.
+    pub(super) fn check(&self) -> io::Result<()> {
+        match &self.failure {
+            Some(cause) => Err(io::Error::other(cause.as_str())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether a block is known to be as it was at the freeze.
+    pub(super) fn is_unchanged(&self, number: u64) -> bool {
+        usize::try_from(number)
+            .is_ok_and(|position| self.blocks.get(position) == Some(&Block::Unchanged))
     }
 
     /// Frees the saved blocks, and lets all further reads fail.
@@ -68,9 +78,7 @@ impl Saved {
 
     /// Undoes the changes in a part of the file that was just read.
     pub(super) fn restore(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        if let Some(cause) = &self.failure {
-            return Err(io::Error::other(cause.as_str()));
-        }
+        self.check()?;
         let Some(side) = &self.side else { return Ok(()) };
         for part in parts(offset, buffer.len()) {
             let position = usize::try_from(part.block).map_err(io::Error::other)?;

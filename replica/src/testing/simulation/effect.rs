@@ -3,6 +3,9 @@
 use std::fmt::{self, Debug};
 use std::time::SystemTime;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::failure::{Check, Finding};
 use super::log::Step;
 use crate::machine::{Entry, Snapshot, State, StateMachine, codec};
@@ -15,14 +18,28 @@ impl<M: StateMachine<Response: Debug> + PartialEq + Debug> Comparable for M {}
 /// The results of an entry, apart from the state.
 #[derive(Debug, PartialEq)]
 pub(super) struct Effect {
-    response: Option<Response>,
-    deadline: Option<SystemTime>,
+    pub response: Option<Response>,
+    pub deadline: Option<SystemTime>,
 }
 
 /// Compares by the encoding, as the servers do.
-struct Response {
+pub(super) struct Response {
     bytes: Vec<u8>,
     text: String,
+}
+
+impl Response {
+    /// Fails if the response does not survive encoding.
+    pub(super) fn new<R: Serialize + DeserializeOwned + Debug>(
+        response: &R,
+    ) -> Result<Self, Finding> {
+        let text = format!("{response:?}");
+        let invalid = |error| Check::Encoding.failed(format_args!("{text}: {error}"));
+        let mut bytes = Vec::new();
+        codec::encode_response(response, &mut bytes).map_err(invalid)?;
+        codec::decode_response::<R>(&bytes).map_err(invalid)?;
+        Ok(Self { bytes, text })
+    }
 }
 
 impl PartialEq for Response {
@@ -72,13 +89,8 @@ pub(super) fn handle_command<M: Comparable>(
     };
     let command =
         codec::decode_command(command).map_err(|error| Check::RequiredVersion.failed(error))?;
-    let response = machine.apply(command, entry);
-    let text = format!("{response:?}");
-    let invalid = |error| Check::Encoding.failed(format_args!("{text}: {error}"));
-    let mut bytes = Vec::new();
-    codec::encode_response(&response, &mut bytes).map_err(invalid)?;
-    codec::decode_response::<M::Response>(&bytes).map_err(invalid)?;
-    Ok(Effect { response: Some(Response { bytes, text }), deadline: machine.deadline() })
+    let response = Response::new(&machine.apply(command, entry))?;
+    Ok(Effect { response: Some(response), deadline: machine.deadline() })
 }
 
 /// Writes a snapshot, and loads it. An error fails the given check.

@@ -97,6 +97,15 @@ pub(super) enum Check {
     Encoding,
     #[error("the invariant \"{0}\" does not hold")]
     Invariant(&'static str),
+    #[cfg(feature = "redb")]
+    #[error(
+        "two copies differ after other transactions or a restart; look for a clock, a random number, the order of a \
+         `HashMap`, or state outside the database"
+    )]
+    Batching,
+    #[cfg(feature = "redb")]
+    #[error("the state machine has returned an error of its database, which stops a server")]
+    Database,
     #[error("the state machine has panicked")]
     Panic,
 }

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::failure::{Check, Finding};
 use crate::entry::Batch;
-use crate::machine::{Entry, StateMachine, encode_command};
+use crate::machine::{Entry, Host, Machine, encode_command};
 use crate::testing::server::EPOCH;
 
 /// Each log has one of these limits for the time between two entries, in milliseconds.
@@ -93,19 +93,19 @@ impl Generator {
         }
     }
 
-    /// Returns the entry after a log, which has led to this state.
-    pub(super) fn next<M: StateMachine<Command: Debug>>(
+    /// Returns the entry after a log, whose state has this deadline.
+    pub(super) fn next<M: Machine<Command: Debug>>(
         &mut self,
         log: &[Step],
-        state: &M,
-        command: &dyn Fn(&M, &mut Rng) -> M::Command,
+        deadline: Option<SystemTime>,
+        command: impl FnOnce(&mut Rng) -> M::Command,
         may_repeat: fn(&M::Command) -> bool,
     ) -> Result<Step, Finding> {
-        let elapsed = self.last.elapsed + self.pause(state.deadline());
+        let elapsed = self.last.elapsed + self.pause(deadline);
         let request = match (self.random.u8(..10), self.repetition(log, elapsed)) {
             (0, _) => None,
             (1 | 2, Some(request)) => Some(request),
-            _ => Some(request::<M>(log.len(), &command(state, &mut self.random), may_repeat)?),
+            _ => Some(request::<M>(log.len(), &command(&mut self.random), may_repeat)?),
         };
         let Step { index, version, .. } = self.last;
         let request =
@@ -140,7 +140,7 @@ impl Generator {
     }
 }
 
-fn request<M: StateMachine<Command: Debug>>(
+fn request<M: Machine<Command: Debug>>(
     id: usize,
     command: &M::Command,
     may_repeat: fn(&M::Command) -> bool,
@@ -150,7 +150,7 @@ fn request<M: StateMachine<Command: Debug>>(
     let command = encode_command::<M>(command)
         .map_err(|error| Check::Encoding.failed(format!("{text}: {error}")))?
         .close();
-    if command.version > M::VERSION {
+    if command.version > M::Host::VERSION {
         return Err(
             Check::RequiredVersion.failed(format!("{text} requires version {}", command.version))
         );

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
+use super::failure::Check;
 use super::*;
 use crate::machine::{Entry, Snapshot, State};
 

@@ -166,7 +166,11 @@ pub(super) fn read<R>(
 ) -> Option<R> {
     if cluster.settings.machine == MachineKind::OnDisk {
         let content = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, Content::from_database);
-        return content.unwrap().ok().as_ref().map(read);
+        return match content.unwrap() {
+            Ok(content) => Some(read(&content)),
+            Err(redb::Error::Io(_) | redb::Error::PreviousIo) => None,
+            Err(error) => panic!("server {pid}: {error}"),
+        };
     }
     let result = match cluster.servers[&pid].program {
         Some(_) => cluster.read_local_as(pid, |old: &Journal<0>| read(&old.content)),

@@ -197,8 +197,9 @@ fn random_cluster(
         database_reserve_bytes: 64 << 10,
     };
     if machine == MachineKind::OnDisk {
-        // The file of an empty database has a megabyte.
+        // Even an empty database has over 100 kB.
         settings.chunk_bytes *= 16;
+        settings.database_reserve_bytes <<= random.u8(..4);
     }
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));
@@ -283,6 +284,11 @@ fn propose_at_isolated_leaders(site: &mut Site, random: &mut Rng) {
 fn disable_a_server(site: &mut Site, random: &mut Rng) -> Option<Pid> {
     let membership = site.membership()?;
     if membership.voters().count() < 3 || !membership.has_reached_target() {
+        return None;
+    }
+    // The operator may have damaged a database that its server has not replaced yet.
+    if membership.voters().any(|id| site.checks.borrow().may_have_hidden_damage(&site.cluster, id))
+    {
         return None;
     }
     let cluster = &mut site.cluster;

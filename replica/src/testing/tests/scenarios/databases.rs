@@ -4,9 +4,12 @@ use bytes::Bytes;
 
 use super::*;
 use crate::backup::{BackupError, verify};
-use crate::id::MemberId;
+use crate::engine::packet::{self, Chunk, ChunkResult};
+use crate::id::{LogId, MemberId, SnapshotId};
 use crate::machine::OnDisk;
+use crate::replica::ProposeError;
 use crate::request_id::RequestId;
+use crate::storage::inspect;
 use crate::testing::Ticket;
 use crate::testing::tests::journal::{Command, Content, DiskJournal, Journal, Record};
 
@@ -120,6 +123,77 @@ fn the_log_in_memory_does_not_grow_with_the_database() {
 }
 
 #[test]
+fn changed_pages_cause_checkpoints_even_within_a_backlog() {
+    let settings = Settings { snapshot_after_bytes: 1 << 30, ..settings() };
+    let mut cluster = start(1, settings);
+    for _ in 0..50 {
+        add_ballast(&mut cluster, 3_000);
+    }
+    assert!(cluster.status(ONE).unwrap().snapshot > 0);
+
+    // The checkpoint that the engine asks for has to wait behind this job.
+    cluster.run(seconds(1));
+    cluster.server(ONE).apply_delay = seconds(1);
+    let before = cluster.committed(ONE).0;
+    let ticket = add_ballast(&mut cluster, 400_000);
+    assert!(cluster.response(ticket).is_some());
+    let durable = inspect(cluster.disk(ONE).durable_copy().start_process()).unwrap().recovered;
+    assert!(durable.snapshot.unwrap().last.index.0 > before);
+}
+
+#[test]
+fn a_late_report_of_damage_makes_the_leader_check_its_database() {
+    let mut cluster = start(3, settings());
+    cluster.expects_machine_failures = true;
+    add_ballast(&mut cluster, 3_000);
+    checkpoint(&mut cluster, ONE);
+    damage_ballast(&cluster, ONE);
+    // The leader has no transfer with this id.
+    let snapshot = SnapshotId { last: LogId::default(), size: 1, nonce: Some(1) };
+    let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
+    cluster.observer = Some(Box::new(move |_, from, packets| {
+        for (_, packet) in packets.iter_mut().filter(|_| from == TWO) {
+            packet.content = packet::Content::InstallSnapshotResponse(chunk, ChunkResult::Damaged);
+        }
+    }));
+    cluster.run(seconds(1));
+    assert!(cluster.exit(ONE).is_some(), "{cluster:#?}");
+}
+
+#[test]
+fn a_wiped_server_needs_one_transfer_despite_commands_and_a_restart() {
+    // The servers keep as many old segments as the database has bytes.
+    let mut cluster = start(3, Settings { history_bytes: 1, ..settings() });
+    for _ in 0..300 {
+        add_ballast(&mut cluster, 3_000);
+    }
+    cluster.network.rate = Some(500_000);
+    cluster.wipe(THREE);
+    cluster.start(THREE);
+    let mut count = 0;
+    let mut has_restarted = false;
+    while count_events(&cluster, THREE, is_transfer) == 0 {
+        append(&mut cluster, ONE, [count]);
+        count += 1;
+        cluster.run(millis(10));
+        if !has_restarted && cluster.disk(THREE).used_space() > 900_000 {
+            has_restarted = true;
+            cluster.kill(THREE);
+            cluster.start(THREE);
+        }
+        assert!(count < 1_000, "{cluster:#?}");
+    }
+    assert_has(&mut cluster, THREE, count);
+    assert!(has_restarted);
+    assert_eq!(count_events(&cluster, THREE, is_transfer), 1);
+    let first = cluster.events(THREE).iter().find(|event| is_transfer(event));
+    let Some(Event::SnapshotReceived(received)) = first else { unreachable!() };
+    assert!(*received < cluster.status(ONE).unwrap().snapshot, "no checkpoint came meanwhile");
+    cluster.run(seconds(1));
+    assert_eq!(databases(&cluster, THREE).len(), 1);
+}
+
+#[test]
 fn a_server_finds_a_wrong_bit_in_a_cold_page_and_rejoins() {
     let mut cluster = start(3, settings());
     add_ballast(&mut cluster, 3_000);
@@ -145,12 +219,11 @@ fn a_server_finds_a_wrong_bit_in_a_cold_page_and_rejoins() {
 
 #[test]
 fn a_leader_sends_a_damaged_database_only_once() {
-    let mut cluster = start(5, settings());
+    let mut cluster = start(3, settings());
     cluster.expects_machine_failures = true;
     add_ballast(&mut cluster, 3_000);
     append(&mut cluster, ONE, 0..200);
     let backup = cluster.backup(ONE).unwrap();
-    // A restored server has no old segments to send instead.
     cluster.rebuild(&file(ALL), ONE, &backup);
     damage_ballast(&cluster, ONE);
     for pid in ALL {
@@ -186,6 +259,38 @@ fn an_old_or_missing_database_is_damage() {
         assert_ne!(member(&cluster, TWO), before);
         assert_has(&mut cluster, TWO, 10);
     }
+}
+
+#[test]
+fn full_disks_refuse_commands_in_time_and_deleted_rows_make_room() {
+    let mut cluster = start(3, Settings { reserve_bytes_per_member: 10_000, ..settings() });
+    for pid in ALL {
+        cluster.disk(pid).limit_space(Some(1_500_000));
+    }
+    for round in 0..3 {
+        let mut accepted = 0;
+        let mut refused_in_a_row = 0;
+        // A short server trims its database after each checkpoint.
+        while refused_in_a_row < 3 {
+            let ticket = add_ballast(&mut cluster, 3_000);
+            if matches!(cluster.error(ticket), Some(ProposeError::NoSpace)) {
+                refused_in_a_row += 1;
+                cluster.run(seconds(1));
+            } else {
+                assert!(cluster.response(ticket).is_some(), "{cluster:#?}");
+                accepted += 1;
+                refused_in_a_row = 0;
+                cluster.run(millis(20));
+            }
+        }
+        assert!(accepted > 150, "only {accepted} commands fit in round {round}");
+
+        let ticket = cluster.propose(ONE, Command::DropBallast);
+        assert!(cluster.wait(ticket).is_some(), "{cluster:#?}");
+        cluster.run(seconds(5));
+        append(&mut cluster, ONE, [round]);
+    }
+    assert!(ALL.iter().all(|pid| cluster.servers[pid].exits.is_empty()), "{cluster:#?}");
 }
 
 #[test]

@@ -107,9 +107,9 @@ impl History {
         self.commands[id].position.is_some()
     }
 
-    /// Checks the journal of a server.
-    pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) {
-        journal::read(cluster, server, |content| self.compare(&content.ids, cluster));
+    /// Checks the journal of a server. Returns `false` if its database has just failed.
+    pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) -> bool {
+        journal::read(cluster, server, |content| self.compare(&content.ids, cluster)).is_some()
     }
 
     pub(super) fn read(&mut self, cluster: &mut Journals, server: Pid) -> ReadTicket {
@@ -122,8 +122,10 @@ impl History {
         while let Some(&id) = self.open_commands.get(&pid).and_then(VecDeque::front) {
             let ticket = self.commands[id].ticket();
             if cluster.outcome(ticket).is_some() {
-                self.observe(cluster, pid);
-                self.check_outcome(cluster, id, ticket);
+                let is_observed = self.observe(cluster, pid);
+                if is_observed {
+                    self.check_outcome(cluster, id, ticket);
+                }
             } else if cluster.refusal(ticket).is_some() {
                 self.check_refusal(id);
             } else if cluster.can_answer(ticket) {

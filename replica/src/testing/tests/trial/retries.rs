@@ -2,7 +2,7 @@
 //!
 //! The history checks that no command is applied twice. This adds what the outcome of each attempt promises.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -16,6 +16,8 @@ use crate::testing::tests::journal::Command;
 
 #[derive(Default)]
 pub(super) struct Retries {
+    /// The ids that an old program has proposed.
+    via_old_program: BTreeSet<RequestId>,
     requests: Vec<Request>,
     /// The attempts of each server that have not ended, the oldest first.
     open: BTreeMap<Pid, VecDeque<Attempt>>,
@@ -60,6 +62,9 @@ impl Retries {
         } else {
             Command::Append(command as u64, Bytes::new())
         };
+        if cluster.servers[&server].program.is_some() {
+            self.via_old_program.insert(id);
+        }
         let ticket = cluster.propose_once(server, id, command);
         self.open.entry(server).or_default().push_back(Attempt { request, ticket });
     }
@@ -104,7 +109,16 @@ impl Retries {
         let same_id = self.requests.iter().filter(|other| other.id == id);
         let rivals: Vec<usize> =
             same_id.map(|other| other.command).filter(|other| *other != command).collect();
-        history.observe(cluster, ticket.server);
+        let is_observed = history.observe(cluster, ticket.server);
+        if !is_observed {
+            return;
+        }
+        if !rivals.is_empty() && self.via_old_program.contains(&id) {
+            // Digests of different versions are not compared, so this may be the outcome of a rival.
+            let applied = rivals.iter().chain([&command]).filter(|it| history.is_applied(**it));
+            assert!(applied.count() <= 1, "two commands with one id were applied");
+            return;
+        }
         match cluster.outcome(ticket).unwrap() {
             Ok(_) => {
                 history.check_outcome(cluster, command, ticket);

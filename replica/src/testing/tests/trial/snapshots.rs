@@ -47,6 +47,11 @@ impl SnapshotFaults {
             6..10 if cluster.settings.machine == MachineKind::OnDisk => {
                 self.rot_database(site, one)
             }
+            10..14 if cluster.settings.machine == MachineKind::OnDisk => {
+                // This makes the server trim its database.
+                let disk = cluster.disk(one);
+                disk.limit_space(Some(disk.used_space() + (48 << 10)));
+            }
             6 => self.rot(site, one),
             _ => {}
         }
