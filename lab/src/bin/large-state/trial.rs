@@ -193,6 +193,7 @@ impl Trial {
         let urls = self.urls();
         let server = &mut self.servers[at];
         server.wipe()?;
+        self.goals.note(&format!("that is server {}", server.pid));
 
         let started = Instant::now();
         let mut transfer = Transfer::default();
@@ -242,8 +243,14 @@ impl Trial {
     }
 
     fn check_memory(&mut self) {
-        let peak = self.servers.iter().map(Server::take_peak_memory).fold(0, u64::max);
-        self.goals.check_bytes("own memory of a server", peak, MAX_SERVER_MEMORY);
+        for server in &self.servers {
+            let peak = server.take_peak_memory();
+            // A server that has not started yet has no memory.
+            if peak > 0 {
+                let what = format!("own memory of server {}", server.pid);
+                self.goals.check_bytes(&what, peak, MAX_SERVER_MEMORY);
+            }
+        }
     }
 
     fn note_responses(&self, mut times: Vec<Duration>) {
