@@ -279,7 +279,7 @@
 //! `DiskMachine` instead of `StateMachine`, and start the server with `OnDisk`:
 //!
 //! ```
-//! use raft_replica::redb::{self, TableDefinition, WriteTransaction};
+//! use raft_replica::redb::{self, ReadableTable, TableDefinition, WriteTransaction};
 //! use raft_replica::{Config, DiskMachine, Entry, OnDisk, Pid, Replica};
 //!
 //! const DOCUMENTS: TableDefinition<&str, &str> = TableDefinition::new("documents");

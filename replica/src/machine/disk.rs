@@ -33,7 +33,7 @@ const CACHE_BYTES: usize = 32 << 20;
 /// exactly once, whenever the server crashes. See [State larger than memory](crate#state-larger-than-memory).
 ///
 /// ```no_run
-/// use raft_replica::redb::{self, TableDefinition, WriteTransaction};
+/// use raft_replica::redb::{self, ReadableTable, TableDefinition, WriteTransaction};
 /// use raft_replica::{Config, DiskMachine, Entry, OnDisk, Pid, Replica};
 ///
 /// const NAMES: TableDefinition<u64, &str> = TableDefinition::new("names");

@@ -68,7 +68,7 @@ impl<const VERSION: u32> DiskMachine for DiskJournal<VERSION> {
     ) -> Result<Response, redb::Error> {
         match &command {
             Command::AddBallast(bytes) => {
-                drop(tx.open_table(BALLAST)?.insert(entry.index, &bytes[..])?)
+                drop(tx.open_table(BALLAST)?.insert(entry.index, &bytes[..])?);
             }
             Command::DropBallast => drop(tx.delete_table(BALLAST)?),
             _ => {}

@@ -45,7 +45,7 @@ impl SnapshotFaults {
                 }
             }
             6..10 if cluster.settings.machine == MachineKind::OnDisk => {
-                self.rot_database(site, one)
+                self.rot_database(site, one);
             }
             10..14 if cluster.settings.machine == MachineKind::OnDisk => {
                 // This makes the server trim its database.
