@@ -12,7 +12,7 @@ use std::{fs, thread};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use raft_replica::{Event, Pending, Pid, ProposeError, ReadError, Replica};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_status};
+use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event};
 
 /// Lets a thread wait for a sum, without a timeout. Returns once it has looked in vain.
 fn wait_for_sum(server: &Arc<Replica<Sum>>, least: u64) -> Receiver<Result<u64, ReadError>> {
@@ -94,9 +94,11 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
         let builder = Replica::builder(&moved, Pid::new(pid), cluster.data(pid));
         builder.timeout(TIMEOUT).snapshot_after(1_000).start(Sum::default()).unwrap()
     });
-    majority[0].propose(vec![200; 1_000]).unwrap();
+    // The command does not fit into the first segment. So a snapshot deletes entries that the third server lacks.
+    majority[0].propose(vec![200; 1 << 20]).unwrap();
     for server in &majority {
-        wait_for_status(server, |status| status.snapshot > 0);
+        server.read(|_| ()).unwrap();
+        server.snapshot().unwrap();
     }
     drop(majority);
     fs::rename(hidden, socket).unwrap();
