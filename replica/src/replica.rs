@@ -150,7 +150,7 @@ impl<M: Machine> Replica<M> {
     /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired) and
     /// [`WrongClock`](ProposeError::WrongClock). The check for `Reused` compares a digest, which ignores the order within
     /// maps, sequences and tuples. The check is skipped if two attempts pass through different
-    /// [versions](StateMachine::VERSION) of the program, so raise that with each change of the command's type.
+    /// [versions](crate::StateMachine::VERSION) of the program, so raise that with each change of the command's type.
     ///
     /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse` and `Reused`. For
     /// example, a retry can get `NoSpace` although the first attempt was applied. So keep the id until you have a response.

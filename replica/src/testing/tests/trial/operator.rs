@@ -105,6 +105,13 @@ impl Operator {
         self.old_files.push(target.clone());
         let old_file = site.with_first_keys(self.random.choice(&self.old_files).unwrap().clone());
         match action {
+            // A damaged voter looks healthy until it finds the damage. In a smaller cluster, it may be half of the voters.
+            Action::Remove
+            | Action::ShrinkToOne
+            | Action::ReconfigureWithOldFile
+            | Action::PromoteOrDemote
+            | Action::PromoteOrDemoteFromOldList
+                if site.has_hidden_damage() => {}
             Action::Add => self.add(site, target, None),
             Action::Remove => self.reconfigure(site, select(target, |other| other != pid)),
             Action::Replace => self.replace(site, pid, target),

@@ -101,6 +101,13 @@ impl Site {
         })
     }
 
+    /// Returns whether a member runs that may give up its directory at any later time.
+    pub(super) fn has_hidden_damage(&self) -> bool {
+        let checks = self.checks.borrow();
+        let mut members = self.cluster.pids().into_iter().filter_map(|pid| checks.members.at(pid));
+        members.any(|member| checks.may_have_hidden_damage(&self.cluster, member))
+    }
+
     pub(super) fn wipe(&mut self, pid: Pid) {
         trace(&self.cluster, format_args!("operator: wipes {pid}"));
         self.checks.borrow_mut().members.handle_loss(pid);

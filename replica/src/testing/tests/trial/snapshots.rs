@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::consensus::Raft;
 use crate::id::SessionId;
 use crate::machine::{Applier, Host, Machine, StoredSnapshot};
 use crate::status::Warning;
@@ -98,7 +99,9 @@ impl SnapshotFaults {
         let member = site.cluster.raft(pid).unwrap().id().to_string();
         let is_own = |name: &String| name.starts_with(&member) && name.ends_with(".database");
         let Some(name) = disk.names().into_iter().rfind(is_own) else { return };
-        if !site.can_lose(pid) || site.membership().is_none() {
+        // The checks learn of a new member at its first turn. Until then, they would count its predecessor as lost.
+        let is_known = site.checks.borrow().members.at(pid) == site.cluster.raft(pid).map(Raft::id);
+        if !is_known || !site.can_lose(pid) || site.membership().is_none() {
             return;
         }
         trace(&site.cluster, format_args!("operator: damages {name} of {pid}"));
