@@ -24,7 +24,7 @@ pub(super) fn run(seed: u64, machine: MachineKind, random: &mut Rng) {
     }
 }
 
-/// A stray server must answer no stale read, and must admit nobody while it reaches the real cluster.
+/// A stray server must answer no stale read, and must admit no server while it reaches the real cluster.
 fn restore_next_to_a_cluster(machine: MachineKind, random: &mut Rng) {
     let record = Record::default();
     let mut cluster = three_or_more_servers(random, &record, machine);
