@@ -6,12 +6,12 @@
 //! This page is a course: [a first service](#a-first-service), [waiting](#waiting), [time](#time),
 //! [clients](#clients-of-your-service), [testing](#testing), [upgrading](#upgrading), [large states](#large-states),
 //! [state larger than memory](#state-larger-than-memory), [async](#async) and [keys](#keys).
-//! The [guarantees](#guarantees) and the operation of a cluster follow.
+//! The [guarantees](#guarantees-of-replication) and the operation of a cluster follow.
 //!
 //! # A first service
 //!
 //! A [`StateMachine`] is an ordinary struct. Each server has a copy, and applies the same commands in the same order.
-//! Besides this crate, you need `serde` with its feature `derive`.
+//! You also need `serde` with its feature `derive`.
 //!
 //! ```
 //! use raft_replica::{Config, Entry, Pid, Replica, StateMachine};
@@ -252,7 +252,7 @@
 //! }
 //! ```
 //!
-//! `Reset` fails with [`NotUpgraded`](ProposeError::NotUpgraded) until all listed servers run version 1. The first one that passes
+//! `Reset` fails with [`NotUpgraded`](ProposeError::NotUpgraded) until all listed servers run version 1. The first applied `Reset`
 //! raises [`Entry::version`]. Until then, you can roll back. Afterwards, the old program refuses to run.
 //!
 //! - Begin with named fields for the state, and an enum for the commands, so that both can grow. Never rename or remove
@@ -398,29 +398,7 @@
 //! The cluster keeps the public keys in its log. So if you keep the data directories, generate each key only once:
 //! [`save`](SecretKey::save) it, and [`load`](SecretKey::load) it at each start. `SECURITY.md` in the repository has the details.
 //!
-//! # Guarantees
-//!
-//! 1. **Durability.** When [`propose`](Replica::propose) returns a response, a majority of the *voters* has the command
-//!    on disk. It is not lost as long as a majority of their disks survives, even if all servers lose power at once.
-//!    While servers join or rejoin, there are fewer voters than servers: of five servers, two disks may then be a
-//!    majority. The status [warns](Warning::FewerVoters) about that.
-//! 2. **Exactly once.** A command is applied once, whatever happens to leaders and connections. If the process that
-//!    proposed it dies, the command is applied once or not at all. A client that asks again causes a second command,
-//!    unless it repeats a [request id](#clients-of-your-service).
-//! 3. **Linearizability.** Commands and [reads](Replica::read) see everything that was answered before they began, on all
-//!    servers. This needs a deterministic `apply`. The servers notice a [divergence](Problem::Diverged) only in their
-//!    responses, and only after some seconds.
-//! 4. **Availability.** The cluster works as long as a majority of the voters runs and is connected. With the default
-//!    timeouts, a killed leader is replaced within a second, and a silent one within two. A panic in `apply` stops all
-//!    servers, since all apply the same command.
-//! 5. **Bounded resources.** [Snapshots](State) replace the log. If commands arrive faster than the cluster can handle
-//!    them, `propose` fails with [`Busy`](ProposeError::Busy). Your own state has no limit but the memory and the
-//!    [disks](#full-disks).
-//!
-//! Clocks never decide what is committed. They only give the entries their [time](Entry::time).
-//!
-//! A [restore](backup::restore) starts a new cluster, which lacks the commands that were answered after the backup. It
-//! answers neither commands nor linearizable reads until a majority of the listed voters has joined.
+#![doc = include_str!("../GUARANTEES.md")]
 //!
 //! # The data directory
 //!
@@ -527,8 +505,3 @@ pub use status::{
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-/// Tests the examples on the front page of the repository, which use both libraries.
-#[cfg(doctest)]
-#[doc = include_str!("../tests/docs/front-page.md")]
-struct FrontPage;

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_error_of_a_proposal_has_the_status_that_the_readme_lists() {
+    fn each_error_of_a_proposal_has_its_documented_status() {
         use Applied::{No, Unknown, Yes};
         let errors: [(ProposeError<()>, _, _, _); 12] = [
             (ProposeError::InvalidCommand(String::new()), 400, "malformed", No),

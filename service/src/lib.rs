@@ -1,3 +1,6 @@
+// The first definition of a link wins. So this one leads to the chapter below, instead of its file.
+//! [http]: #the-http-api
+//!
 #![doc = include_str!("../README.md")]
 //!
 //! # The parts
@@ -8,7 +11,8 @@
 //! | a state that is larger than the memory | `DiskService` and [`run`], with the feature `redb` |
 //! | further options, threads or routes | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |
-
+//!
+#![doc = include_str!("../HTTP.md")]
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.
     clippy::unwrap_used,
@@ -56,3 +60,8 @@ pub use raft_replica::{self, Entry, StateMachine};
 pub use raft_replica::{DiskMachine, OnDisk, redb};
 pub use server::Server;
 pub use service::Service;
+
+/// Tests the examples on the front page of the repository, which use all three layers.
+#[cfg(doctest)]
+#[doc = include_str!("../tests/docs/front-page.md")]
+struct FrontPage;

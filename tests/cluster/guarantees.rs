@@ -1,4 +1,4 @@
-//! The guarantees of the README, in the same order.
+//! The seven guarantees of the README, in the same order.
 
 use std::thread;
 use std::time::Duration;

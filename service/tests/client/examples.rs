@@ -70,12 +70,12 @@ fn the_example_client_books_two_seats() {
 
 #[test]
 #[ignore = "needs python3; `.ci/run` runs it"]
-fn the_python_client_of_the_readme_applies_each_command_once() {
-    let (_, from_code) = include_str!("../../README.md").split_once("```python\n").unwrap();
+fn the_python_client_applies_each_command_once() {
+    let (_, from_code) = include_str!("../../HTTP.md").split_once("```python\n").unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
     let directory = tempfile::tempdir().unwrap();
-    fs::write(directory.path().join("readme.py"), code).unwrap();
-    fs::write(directory.path().join("check.py"), include_str!("check_readme.py")).unwrap();
+    fs::write(directory.path().join("client.py"), code).unwrap();
+    fs::write(directory.path().join("check.py"), include_str!("check_python.py")).unwrap();
     let mut service = start_bookings(directory.path());
     let url = service.expect("waits for clients at ");
 
@@ -86,6 +86,6 @@ fn the_python_client_of_the_readme_applies_each_command_once() {
         String::from_utf8(output.stdout).unwrap()
     };
 
-    assert_eq!(run("readme.py").lines().last(), Some("{'Stock': 1}"));
+    assert_eq!(run("client.py").lines().last(), Some("{'Stock': 1}"));
     run("check.py");
 }

@@ -1,4 +1,4 @@
-//! Tests `raft-client`, the example `bookings_client` and the Python client of the README with real servers.
+//! Tests `raft-client`, the example `bookings_client` and the Python client of `HTTP.md` with real servers.
 
 mod calls;
 mod cluster;

@@ -1,8 +1,8 @@
-"""Tests the client of the README, which is the module `readme`. The argument is the url of a booking service."""
+"""Tests the client of HTTP.md, which is the module `client`. The argument is the url of a booking service."""
 
 import http.server, sys, threading, urllib.request, uuid
 
-from readme import Client, Failed, Unknown
+from client import Client, Failed, Unknown
 
 SERVER = sys.argv[1]
 DEAD = "http://127.0.0.1:1"
