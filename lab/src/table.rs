@@ -50,7 +50,7 @@ impl fmt::Display for Sample {
 #[derive(Default)]
 pub struct Table {
     samples: Vec<Recorded>,
-    /// The column with which the first one is compared.
+    /// The column with which the others are compared.
     baseline: Option<&'static str>,
 }
 
@@ -74,23 +74,20 @@ impl Table {
         self.samples.is_empty()
     }
 
-    /// Returns for each row how many times as fast as the baseline the first column is.
+    /// Returns for each row how many times as fast as the baseline the first column is, in the median round.
     pub fn ratios(&self) -> Vec<(&str, f64)> {
-        self.rows().into_iter().filter_map(|row| Some((row, self.ratio(row)?))).collect()
+        let median = |row| Some((row, self.ratio(row, self.columns()[0])?.median));
+        self.rows().into_iter().filter_map(median).collect()
     }
 
-    fn ratio(&self, row: &str) -> Option<f64> {
-        let median = |column| self.cell(row, column).map(|[_, median, _]| median);
-        Some(median(self.columns()[0])?.times_as_fast_as(median(self.baseline?)?))
-    }
-
-    /// Returns the lowest and the highest ratio of a single turn.
-    fn ratio_range(&self, row: &str) -> Option<[f64; 2]> {
-        let turns = self.samples(row, self.columns()[0]).zip(self.samples(row, self.baseline?));
+    /// Compares the samples of each round with each other, since the speed of a machine drifts.
+    fn ratio(&self, row: &str, column: &str) -> Option<Spread<f64>> {
+        let baseline = self.baseline.filter(|baseline| *baseline != column)?;
+        let rounds = self.samples(row, column).zip(self.samples(row, baseline));
         let mut ratios: Vec<_> =
-            turns.map(|(ours, theirs)| ours.times_as_fast_as(theirs)).collect();
+            rounds.map(|(ours, theirs)| ours.times_as_fast_as(theirs)).collect();
         ratios.sort_by(f64::total_cmp);
-        Some([*ratios.first()?, *ratios.last()?])
+        Spread::quartiles(&ratios)
     }
 
     fn samples(&self, row: &str, column: &str) -> impl Iterator<Item = Sample> {
@@ -98,11 +95,13 @@ impl Table {
         self.samples.iter().filter(is_in_cell).map(|recorded| recorded.sample)
     }
 
-    /// Returns the lowest sample, the median and the highest one.
-    fn cell(&self, row: &str, column: &str) -> Option<[Sample; 3]> {
+    fn cell(&self, row: &str, column: &str) -> Option<Spread<Sample>> {
         let mut samples: Vec<_> = self.samples(row, column).collect();
         samples.sort_by(|a, b| a.value().total_cmp(&b.value()));
-        Some([*samples.first()?, samples[samples.len() / 2], *samples.last()?])
+        match self.baseline {
+            Some(_) => Spread::quartiles(&samples),
+            None => Spread::range(&samples),
+        }
     }
 
     fn rows(&self) -> Vec<&str> {
@@ -114,31 +113,51 @@ impl Table {
     }
 }
 
-/// Prints the median and the range of each cell, and the ratio of the medians with the range of the turns' ratios.
+/// Prints the median of each cell. A comparison adds the ratio to the baseline, and quartiles. Other tables add the range.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut header = self.columns();
-        let baseline = self.baseline.filter(|name| header.contains(name));
-        let ratio = baseline.map(|name| format!("times as fast as {name}"));
-        if let Some(ratio) = &ratio {
-            header.push(ratio);
-        }
-        writeln!(f, "| | {} |\n|---|{}", header.join(" | "), "---|".repeat(header.len()))?;
+        let columns = self.columns();
+        writeln!(f, "| | {} |\n|---|{}", columns.join(" | "), "---|".repeat(columns.len()))?;
         for row in self.rows() {
             write!(f, "| {row} |")?;
-            for column in self.columns() {
-                match self.cell(row, column) {
-                    Some([low, _, high]) if low == high => write!(f, " {low} |")?,
-                    Some([low, median, high]) => write!(f, " {median} ({low} to {high}) |")?,
-                    None => write!(f, " |")?,
+            for column in &columns {
+                let Some(cell) = self.cell(row, column) else {
+                    write!(f, " |")?;
+                    continue;
+                };
+                write!(f, " {}", cell.median)?;
+                if let Some(Spread { low, median, high }) = self.ratio(row, column) {
+                    write!(f, ", **{median:.2}** ({low:.2} to {high:.2})")?;
+                } else if cell.low != cell.high {
+                    write!(f, " ({} to {})", cell.low, cell.high)?;
                 }
+                write!(f, " |")?;
             }
-            match self.ratio(row).zip(self.ratio_range(row)) {
-                Some((ratio, [low, high])) => writeln!(f, " {ratio:.2} ({low:.2} to {high:.2}) |")?,
-                None => writeln!(f)?,
-            }
+            writeln!(f)?;
         }
         Ok(())
+    }
+}
+
+/// A median, and a value on each side of it.
+struct Spread<T> {
+    low: T,
+    median: T,
+    high: T,
+}
+
+impl<T: Copy> Spread<T> {
+    fn range(sorted: &[T]) -> Option<Self> {
+        Some(Self {
+            low: *sorted.first()?,
+            median: sorted[sorted.len() / 2],
+            high: *sorted.last()?,
+        })
+    }
+
+    fn quartiles(sorted: &[T]) -> Option<Self> {
+        let quarter = sorted.len() / 4;
+        Self::range(&sorted[quarter..sorted.len() - quarter])
     }
 }
 
@@ -158,15 +177,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_compare_medians_and_are_above_one_for_the_faster() {
+    fn ratios_compare_rounds_and_are_above_one_for_the_faster() {
         let mut table = Table::with_baseline("theirs");
-        for (column, value) in
-            [("ours", 90), ("theirs", 2), ("ours", 1), ("ours", 4), ("theirs", 2)]
-        {
-            table.record("rate", column, Sample::PerSecond(value as f64));
-            table.record("time", column, Sample::Time(Duration::from_secs(value)));
+        for (ours, theirs) in [(90, 1), (1, 2), (4, 1), (16, 8), (3, 3)] {
+            for (column, value) in [("ours", ours), ("theirs", theirs)] {
+                table.record("rate", column, Sample::PerSecond(value as f64));
+                table.record("time", column, Sample::Time(Duration::from_secs(value)));
+            }
         }
         assert_eq!(table.ratios(), [("rate", 2.0), ("time", 0.5)]);
-        assert_eq!(table.ratio_range("rate"), Some([0.5, 45.0]));
+        let row = "| rate | 4.00, **2.00** (1.00 to 4.00) | 2.00 (1.00 to 3.00) |";
+        assert_eq!(table.to_string().lines().nth(2), Some(row));
     }
 }

@@ -1,24 +1,21 @@
 //! The ways to connect servers.
 
 use std::sync::Arc;
-use std::thread;
 
 use anyhow::{Context, Result};
-use crossbeam_channel::{Receiver, Sender, bounded};
 use lab::servers::{Servers, free_address};
 use lab::waits::await_all_up;
 use parking_lot::Mutex;
-use raft_cluster::{Bytes, Envelope, Idle, Pid, Recipient, Server};
+use raft_cluster::{Bytes, Envelope, Idle, Mailbox, Pid, Recipient, Server};
 use serde::{Deserialize, Serialize};
+
+use crate::shared;
 
 /// How many messages libzmq queues at each end. With its default of 1,000, it blocks more often.
 const HIGH_WATER_MARK: i32 = 10_000;
 
-/// The default capacity of the library's channels.
-const CHANNEL_CAPACITY: usize = 4_096;
-
-/// A raw message begins with 64 bits: the index of its sender, and this many for its number.
-const NUMBER_BITS: u32 = 48;
+/// glibc keeps freed blocks that are smaller than the largest one so far. The library frees one of this size.
+const LARGE_BLOCK_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Contender {
@@ -29,8 +26,6 @@ pub enum Contender {
     Poll,
     /// A DEALER socket for each peer, and a loop that sends.
     Libzmq,
-    /// Outboxes and inboxes without a network: the cost of the API itself.
-    Channels,
 }
 
 /// The first `senders` servers send to all others.
@@ -51,19 +46,19 @@ pub struct Endpoint {
 
 pub struct Received {
     pub sender: usize,
-    pub number: u64,
+    /// Raw messages have none, because they all share one buffer.
+    pub number: Option<u64>,
     pub bytes: usize,
 }
 
 impl Contender {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Library => "raft-cluster",
-            Self::WithKeys => "with keys",
-            Self::Sleep => "`Idle::Sleep`",
-            Self::Poll => "`Idle::Poll`",
+            Self::Library => "no keys",
+            Self::WithKeys => "keys",
+            Self::Sleep => "no keys, `Idle::Sleep`",
+            Self::Poll => "no keys, `Idle::Poll`",
             Self::Libzmq => "raw libzmq",
-            Self::Channels => "channels alone",
         }
     }
 
@@ -75,7 +70,6 @@ impl Contender {
             Self::Sleep => library(layout, &servers, Idle::Sleep),
             Self::Poll => library(layout, &servers, Idle::Poll),
             Self::Libzmq => (0..layout.servers).map(|at| libzmq(layout, &servers, at)).collect(),
-            Self::Channels => Ok(channels(layout)),
         }
     }
 }
@@ -84,8 +78,7 @@ fn library(layout: Layout, servers: &Servers, idle: Idle) -> Result<Vec<Endpoint
     let mut endpoints = Vec::new();
     for &pid in servers.config()?.pids() {
         let (mailbox, server) = servers.start_with(pid, |builder| builder.idle(idle))?;
-        let endpoint = from_channels(layout, pid, mailbox.outbox, mailbox.inbox);
-        endpoints.push(Endpoint { server: Some(server), ..endpoint });
+        endpoints.push(from_mailbox(layout, mailbox, server));
     }
     for endpoint in &endpoints {
         if let Some(server) = &endpoint.server {
@@ -95,48 +88,24 @@ fn library(layout: Layout, servers: &Servers, idle: Idle) -> Result<Vec<Endpoint
     Ok(endpoints)
 }
 
-/// Starts a thread for each server that moves envelopes from its outbox to all other inboxes.
-fn channels(layout: Layout) -> Vec<Endpoint> {
-    let (all, inboxes): (Vec<_>, Vec<_>) =
-        (0..layout.servers).map(|_| bounded(CHANNEL_CAPACITY)).unzip();
-    let endpoint = |(at, inbox)| {
-        let (outbox, envelopes) = bounded::<Envelope>(CHANNEL_CAPACITY);
-        let mut peers = all.clone();
-        peers.swap_remove(at);
-        thread::spawn(move || {
-            for envelope in envelopes {
-                for peer in &peers {
-                    peer.send(envelope.clone()).unwrap();
-                }
-            }
-        });
-        from_channels(layout, Pid::new(at as u32 + 1), outbox, inbox)
-    };
-    inboxes.into_iter().enumerate().map(endpoint).collect()
-}
-
-fn from_channels(
-    layout: Layout,
-    pid: Pid,
-    outbox: Sender<Envelope>,
-    inbox: Receiver<Envelope>,
-) -> Endpoint {
+fn from_mailbox(layout: Layout, mailbox: Mailbox, server: Server) -> Endpoint {
+    let Mailbox { outbox, inbox, .. } = mailbox;
     let message = Bytes::from(vec![7; layout.message_bytes]);
     let to = match layout.servers {
-        2 => Recipient::Peer(Pid::new(3 - pid.as_u32())),
+        2 => Recipient::Peer(Pid::new(3 - server.pid().as_u32())),
         _ => Recipient::Broadcast,
     };
     let send = move |number| {
         let mut envelope = Envelope::broadcast(message.clone()).with_id(number as i64);
-        envelope.from = pid;
         envelope.to = to;
         Ok(outbox.send(envelope)?)
     };
     let receive = move || {
         let Envelope { from, msg_id, msg, .. } = inbox.recv()?;
-        Ok(Received { sender: from.as_u32() as usize - 1, number: msg_id as u64, bytes: msg.len() })
+        let sender = from.as_u32() as usize - 1;
+        Ok(Received { sender, number: Some(msg_id as u64), bytes: msg.len() })
     };
-    Endpoint { send: Box::new(send), receive: Box::new(receive), server: None }
+    Endpoint { send: Box::new(send), receive: Box::new(receive), server: Some(server) }
 }
 
 fn libzmq(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
@@ -152,9 +121,9 @@ fn libzmq(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
             peers.push(socket);
         }
     }
-    let send = move |message: &[u8]| {
-        for peer in &peers {
-            peer.send(message, 0)?;
+    let send = move |message| {
+        for peer in &mut peers {
+            shared::send(peer, message)?;
         }
         Ok(())
     };
@@ -170,7 +139,7 @@ pub fn libzmq_pair(layout: Layout) -> Result<Vec<Endpoint>> {
     let endpoint = |(at, socket): (usize, zmq::Socket)| {
         let sender = Arc::new(Mutex::new(socket));
         let receiver = Arc::clone(&sender);
-        let send = move |message: &[u8]| sender.lock().send(message, 0);
+        let send = move |message| shared::send(&mut sender.lock(), message);
         from_sockets(layout, at, send, move |message| receiver.lock().recv(message, 0))
     };
     Ok(sockets.into_iter().enumerate().map(endpoint).collect())
@@ -183,24 +152,24 @@ fn dealer(context: &zmq::Context) -> Result<zmq::Socket> {
     Ok(socket)
 }
 
+/// Gives libzmq the two advantages that the library has: a tuned allocator, and one buffer for all messages.
 fn from_sockets(
     layout: Layout,
     at: usize,
-    send: impl Fn(&[u8]) -> zmq::Result<()> + Send + 'static,
+    mut send: impl FnMut(&'static [u8]) -> zmq::Result<()> + Send + 'static,
     receive: impl Fn(&mut zmq::Message) -> zmq::Result<()> + Send + 'static,
 ) -> Endpoint {
+    drop(zmq::Message::with_size(LARGE_BLOCK_BYTES));
     let mut outgoing = vec![7; layout.message_bytes];
+    outgoing[0] = at as u8;
+    let outgoing: &'static [u8] = outgoing.leak();
+    let send = move |_number| Ok(send(outgoing)?);
+
     let mut incoming = zmq::Message::new();
-    let send = move |number: u64| {
-        outgoing[..8].copy_from_slice(&((at as u64) << NUMBER_BITS | number).to_le_bytes());
-        Ok(send(&outgoing)?)
-    };
     let receive = move || {
         receive(&mut incoming)?;
-        let header = u64::from_le_bytes(*incoming.first_chunk().context("a message is too short")?);
-        let sender = (header >> NUMBER_BITS) as usize;
-        let number = header % (1 << NUMBER_BITS);
-        Ok(Received { sender, number, bytes: incoming.len() })
+        let sender = *incoming.first().context("a message is empty")?;
+        Ok(Received { sender: sender.into(), number: None, bytes: incoming.len() })
     };
     Endpoint { send: Box::new(send), receive: Box::new(receive), server: None }
 }

@@ -1,10 +1,11 @@
 //! Compares `raft-cluster` with raw libzmq under the same traffic.
 //!
-//! The contenders take turns. Each turn is a new process, because the state of the allocator changes
+//! The contenders take many short turns, in random order. Each turn is a new process, because the state of the allocator changes
 //! the results. All servers run in that process, and use TCP on loopback. Receivers check each
 //! message, and the library must have all acknowledgements in the end. Connecting does not count.
 
 mod contender;
+mod shared;
 mod traffic;
 
 use anyhow::{Result, ensure};
@@ -22,10 +23,10 @@ struct Args {
     #[arg(long, value_name = "TEXT", default_value = "")]
     rows: String,
     /// How many turns each contender has
-    #[arg(long, value_name = "N", default_value_t = 7)]
+    #[arg(long, value_name = "N", default_value_t = 13)]
     rounds: u32,
     /// The approximate duration of a turn
-    #[arg(long, value_name = "S", default_value_t = 1.0)]
+    #[arg(long, value_name = "S", default_value_t = 0.2)]
     seconds: f64,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
@@ -59,7 +60,12 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         for Row { name, traffic, contenders } in rows {
-            for contender in *contenders {
+            let mut contenders = contenders.to_vec();
+            // The first round decides the order of the columns.
+            if round > 1 {
+                fastrand::shuffle(&mut contenders);
+            }
+            for contender in contenders {
                 let mut worker = Worker::spawn(&(traffic, contender, args.seconds))?;
                 for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
                     table.record(&format!("{name}: {figure}"), contender.name(), sample);
@@ -71,20 +77,20 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
 }
 
 fn throughput_rows() -> Vec<Row> {
-    use Contender::{Channels, Library, Libzmq, WithKeys};
-    let row = |name: &str, servers, senders, message_bytes, contenders| {
+    let contenders = &[Contender::Library, Contender::WithKeys, Contender::Libzmq];
+    let row = |name: &str, servers, senders, message_bytes| {
         let traffic = Traffic::Flood(Layout { servers, senders, message_bytes });
         Row { name: name.to_owned(), traffic, contenders }
     };
     vec![
-        row("broadcast to 4 peers, 8 B", 5, 1, 8, &[Library, Libzmq, Channels]),
-        row("broadcast to 4 peers, 64 B", 5, 1, 64, &[Library, Libzmq, Channels, WithKeys]),
-        row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10, &[Library, Libzmq]),
-        row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10, &[Library, Libzmq, WithKeys]),
-        row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20, &[Library, Libzmq]),
-        row("broadcast to 32 peers, 64 B", 33, 1, 64, &[Library, Libzmq]),
-        row("all five broadcast, 64 B", 5, 5, 64, &[Library, Libzmq, Channels]),
-        row("one to one, 64 B", 2, 1, 64, &[Library, Libzmq, Channels]),
+        row("broadcast to 4 peers, 8 B", 5, 1, 8),
+        row("broadcast to 4 peers, 64 B", 5, 1, 64),
+        row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10),
+        row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10),
+        row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20),
+        row("broadcast to 32 peers, 64 B", 33, 1, 64),
+        row("all five broadcast, 64 B", 5, 5, 64),
+        row("one to one, 64 B", 2, 1, 64),
     ]
 }
 

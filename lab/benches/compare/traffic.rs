@@ -53,13 +53,17 @@ impl Traffic {
 }
 
 fn measure_flood(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> Figures {
-    // All contenders send the same number of messages, which follows from this estimate.
-    let seconds_per_delivery = 100e-9 + 0.7e-9 * layout.message_bytes as f64;
     let links = (layout.senders * (layout.servers - 1)) as f64;
-    let count = (seconds / seconds_per_delivery / links).ceil();
+    // Waits for the connections.
     flood(endpoints, layout, 1);
-    let elapsed = flood(endpoints, layout, count as u64);
-    vec![("deliveries per second", Sample::PerSecond(count * links / elapsed.as_secs_f64()))]
+    let mut deliveries_per_second = |expected: f64, seconds: f64| {
+        let count = (expected * seconds / links).ceil();
+        count * links / flood(endpoints, layout, count as u64).as_secs_f64()
+    };
+    // The warm-up tells how many messages fill the time.
+    let guess = 1.0 / (100e-9 + 0.3e-9 * layout.message_bytes as f64);
+    let estimate = deliveries_per_second(guess, seconds / 4.0);
+    vec![("deliveries per second", Sample::PerSecond(deliveries_per_second(estimate, seconds)))]
 }
 
 fn measure_paced(endpoints: &mut [Endpoint], per_second: u32, seconds: f64) -> Result<Figures> {
@@ -67,7 +71,7 @@ fn measure_paced(endpoints: &mut [Endpoint], per_second: u32, seconds: f64) -> R
     let interval = Duration::from_secs(1) / per_second;
     let count = (f64::from(per_second) * seconds).ceil() as u32;
     flood(endpoints, PAIR, 1);
-    paced(endpoints, interval, per_second / 5);
+    paced(endpoints, interval, count / 4);
     let before = cpu_time()?;
     let times = paced(endpoints, interval, count);
     let cost = ("CPU time each", Sample::Time((cpu_time()? - before) / count));
@@ -90,7 +94,7 @@ fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
                 start.wait();
                 for _ in 0..count * (layout.senders as u64 - u64::from(is_sender)) {
                     let Received { sender, number, bytes } = receive().unwrap();
-                    assert_eq!(number, next[sender]);
+                    assert!(number.is_none_or(|number| number == next[sender]));
                     assert_eq!(bytes, layout.message_bytes);
                     next[sender] += 1;
                 }
@@ -154,6 +158,6 @@ fn echo(Endpoint { send, receive, .. }: &mut Endpoint, count: u64) {
 
 fn check(received: Result<Received>, expected: u64) {
     let Received { number, bytes, .. } = received.unwrap();
-    assert_eq!(number, expected);
+    assert!(number.is_none_or(|number| number == expected));
     assert_eq!(bytes, PAIR.message_bytes);
 }

@@ -31,15 +31,15 @@ struct Args {
     /// What to measure
     #[arg(value_enum, default_values = ["small", "large", "failover"])]
     parts: Vec<Part>,
-    /// How many turns each library has
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    rounds: usize,
-    /// The duration of one measurement
-    #[arg(long, value_name = "S", default_value_t = 2.0)]
-    seconds: f64,
+    /// How many turns each contender has. The default depends on the part
+    #[arg(long, value_name = "N")]
+    rounds: Option<usize>,
+    /// The duration of one measurement. The default depends on the part
+    #[arg(long, value_name = "S")]
+    seconds: Option<f64>,
     #[command(flatten)]
     options: Options,
-    /// Draw the ratios to openraft into this SVG file
+    /// Draw the ratios to openraft without keys into this SVG file
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
     /// Passed by `cargo bench`
@@ -63,6 +63,33 @@ enum Part {
     Zones,
 }
 
+impl Part {
+    fn default_rounds(self) -> usize {
+        match self {
+            Self::Small => 25,
+            Self::Large | Self::Failover | Self::Wan => 5,
+            Self::Followers | Self::Zones => 15,
+        }
+    }
+
+    fn default_seconds(self) -> f64 {
+        match self {
+            Self::Small | Self::Failover | Self::Followers | Self::Zones => 0.2,
+            // Long enough for several snapshots.
+            Self::Large => 1.0,
+            Self::Wan => 10.0,
+        }
+    }
+}
+
+/// A column of the comparison.
+#[derive(Clone, Copy)]
+struct Contender {
+    name: &'static str,
+    library: Library,
+    options: Options,
+}
+
 type Figures = Vec<(&'static str, Sample)>;
 
 fn main() -> Result<()> {
@@ -70,71 +97,96 @@ fn main() -> Result<()> {
         return server::run(&setup);
     }
     let args = Args::parse();
-    let duration = Duration::try_from_secs_f64(args.seconds)?;
     let mut table = Table::with_baseline("openraft");
-    let mut libraries = Library::ALL.to_vec();
-    for round in 1..=args.rounds {
-        eprintln!("round {round} of {}", args.rounds);
-        for part in &args.parts {
-            for &library in &libraries {
-                let figures = match part {
-                    Part::Small => small_commands(library, args.options, duration)?,
-                    Part::Large => large_commands(library, args.options, duration)?,
-                    Part::Failover => failover(library, args.options)?,
-                    Part::Wan | Part::Followers | Part::Zones => continue,
-                };
-                for (row, sample) in &figures {
-                    table.record(row, library.name(), *sample);
-                }
+    for part in &args.parts {
+        let rounds = args.rounds.unwrap_or(part.default_rounds());
+        let duration = Duration::try_from_secs_f64(args.seconds.unwrap_or(part.default_seconds()))?;
+        let options = args.options;
+        match part {
+            Part::Small => compare(&mut table, rounds, |it| small_commands(it, duration))?,
+            Part::Large => compare(&mut table, rounds, |it| large_commands(it, duration))?,
+            Part::Failover => compare(&mut table, rounds, failover)?,
+            Part::Wan => println!("{}", wan::measure(rounds, options, duration)?),
+            Part::Followers => {
+                println!("{}", followers::measure_on_loopback(rounds, options, duration)?);
+            }
+            Part::Zones => {
+                println!("{}", followers::measure_across_zones(rounds, options, duration)?);
             }
         }
-        libraries.rotate_left(1);
     }
     if !table.is_empty() {
         println!("{table}");
     }
     if let Some(path) = &args.plot {
-        plot::draw_ratios(path, "raft-replica: times as fast as openraft", &table.ratios())?;
-    }
-    if args.parts.contains(&Part::Wan) {
-        println!("{}", wan::measure(args.rounds, args.options, duration)?);
-    }
-    if args.parts.contains(&Part::Followers) {
-        println!("{}", followers::measure_on_loopback(args.rounds, args.options, duration)?);
-    }
-    if args.parts.contains(&Part::Zones) {
-        println!("{}", followers::measure_across_zones(args.rounds, args.options, duration)?);
+        let title = "raft-replica without keys: times as fast as openraft";
+        plot::draw_ratios(path, title, &table.ratios())?;
     }
     Ok(())
 }
 
-fn small_commands(library: Library, options: Options, duration: Duration) -> Result<Figures> {
+/// Gives each contender one turn per round. The first round decides the order of the columns, and the others are shuffled.
+fn compare(
+    table: &mut Table,
+    rounds: usize,
+    turn: impl Fn(Contender) -> Result<Figures>,
+) -> Result<()> {
+    let mut contenders = contenders();
+    for round in 1..=rounds {
+        eprintln!("round {round} of {rounds}");
+        for &contender in &contenders {
+            for (row, sample) in turn(contender)? {
+                table.record(row, contender.name, sample);
+            }
+        }
+        fastrand::shuffle(&mut contenders);
+    }
+    Ok(())
+}
+
+fn contenders() -> Vec<Contender> {
+    let ours = |name, options| Contender { name, library: Library::RaftReplica, options };
+    vec![
+        ours("no keys", Options::default()),
+        ours("keys", Options { keys: true, poll: false }),
+        ours("keys and polling", Options { keys: true, poll: true }),
+        #[cfg(feature = "openraft")]
+        Contender { name: "openraft", library: Library::Openraft, options: Options::default() },
+    ]
+}
+
+fn small_commands(contender: Contender, duration: Duration) -> Result<Figures> {
+    let Contender { library, options, .. } = contender;
     let mut cluster = Cluster::on_loopback(library, options, Tuning::Load, SMALL_BYTES)?;
     cluster.measure(Load::Writers(1), WARM_UP)?;
     let writer = cluster.measure(Load::Writers(1), duration)?;
     let reader = cluster.measure(Load::Readers(1), duration)?;
     let readers = cluster.measure(Load::Readers(64), duration)?;
     let writers = cluster.measure(Load::Writers(64), duration)?;
+    let window = cluster.measure(Load::Outstanding(64), duration)?;
     let pipeline = cluster.measure(Load::Outstanding(1_024), duration)?;
     Ok(vec![
+        ("a write, one client", Sample::Time(writer.median)),
+        ("writes per second, 64 threads", Sample::PerSecond(writers.per_second)),
+        ("writes per second, 64 outstanding", Sample::PerSecond(window.per_second)),
+        ("writes per second, 1,024 outstanding", Sample::PerSecond(pipeline.per_second)),
         ("a linearizable read, one client", Sample::Time(reader.median)),
         ("reads per second, 64 threads", Sample::PerSecond(readers.per_second)),
-        ("a write, one client", Sample::Time(writer.median)),
         ("p99 of a write, one client", Sample::Time(writer.p99)),
         ("p99 of a write, 64 threads", Sample::Time(writers.p99)),
-        ("writes per second, 64 threads", Sample::PerSecond(writers.per_second)),
-        ("writes per second, 1,024 outstanding", Sample::PerSecond(pipeline.per_second)),
     ])
 }
 
-fn large_commands(library: Library, options: Options, duration: Duration) -> Result<Figures> {
+fn large_commands(contender: Contender, duration: Duration) -> Result<Figures> {
+    let Contender { library, options, .. } = contender;
     let mut cluster = Cluster::on_loopback(library, options, Tuning::Load, LARGE_BYTES)?;
     cluster.measure(Load::Writers(1), WARM_UP + duration)?;
     let writers = cluster.measure(Load::Writers(64), duration)?;
     Ok(vec![("writes of 64 KiB per second, 64 threads", Sample::PerSecond(writers.per_second))])
 }
 
-fn failover(library: Library, options: Options) -> Result<Figures> {
+fn failover(contender: Contender) -> Result<Figures> {
+    let Contender { library, options, .. } = contender;
     let gap = |signal| {
         Cluster::on_loopback(library, options, Tuning::Defaults, SMALL_BYTES)?.fail_over(signal)
     };

@@ -24,8 +24,8 @@ use log::Log;
 use machine::Counter;
 use network::Network;
 
-/// How many outstanding commands share one call of `client_write_many`.
-const BATCH: usize = 512;
+/// How many tasks share the outstanding commands. Each passes its part to one call of `client_write_many`.
+const WRITING_TASKS: usize = 2;
 
 openraft::declare_raft_types!(pub Types: D = Command, R = (), Node = ());
 
@@ -101,18 +101,25 @@ impl Service for Server {
     }
 
     fn pipeline(&self, command: &[u8], outstanding: usize, end: Instant) -> Result<Vec<Duration>> {
-        let spawn = |_| self.runtime.spawn(write_batches(self.raft.clone(), command.to_vec(), end));
-        let tasks: Vec<_> = (0..outstanding / BATCH).map(spawn).collect();
+        let size = outstanding / WRITING_TASKS;
+        let spawn =
+            |_| self.runtime.spawn(write_batches(self.raft.clone(), command.to_vec(), size, end));
+        let tasks: Vec<_> = (0..WRITING_TASKS).map(spawn).collect();
         let latencies = tasks.into_iter().map(|task| self.runtime.block_on(task)?);
         Ok(latencies.collect::<Result<Vec<_>>>()?.concat())
     }
 }
 
-async fn write_batches(raft: Raft, command: Vec<u8>, end: Instant) -> Result<Vec<Duration>> {
+async fn write_batches(
+    raft: Raft,
+    command: Vec<u8>,
+    size: usize,
+    end: Instant,
+) -> Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     while Instant::now() < end {
         let started = Instant::now();
-        let batch: Vec<_> = (0..BATCH).map(|_| Command(Bytes::copy_from_slice(&command))).collect();
+        let batch: Vec<_> = (0..size).map(|_| Command(Bytes::copy_from_slice(&command))).collect();
         let mut responses = raft.client_write_many(batch).await?;
         while let Some(response) = responses.try_next().await? {
             response?;

@@ -21,29 +21,13 @@ pub enum Library {
     Openraft,
 }
 
-impl Library {
-    pub const ALL: &[Self] = &[
-        Self::RaftReplica,
-        #[cfg(feature = "openraft")]
-        Self::Openraft,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::RaftReplica => "raft-replica",
-            #[cfg(feature = "openraft")]
-            Self::Openraft => "openraft",
-        }
-    }
-}
-
 /// The options of `raft-replica`. They do not change openraft.
-#[derive(Args, Clone, Copy, Serialize, Deserialize)]
+#[derive(Args, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Options {
-    /// Give the servers of raft-replica keys, so that they use TLS
+    /// Give the servers keys, so that they use TLS. Only for wan, followers and zones
     #[arg(long)]
     pub keys: bool,
-    /// Run raft-replica with `Idle::Poll`
+    /// Set `Idle::Poll`. Only for wan, followers and zones
     #[arg(long)]
     pub poll: bool,
 }
