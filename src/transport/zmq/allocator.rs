@@ -9,8 +9,7 @@ const LARGE: usize = 4 * 1024 * 1024;
 ///
 /// A link frees memory for frames all the time, and needs it again a moment later. By default,
 /// glibc returns blocks of more than 128 KiB to the system, and also larger free areas at the end
-/// of a heap. The kernel then clears every page again. That takes a quarter of the time for
-/// messages of 1 KiB, and a fifth for 64 KiB and 1 MiB.
+/// of a heap. The kernel then clears every page again.
 ///
 /// glibc adapts its limits: once a process has freed a block, it keeps smaller blocks. It also
 /// keeps up to twice the size of that block at the end of each heap (`M_MMAP_THRESHOLD` in
