@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  # Finds out within a week if a new compiler breaks the build.
+  # Finds out within a week if a new compiler breaks the build, or a dependency has a new advisory.
   schedule:
     - cron: "17 4 * * 1"
 
@@ -42,6 +42,26 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       # Only the feature `redb` needs a later Rust.
       - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing
+
+  package:
+    name: Package (Linux)
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
+      # Builds each package from its archive, against the archives of the others.
+      - run: cargo package --locked --workspace --all-features --exclude node --exclude raft-kv
+
+  dependencies:
+    name: Advisories and licences
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          arguments: --locked --workspace
 
   macos:
     name: Test (macOS)
