@@ -5,6 +5,7 @@
 mod database;
 mod files;
 mod packets;
+mod requests;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
