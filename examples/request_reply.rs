@@ -15,7 +15,7 @@ use raft_cluster::{Asker, Config, Envelope, Mailbox, Pid, Server};
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 const THREADS: usize = 4;
-const QUESTIONS: usize = 500;
+const QUESTIONS: usize = 100;
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {

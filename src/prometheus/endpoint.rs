@@ -273,7 +273,7 @@ mod tests {
         let response = respond(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
 
-        idle[0].set_nonblocking(true).unwrap();
+        // If only its timeout closed the oldest connection, the slow one would time out too.
         assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest connection is closed");
         slow.write_all(b"rics HTTP/1.1\r\n\r\n").unwrap();
         assert!(io::read_to_string(slow).unwrap().starts_with("HTTP/1.1 200 OK"));
@@ -305,6 +305,10 @@ mod tests {
         let endpoint = endpoint();
         let address = endpoint.address();
         drop(endpoint);
-        assert!(TcpStream::connect(address).is_err());
+        // A child process of another test has the socket until it calls `exec`.
+        let began = Instant::now();
+        while TcpStream::connect(address).is_ok() {
+            assert!(began.elapsed() < Duration::from_secs(60), "the port stays open");
+        }
     }
 }

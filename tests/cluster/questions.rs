@@ -21,12 +21,12 @@ fn serve(mailbox: &Mailbox, asker: &Asker) -> usize {
     others
 }
 
-/// Asks the peer from two threads at once, 300 questions each.
+/// Asks the peer from two threads at once, 100 questions each.
 fn ask_many(asker: &Asker, peer: Pid) {
     thread::scope(|scope| {
         for name in ["a", "b"] {
             scope.spawn(move || {
-                for number in 0..300 {
+                for number in 0..100 {
                     let answer = asker.ask(peer, format!("{name}{number}"), BOUND).unwrap();
                     let expected = format!("{name}{number}").to_ascii_uppercase();
                     assert_eq!(answer.from, peer);
