@@ -70,9 +70,33 @@ fn with_keys_a_connection_waits_until_there_are_descriptors_again() -> Result<()
     Ok(())
 }
 
+#[test]
+fn with_keys_idle_connections_leave_most_descriptors_to_the_application() -> Result<()> {
+    let servers = Servers::on_loopback(2).with_keys();
+    let mut two = Worker::spawn(&(&servers, Scenario::CountFreeDescriptors))?;
+    let before: usize = two.receive()?;
+    let mut idle = Vec::new();
+    for _ in 0..MAX_FILES {
+        idle.push(TcpStream::connect(servers.url(TWO))?);
+    }
+    // The server accepts connections in order, so its alert shows that it has accepted all of them.
+    let mut last = TcpStream::connect(servers.url(TWO))?;
+    last.set_read_timeout(Some(BOUND))?;
+    last.write_all(b"no handshake")?;
+    assert!(last.read(&mut [0])? > 0);
+
+    let after: usize = two.call(&())?;
+    assert!(after >= before / 2, "{before} free descriptors became {after}");
+    Ok(())
+}
+
+/// How many descriptors the worker may have.
+const MAX_FILES: u64 = 200;
+
 #[derive(Serialize, Deserialize)]
 enum Scenario {
     Fork,
+    CountFreeDescriptors,
     ExhaustDescriptors,
 }
 
@@ -80,12 +104,17 @@ enum Scenario {
 #[ignore = "the other tests run it as server 2"]
 fn worker() -> Result<()> {
     let Some((servers, scenario)) = worker::role::<(Servers, _)>()? else { return Ok(()) };
-    setrlimit(Resource::RLIMIT_NOFILE, 200, 200)?;
+    setrlimit(Resource::RLIMIT_NOFILE, MAX_FILES, MAX_FILES)?;
     let (_mailbox, server) = servers.start(TWO)?;
     match scenario {
         Scenario::Fork => shut_down_in_child(server),
+        Scenario::CountFreeDescriptors => loop {
+            let free = exhaust_descriptors().len();
+            worker::respond(&free)?;
+            worker::request::<()>()?;
+        },
         Scenario::ExhaustDescriptors => {
-            let files: Vec<_> = iter::from_fn(|| File::open("/").ok()).collect();
+            let files = exhaust_descriptors();
             assert!(servers.start(ONE).is_err(), "libzmq would abort the process");
             worker::respond(&())?;
             worker::request::<()>()?;
@@ -93,6 +122,10 @@ fn worker() -> Result<()> {
             worker::request()
         }
     }
+}
+
+fn exhaust_descriptors() -> Vec<File> {
+    iter::from_fn(|| File::open("/").ok()).collect()
 }
 
 #[allow(unsafe_code, reason = "the test is about `fork`")]

@@ -8,11 +8,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use lab::BOUND;
 use lab::servers::{ONE, Servers, THREE, free_address};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
-use crate::await_close;
 use crate::victim::{Request, Victim, assert_echoes, connect, options};
+use crate::{await_close, send};
 
 /// How many connections a flood keeps open. The server has fewer places.
 const OPEN_CONNECTIONS: usize = 2_000;
@@ -187,6 +188,26 @@ fn an_unencrypted_alert_blames_no_key() -> Result<()> {
     }
     let report = victim.await_report(|report| report.rejected > before)?;
     assert_eq!(report.blamed_keys, 0);
+    Ok(())
+}
+
+#[test]
+fn garbage_from_the_url_of_a_peer_takes_bounded_resources() -> Result<()> {
+    let mut victim = Victim::with_keys()?;
+    let garbage = vec![1; 700_000];
+    let listener = TcpListener::bind(victim.servers.url(THREE))?;
+    for outgoing in listener.incoming().take(10) {
+        let outgoing = outgoing?;
+        SockRef::from(&outgoing).set_linger(Some(Duration::ZERO))?;
+        outgoing.set_write_timeout(Some(BOUND))?;
+        send(outgoing, &garbage);
+    }
+    drop(listener);
+    // An attempt to connect may be in progress.
+    let max_descriptors = victim.initial.descriptors + 1;
+    victim.await_report(|report| report.descriptors <= max_descriptors)?;
+    victim.assert_unharmed(4)?;
+    assert_echoes(&victim.start_late_peer()?.0, 0..10);
     Ok(())
 }
 
