@@ -22,8 +22,8 @@ pub enum Idle {
     #[default]
     Adaptive,
     /// Like `Adaptive`, but the input thread polls too: for 500 µs after each envelope, while envelopes
-    /// arrive less than 1 ms apart. That can keep a core busy. On a busy machine, the thread sleeps
-    /// instead.
+    /// arrive less than 1 ms apart. That can keep a core busy, so choose it only if each server has one
+    /// to spare. On a busy machine, the thread sleeps instead.
     Poll,
     /// The threads sleep as soon as there is no work. If messages are frequent, the output thread
     /// takes several at a time, in up to 5,000 turns per second.
