@@ -11,6 +11,8 @@ mod outlet;
 mod path_lock;
 
 pub(super) use attempt::Attempt;
+#[cfg(feature = "tls")]
+pub(super) use attempt::endpoints;
 pub(super) use connection::{Candidate, Connection, HANDSHAKE_TIMEOUT, OpenError, Opener};
 pub(super) use fork::ClosedInChildren;
 pub(super) use held::{Counted, Held};

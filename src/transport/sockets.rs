@@ -9,6 +9,7 @@
 mod connection;
 mod inlet;
 mod listener;
+mod lookup;
 mod stream;
 mod watcher;
 
@@ -22,6 +23,7 @@ use mio::Poll;
 use self::connection::TlsOpener;
 use self::inlet::TlsInlet;
 use self::listener::Listener;
+use self::lookup::Lookup;
 use self::watcher::Watcher;
 use crate::id::Pid;
 use crate::key::Keyring;
@@ -52,7 +54,8 @@ pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io:
         spare_places,
         Instant::now(),
     );
-    let inlet = TlsInlet::new(poll, listener, acceptor, Arc::clone(&watcher))?;
+    let lookup = Lookup::new(addresses.clone());
+    let inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher))?;
     let waker = inlet.waker();
     let dialer = TlsDialer { watcher, addresses, notify, max_held: limits.max_held() };
     Ok(Binding {
@@ -72,6 +75,7 @@ struct TlsDialer {
 
 impl Dialer for TlsDialer {
     fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+        self.addresses.set_url(peer, url);
         let opener = TlsOpener {
             peer,
             watcher: Arc::clone(&self.watcher),

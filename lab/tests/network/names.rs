@@ -1,6 +1,7 @@
 //! Peers that are listed by host name.
 
-use std::net::UdpSocket;
+use std::io::{ErrorKind, Read};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,7 +9,8 @@ use lab::BOUND;
 use lab::hosts::Hosts;
 use lab::network::Namespace;
 use lab::servers::{ONE, TWO};
-use lab::waits::{await_all_up, await_peers};
+use lab::waits::{await_all_up, await_peers, try_poll};
+use socket2::{Domain, Socket, Type};
 
 use crate::{Running, exchange, servers_at};
 
@@ -52,6 +54,46 @@ fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// After a peer has ended, no attempt to connect looks up its name.
+#[test]
+fn with_keys_no_flood_displaces_a_peer_that_restarts_at_another_address() -> Result<()> {
+    with_hosts(|hosts| {
+        hosts.set("two.test", &["127.0.0.2"])?;
+        let servers = servers_at(["127.0.0.1:4001", "two.test:4002"]).with_keys();
+        let one = Running::from(servers.start(ONE)?);
+        let two = Running::from(servers.start(TWO)?);
+        exchange(&one, &two)?;
+        two.server.shutdown();
+
+        hosts.set("two.test", &["127.0.0.3"])?;
+        let target = servers.url(ONE).parse()?;
+        let observe = || outlasts_flood(Ipv4Addr::new(127, 0, 0, 3), target);
+        try_poll("a place for the new address", observe, |has_place| *has_place)?;
+        Ok(())
+    })
+}
+
+/// Returns whether a connection from `source` is still open when a later flood displaces its own connections.
+fn outlasts_flood(source: Ipv4Addr, target: SocketAddr) -> Result<bool> {
+    let connect = |source: Ipv4Addr| -> Result<TcpStream> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from((source, 0)).into())?;
+        socket.connect(&target.into())?;
+        socket.set_read_timeout(Some(BOUND))?;
+        Ok(socket.into())
+    };
+    let mut earlier = connect(source)?;
+    let first = Ipv4Addr::new(127, 1, 0, 1).to_bits();
+    let mut flood = Vec::new();
+    for number in 0..300 {
+        flood.push(connect(Ipv4Addr::from_bits(first + number))?);
+    }
+    // Connections of the same age may be closed in any order, so this waits for a much later one.
+    assert_eq!(flood[40].read(&mut [0])?, 0);
+    earlier.set_nonblocking(true)?;
+    Ok(earlier.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
 }
 
 /// Its name may be unknown at first, or resolve to a loopback address, as on Debian.

@@ -117,7 +117,7 @@ impl Attempt {
 }
 
 /// Returns each address of a url. Blocks until DNS answers.
-fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
+pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     if let Some(path) = url.strip_prefix("ipc://") {
         return Ok(vec![Candidate { address: SockAddr::unix(path)?, url: url.to_owned() }]);
     }

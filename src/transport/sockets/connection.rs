@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use socket2::Socket;
 
+use super::lookup::ip_addresses;
 use super::stream;
 use super::watcher::{Watched, Watcher};
 use crate::id::Pid;
@@ -29,9 +30,7 @@ pub(super) struct TlsOpener {
 
 impl Opener for TlsOpener {
     fn handle_resolved(&self, candidates: &[Candidate]) {
-        let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
-        let addresses = addresses.map(|address| address.ip().to_canonical()).collect();
-        self.addresses.set_resolved(self.peer, addresses);
+        self.addresses.set_resolved(self.peer, ip_addresses(candidates));
     }
 
     fn open(

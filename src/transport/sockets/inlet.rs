@@ -15,6 +15,7 @@ use mio::{Events, Interest, Poll, Token};
 use socket2::Socket;
 
 use super::listener::{Accepted, Listener};
+use super::lookup::Lookup;
 use super::stream;
 use super::watcher::{Watcher, token};
 use crate::key::Keyring;
@@ -53,6 +54,7 @@ pub(super) struct TlsInlet {
     /// Has exactly the connections of the acceptor, once its actions are performed.
     connections: BTreeMap<Token, Incoming>,
     acceptor: Acceptor<Token>,
+    lookup: Lookup,
     watcher: Arc<Watcher>,
     buffer: Box<[u8]>,
     rejections: VecDeque<Rejected>,
@@ -70,6 +72,7 @@ impl TlsInlet {
         poll: Poll,
         listener: Listener,
         acceptor: Acceptor<Token>,
+        lookup: Lookup,
         watcher: Arc<Watcher>,
     ) -> io::Result<Self> {
         register(&poll, listener.socket())?;
@@ -81,6 +84,7 @@ impl TlsInlet {
             listener,
             connections: BTreeMap::new(),
             acceptor,
+            lookup,
             watcher,
             buffer: vec![0; READ_BYTES].into(),
             rejections: VecDeque::new(),
@@ -147,6 +151,7 @@ impl TlsInlet {
                 Action::Send(id, bytes) => self.send(id, &bytes),
                 Action::Close(id) => self.forget(id),
                 Action::Report(rejected) => self.rejections.push_back(rejected),
+                Action::LookUp(urls) => self.lookup.start(urls),
             }
         }
     }

@@ -1,5 +1,8 @@
-//! Two transports on Unix sockets, without links. So no retransmission hides a missing event.
+//! Transports on real sockets, without links. So no retransmission hides a missing event.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -8,13 +11,20 @@ use super::*;
 use crate::fixtures::{OWN, PEER, header, single};
 use crate::key::SecretKey;
 use crate::link::frame::Frame;
-use crate::transport::ConnectionEvent;
+use crate::transport::{ConnectionEvent, Inlet};
 
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
 
 /// The size of a frame's body. A socket has room for only a few of them.
 const BODY_BYTES: usize = 100_000;
+
+/// Returns keys with which a server accepts itself as its peer.
+fn keyring() -> Arc<Keyring> {
+    let secret = SecretKey::generate().unwrap();
+    let peers = [(PEER, vec![secret.public_key()])].into();
+    Arc::new(Keyring { secret, peers })
+}
 
 /// An outlet that is connected to an inlet. The test plays all threads, except that of the attempt.
 struct Pair {
@@ -28,9 +38,7 @@ impl Pair {
     fn connect() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let url = |pid| format!("ipc://{}/{pid}", folder.path().display());
-        let secret = SecretKey::generate().unwrap();
-        let peers = [(PEER, vec![secret.public_key()])].into();
-        let keys = Arc::new(Keyring { secret, peers });
+        let keys = keyring();
         let sender = listen(&url(OWN), &keys, Limits::TEST).unwrap();
         let mut receiver = listen(&url(PEER), &keys, Limits::TEST).unwrap();
 
@@ -103,4 +111,47 @@ fn frames_are_received_although_their_connection_has_closed() {
     outlet.close(Duration::ZERO);
     receiver.inlet.wait(Some(BOUND)).unwrap();
     assert!(receiver.inlet.receive().unwrap().is_some());
+}
+
+/// One event announces both the bytes and the end.
+#[test]
+fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("socket");
+    let url = format!("ipc://{}", path.display());
+    let Binding { mut inlet, .. } = listen(&url, &keyring(), Limits::TEST).unwrap();
+    let mut client = UnixStream::connect(path).unwrap();
+    client.write_all(b"\x16\x03").unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    client.set_nonblocking(true).unwrap();
+    while client.read(&mut [0]).is_err() {
+        inlet.wait(Some(Duration::from_millis(1))).unwrap();
+    }
+    assert_eq!(inlet.poll_rejection(), None);
+}
+
+/// The outlet never connects, like that of a peer that has ended.
+#[test]
+fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
+    let keys = keyring();
+    let addresses = PeerAddresses::default();
+    let poll = Poll::new().unwrap();
+    let (notify, _notified) = bounded(1);
+    let watcher = Arc::new(Watcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
+    let listener = Listener::bind("tcp://127.0.0.1:0").unwrap();
+    let own_address = listener.socket().local_addr().unwrap().as_socket().unwrap();
+    let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
+    let lookup = Lookup::new(addresses.clone());
+    let mut inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher)).unwrap();
+    let dialer = TlsDialer { watcher, addresses: addresses.clone(), notify, max_held: 0 };
+    let _outlet = dialer.outlet(PEER, "tcp://localhost:1", Some(&keys));
+    let is_known = || addresses.contains(own_address.ip(), &keys);
+    assert!(!is_known());
+
+    let _connection = TcpStream::connect(own_address).unwrap();
+    let began = Instant::now();
+    while !is_known() {
+        assert!(began.elapsed() < BOUND, "the url is not looked up");
+        inlet.wait(Some(Duration::from_millis(1))).unwrap();
+    }
 }

@@ -22,6 +22,9 @@ use crate::transport::{Received, Rejected};
 /// reject every key meanwhile, also those that its application is about to list.
 pub(super) const START_GRACE: Duration = Duration::from_secs(1);
 
+/// The shortest time between two lookups of the peers' urls. Anyone can cause one.
+pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How many connections a peer may have. It uses one, but the loss of earlier ones can go unnoticed.
 pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 
@@ -37,6 +40,8 @@ pub(crate) struct Acceptor<Id> {
     /// How many handshakes of each origin may be in progress, beside one for each peer.
     spare_places: usize,
     addresses: PeerAddresses,
+    /// The urls of the peers are not looked up before this time.
+    next_lookup: Instant,
     /// All unauthenticated connections.
     admission: Admission<Id>,
     /// Those of them that have had a turn.
@@ -64,6 +69,8 @@ pub(crate) enum Action<Id> {
     Send(Id, Vec<u8>),
     Close(Id),
     Report(Rejected),
+    /// Look up these urls, and note the results in the [`PeerAddresses`].
+    LookUp(Vec<(Pid, String)>),
 }
 
 /// An authenticated connection.
@@ -92,6 +99,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
             max_body,
             spare_places,
             addresses,
+            next_lookup: now,
             admission: Admission::new(now),
             handshakes: BTreeMap::new(),
             opens_at,
@@ -107,6 +115,10 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
         let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
         self.admission.insert(id, Source { origin, address }, now);
+        if address.is_some() && !is_peer {
+            // A peer may have moved to this address. Its next connection then gets priority.
+            self.request_lookup(now);
+        }
         let places = self.spare_places + self.keys.peers.len();
         while let Some(surplus) = self.admission.surplus(origin, places) {
             self.reject(surplus, Rejection::Handshake);
@@ -214,6 +226,13 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     pub(crate) fn poll_frame(&mut self) -> Option<(Received, Option<IpAddr>)> {
         let Decrypted { received, address, .. } = self.frames.pop_front()?;
         Some((received, address))
+    }
+
+    fn request_lookup(&mut self, now: Instant) {
+        if now >= self.next_lookup {
+            self.next_lookup = now + LOOKUP_INTERVAL;
+            self.actions.push_back(Action::LookUp(self.addresses.urls(&self.keys)));
+        }
     }
 
     fn continue_handshake(&mut self, id: Id, bytes: &mut &[u8], now: Instant) {

@@ -9,13 +9,14 @@ use crate::key::Keyring;
 
 /// The addresses of all peers. They give a connection priority, and never authenticate it.
 ///
-/// Clones share their contents. The attempts to connect look up the urls anyway, and note the results
-/// here. So the input thread never waits for DNS.
+/// Clones share their contents. Other threads look up the urls, and note the results here. So the input
+/// thread never waits for DNS.
 #[derive(Clone, Default)]
 pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
 
 #[derive(Default)]
 struct Addresses {
+    url: Option<String>,
     /// The addresses of the peer's url.
     resolved: Vec<IpAddr>,
     /// Where the peer has last proved its key. Behind NAT, this is none of the others.
@@ -23,6 +24,10 @@ struct Addresses {
 }
 
 impl PeerAddresses {
+    pub(crate) fn set_url(&self, peer: Pid, url: &str) {
+        self.lock().entry(peer).or_default().url = Some(url.to_owned());
+    }
+
     pub(crate) fn set_resolved(&self, peer: Pid, addresses: Vec<IpAddr>) {
         self.lock().entry(peer).or_default().resolved = addresses;
     }
@@ -32,12 +37,19 @@ impl PeerAddresses {
     }
 
     /// Returns whether a peer of this keyring has this address.
-    pub(super) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
         self.lock().iter().any(|(peer, known)| {
             let has_address =
                 known.resolved.contains(&address) || known.authenticated == Some(address);
             has_address && keys.peers.contains_key(peer)
         })
+    }
+
+    /// Returns the url of each peer of this keyring.
+    pub(super) fn urls(&self, keys: &Keyring) -> Vec<(Pid, String)> {
+        let known = self.lock();
+        let with_url = |peer: &Pid| Some((*peer, known.get(peer)?.url.clone()?));
+        keys.peers.keys().filter_map(with_url).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Pid, Addresses>> {

@@ -54,6 +54,7 @@ struct Bench {
     now: Instant,
     closed: Vec<usize>,
     reasons: Vec<Rejection>,
+    looked_up: Vec<Pid>,
 }
 
 impl Bench {
@@ -71,6 +72,7 @@ impl Bench {
             now,
             closed: Vec::new(),
             reasons: Vec::new(),
+            looked_up: Vec::new(),
         }
     }
 
@@ -117,6 +119,7 @@ impl Bench {
                 Action::Send(_, bytes) => reply.extend(bytes),
                 Action::Close(id) => self.closed.push(id),
                 Action::Report(rejected) => self.reasons.push(rejected.reason),
+                Action::LookUp(urls) => self.looked_up.extend(urls.iter().map(|(peer, _)| peer)),
             }
         }
         reply

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::*;
-use crate::transport::tls::acceptor::START_GRACE;
+use crate::transport::tls::acceptor::{LOOKUP_INTERVAL, START_GRACE};
 
 /// The connection of the peer. Those of a flood have higher ids.
 const PEER: usize = 0;
@@ -121,6 +121,20 @@ fn the_address_of_a_removed_peer_has_no_priority() {
     let mut bench = Bench::new();
     bench.addresses.set_resolved(Pid::new(3), vec![PEER_ADDRESS]);
     assert!(!bench.admits_peer_during_flood(stranger));
+}
+
+#[test]
+fn unknown_addresses_cause_one_lookup_of_the_listed_peers_per_interval() {
+    let mut bench = Bench::new();
+    bench.addresses.set_url(CLIENT, "tcp://two.test:1");
+    bench.addresses.set_url(Pid::new(3), "tcp://removed.test:1");
+    bench.addresses.set_resolved(CLIENT, vec![PEER_ADDRESS]);
+    bench.arrive(PEER, PEER_ADDRESS);
+    assert_eq!(bench.looked_up, []);
+
+    let per_interval = LOOKUP_INTERVAL.div_duration_f64(FLOOD_GAP) as usize;
+    bench.flood(100..100 + per_interval * 5 / 2, stranger);
+    assert_eq!(bench.looked_up, [CLIENT; 3]);
 }
 
 #[test]
