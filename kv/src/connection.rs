@@ -90,17 +90,18 @@ impl<'a> Connection<'a> {
     }
 
     fn dispatch(&mut self, words: &[Bytes]) -> io::Result<()> {
-        let Some((name, args)) = words.split_first() else { return Ok(()) };
-        let request = Request::parse(name, args);
         if !self.login.is_authenticated() {
+            // Empty requests count too. An endless stream of them would take a processor.
             self.unauthenticated_requests += 1;
             if self.unauthenticated_requests > MAX_UNAUTHENTICATED_REQUESTS {
                 return self.close(Error::NotAuthenticated.into());
             }
-            if request.as_ref().is_ok_and(Request::needs_authentication) {
+            if words.first().is_some_and(|name| Request::needs_authentication(name)) {
                 return self.reply(Err(Error::NotAuthenticated));
             }
         }
+        let Some((name, args)) = words.split_first() else { return Ok(()) };
+        let request = Request::parse(name, args);
         if self.transaction.is_open() {
             return self.handle_in_transaction(request, resp::size(words));
         }

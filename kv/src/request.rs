@@ -54,14 +54,10 @@ impl Request {
         Ok(request.unwrap_or_else(|error| Self::constant(error.into())))
     }
 
-    /// Returns whether only an authenticated client may send this request.
-    pub fn needs_authentication(&self) -> bool {
-        !matches!(
-            self,
-            Self::Local(Local::Auth(_) | Local::Hello(_))
-                | Self::Quit
-                | Self::Operation(Operation::Constant(Reply::Error(_)))
-        )
+    /// Returns whether only an authenticated client may send a request with this name. The name alone decides, so
+    /// other clients cannot make the server parse their arguments.
+    pub fn needs_authentication(name: &[u8]) -> bool {
+        !matches!(&*keyword(name), "auth" | "hello" | "quit")
     }
 
     fn parse_args(name: &str, args: &[Bytes]) -> Result<Self, Error> {

@@ -32,6 +32,10 @@ fn only_the_password_gives_access() {
     for request in ["SET a 1", "GET a", "PING", "INFO", "KEYS *", "MULTI", "WATCH a", "HELLO 3"] {
         assert_eq!(client.first_line(request), NOAUTH);
     }
+    // The server does not even parse the arguments.
+    for request in ["SET a 1 WRONG", "SCAN x", "SELECT 1"] {
+        assert_eq!(client.first_line(request), NOAUTH);
+    }
     // The larger limits apply to the very next request of a pipeline.
     let value = "x".repeat(10_000);
     assert_eq!(client.send(&format!("AUTH secret;GET a;SET a {value}")), "+OK $-1 +OK");
@@ -53,6 +57,12 @@ fn a_client_without_the_password_gets_few_and_small_requests() {
     }
     assert_eq!(client.first_line("AUTH secret"), NOAUTH);
     assert_eq!(client.receive(), "");
+
+    // An empty request gets no reply, but it takes the server's time.
+    for empty in [";", "*0;"] {
+        let pipeline = empty.repeat(32) + "AUTH secret";
+        assert_eq!(server.connect().first_line(&pipeline), NOAUTH);
+    }
 }
 
 #[test]
