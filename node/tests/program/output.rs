@@ -101,7 +101,13 @@ fn a_log_that_cannot_be_written_does_not_stop_the_server() {
 
 #[test]
 fn metrics_are_served_while_the_server_runs() {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // An accepted connection keeps the port bound, so the system gives it to no other test.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let _client = TcpStream::connect(address).unwrap();
+    let _accepted = listener.accept().unwrap();
+    drop(listener);
+
     let cluster = Cluster::of(&[1]);
     let server = cluster.server(1, &["--stay", "--metrics", &address.to_string()]);
     let mut connection = TcpStream::connect(address).unwrap();

@@ -96,7 +96,8 @@ impl Site {
 
     pub fn command(&self, args: &str) -> Command {
         let mut command = Command::new(RAFTCTL);
-        command.args(args.split(' ')).current_dir(&self.0).env_remove("CLICOLOR_FORCE");
+        command.args(with_timeout(args).split(' '));
+        command.current_dir(&self.0).env_remove("CLICOLOR_FORCE");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -130,12 +131,22 @@ impl Site {
     /// Starts a command at a terminal. This needs `script` of util-linux.
     #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
     pub fn at_terminal(&self, args: &str) -> Terminal {
+        let args = with_timeout(args);
         let mut script = Command::new("script");
         script.args(["--quiet", "--return", "--command", &format!("'{RAFTCTL}' {args}")]);
         script.arg("/dev/null").current_dir(&self.0);
         let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let screen = BufReader::new(child.stdout.take().unwrap());
         Terminal { child, screen }
+    }
+}
+
+/// Adds [`TIMEOUT`] to a command for a server, unless it has its own. The default may be too short for a busy machine.
+fn with_timeout(args: &str) -> String {
+    if args.starts_with("-d ") && !args.contains("--timeout") {
+        format!("{args} --timeout {}s", TIMEOUT.as_secs())
+    } else {
+        args.to_owned()
     }
 }
 

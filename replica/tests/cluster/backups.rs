@@ -10,12 +10,15 @@ use raft_replica::{
 };
 
 use crate::directories::contents;
-use crate::harness::{Cluster, wait_for_status};
+use crate::harness::{Cluster, wait_for_status, wait_until_ready};
 
 #[test]
 fn a_cluster_continues_from_its_last_directory() {
     let cluster = Cluster::new(3);
-    assert_eq!(cluster.start_all()[2].propose(vec![7]).unwrap(), 7);
+    let servers = cluster.start_all();
+    assert_eq!(servers[2].propose(vec![7]).unwrap(), 7);
+    wait_until_ready(&servers[2]);
+    drop(servers);
     let before = contents(cluster.data(3));
     let mut file = Vec::new();
     let info = backup::from_directory(&cluster.data(3), &mut file).unwrap();
@@ -30,16 +33,15 @@ fn a_cluster_continues_from_its_last_directory() {
     }
     fs::create_dir_all(cluster.data(2).join("lost+found")).unwrap();
     backup::restore(&file[..], &cluster.data(2), &cluster.config, Pid::new(2)).unwrap();
-    let servers = cluster.start_all();
-    wait_for_status(&servers[2], |status| {
-        matches!(status.problem, Some(Problem::ForeignCluster(_)))
-    });
+    // The restored server waits only briefly for silent servers, so the survivor starts first.
+    let [three, two, one] = [3, 2, 1].map(|pid| cluster.start(pid).unwrap());
+    wait_for_status(&three, |status| matches!(status.problem, Some(Problem::ForeignCluster(_))));
     let blocked = Some(Problem::RestoreBlocked(vec![Pid::new(3)]));
-    wait_for_status(&servers[1], |status| status.problem == blocked);
-    let read = servers[1].barrier();
+    wait_for_status(&two, |status| status.problem == blocked);
+    let read = two.barrier();
     assert!(matches!(read.wait(Duration::from_millis(100)), Err(ProposeError::TimedOut(_))));
-    servers[2].shutdown();
-    assert_eq!(servers[0].propose(vec![1]).unwrap(), 8);
+    three.shutdown();
+    assert_eq!(one.propose(vec![1]).unwrap(), 8);
 }
 
 #[test]

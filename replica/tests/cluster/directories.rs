@@ -2,18 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use raft_replica::{Config, Event, Pid, Role};
+use raft_replica::{Config, Event, Pid};
 
-use crate::harness::{Cluster, wait_for_event, wait_for_status, wait_for_stop};
+use crate::harness::{Cluster, wait_for_event, wait_for_stop, wait_until_ready};
 
 #[test]
 fn a_deleted_directory_stops_its_server() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
     server.propose(vec![1]).unwrap();
-    fs::remove_dir_all(cluster.data(1)).unwrap();
+    // The server may create its next segment meanwhile.
+    while let Err(error) = fs::remove_dir_all(cluster.data(1)) {
+        assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
+    }
     wait_for_stop(&server, "was deleted or replaced");
 }
 
@@ -22,12 +26,15 @@ fn a_server_with_a_damaged_directory_rejoins_and_counts_for_the_majority() {
     let cluster = Cluster::new(3);
     let [one, two, three] = [1, 2, 3].map(|pid| cluster.start(pid).unwrap());
     assert_eq!(one.propose(vec![5]).unwrap(), 5);
+    for server in [&one, &two, &three] {
+        wait_until_ready(server);
+    }
     drop(one);
     damage_log(&cluster.data(1));
     let one = cluster.start(1).unwrap();
     wait_for_event(&one.events(), |event| matches!(event, Event::Damaged(_)));
     assert_eq!(one.read(|sum| sum.0), Ok(5));
-    wait_for_status(&one, |status| matches!(status.role, Role::Follower | Role::Leader));
+    wait_until_ready(&one);
     drop(three);
     assert_eq!(two.propose(vec![1]).unwrap(), 6);
 }

@@ -87,6 +87,13 @@ pub(crate) fn wait_for_status(
     assert!(polls.any(|_| is_awaited(&server.status())), "{}", server.status());
 }
 
+/// Blocks until the server is ready, so that its own disk has each committed entry. A response shows that only
+/// for a quorum.
+#[track_caller]
+pub(crate) fn wait_until_ready(server: &Replica<impl Machine>) {
+    wait_for_status(server, |_| server.ready().is_ok());
+}
+
 /// Blocks until the events of a server end, and checks the reason in its status.
 #[track_caller]
 pub(crate) fn wait_for_stop(server: &Replica<impl Machine>, reason: &str) {

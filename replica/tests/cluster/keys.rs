@@ -3,7 +3,7 @@
 use raft_cluster::ServerEntry;
 use raft_replica::{Config, Fault, PeerFault, Pid, Problem, ReconfigureError, Replica, SecretKey};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status};
+use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status, wait_until_ready};
 
 const THREE: Pid = Pid::new(3);
 
@@ -45,6 +45,7 @@ fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
     one.reconfigure(&after).unwrap();
     assert_eq!(one.reconfigure(&during), Err(ReconfigureError::KeyReused(THREE)));
 
+    wait_until_ready(&one);
     drop((one, two, three));
     let one = start(&cluster, &before, 1, a);
     assert_eq!(one.status().config_mismatches, [THREE]);

@@ -8,6 +8,23 @@ use raft_replica::{Config, Event, Pid, Problem, ReadError};
 
 use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_status};
 
+/// A port that the system gives to no other socket, while a server can still listen at it.
+struct ReservedPort {
+    number: u16,
+    /// An accepted connection keeps the port bound after its listener is closed.
+    _connection: [TcpStream; 2],
+}
+
+impl ReservedPort {
+    fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = TcpStream::connect(address).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        Self { number: address.port(), _connection: [client, accepted] }
+    }
+}
+
 #[test]
 fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
     let cluster = Cluster::new(2);
@@ -23,10 +40,10 @@ fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
 #[test]
 fn a_server_listens_at_the_address_of_the_builder() {
     let mut cluster = Cluster::new(1);
-    let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let reserved = ReservedPort::new();
     let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = occupied.local_addr().unwrap().to_string();
-    let address = free_address().to_string();
+    let address = format!("127.0.0.1:{}", reserved.number);
     cluster.config = Config::builder().server(Pid::new(1), url).build().unwrap();
     let server = cluster.builder(1).listen(&address).start(Sum::default()).unwrap();
     assert_eq!(server.propose(vec![1]).unwrap(), 1);
@@ -36,7 +53,8 @@ fn a_server_listens_at_the_address_of_the_builder() {
 #[test]
 fn a_server_that_listens_elsewhere_connects_with_new_members() {
     let cluster = Cluster::new(2);
-    let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+    let reserved = ReservedPort::new();
+    let port = reserved.number;
     let first = || {
         let entry = ServerEntry::new(Pid::new(1), format!("127.0.0.1:{port}"));
         Config::builder().entry(entry.listen(format!("0.0.0.0:{port}")))

@@ -41,7 +41,11 @@ fn an_id_is_applied_once_at_whichever_server_it_arrives() {
 
     // The service forgets such an old id at once.
     let from_2001: RequestId = "00e8d4a5-1000-7000-8000-000000000000".parse().unwrap();
-    assert_eq!(client.propose_once(from_2001, &6).unwrap(), 11);
+    match client.propose_once(from_2001, &6) {
+        // On a busy machine, the client repeats the command before the first attempt is answered.
+        Err(ProposeError::Unknown { source, .. }) => assert_eq!(code_of(source), "expired"),
+        result => assert_eq!(result.unwrap(), 11),
+    }
 
     for (id, expected) in [(id, "reused"), (from_2001, "expired")] {
         let result = client.propose_once(id, &6);

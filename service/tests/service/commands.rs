@@ -156,10 +156,9 @@ fn a_program_adds_routes_of_its_own() {
 
 #[test]
 fn the_router_works_in_another_application() {
-    let directory = tempfile::tempdir().unwrap();
-    let config = Config::local(1);
-    let data = directory.path().join("data");
-    let replica = Replica::start(&config, Pid::new(1), data, Tally::default()).unwrap();
+    let site = Site::new(1);
+    let config = Config::load(site.path("config.json")).unwrap();
+    let replica = Replica::start(&config, Pid::new(1), site.path("1"), Tally::default()).unwrap();
     replica.read(|_| ()).unwrap();
     let api = Api::new(Arc::new(replica), &config, Access::Loopback).unwrap();
     let mut application = Router::new().nest("/tally", api.router());
