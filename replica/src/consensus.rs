@@ -337,6 +337,8 @@ impl Raft {
 
     fn admits(&self, from: MemberId, message: &Message) -> bool {
         // This log may lack the entry that added a leader or a candidate (§4.1).
+        // A `ReadIndexResponse` must stay out of these exceptions. A member with an empty log may still leave for
+        // another cluster, in which that index proves nothing.
         let may_send = message.body.is_from_leader()
             || matches!(message.body, Body::RequestVote { .. })
             || self.log().membership().members.contains_key(&from);

@@ -160,3 +160,74 @@ async fn execute(
     let response = backend.submit(id, &command.payload)?.await?;
     outbox.store(response).map_err(|failure| failure.applied(Applied::Yes))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use bytes::Bytes;
+    use crossbeam_channel::Receiver;
+    use raft_replica::{Event, Pending};
+
+    use super::*;
+    use crate::backend::{Evaluation, Submitted};
+    use crate::format::Payload;
+
+    const RESPONSE_BYTES: usize = 1 << 20;
+
+    /// Applies each command at once, with a large response. A command needs no other method.
+    struct LargeResponses;
+
+    impl Backend for LargeResponses {
+        fn submit(&self, _: Option<RequestId>, _: &Payload) -> Result<Submitted, Failure> {
+            Ok(Box::pin(async { Ok(vec![0; RESPONSE_BYTES]) }))
+        }
+
+        fn evaluate(&self, _: &Payload) -> Result<Evaluation, Failure> {
+            unreachable!()
+        }
+
+        fn is_ready(&self) -> bool {
+            unreachable!()
+        }
+
+        fn barrier(&self) -> Pending<()> {
+            unreachable!()
+        }
+
+        fn applied_index(&self) -> u64 {
+            unreachable!()
+        }
+
+        fn changed_since(&self, _: u64) -> Pending<()> {
+            unreachable!()
+        }
+
+        fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure> {
+            unreachable!()
+        }
+
+        fn events(&self) -> Receiver<Event> {
+            unreachable!()
+        }
+
+        fn register_metrics(&self, _: &mut Registry) {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_whose_response_finds_no_room_is_reported_as_applied() {
+        let outbox = Arc::new(Outbox::new());
+        let mut unread = Vec::new();
+        while let Ok(content) = outbox.store(vec![0; RESPONSE_BYTES]) {
+            unread.push(content);
+        }
+        let payload = Payload { format: Format::Json, bytes: Bytes::new() };
+        let command = Admission::new(LIMITS).admit(payload).unwrap();
+
+        let failure = execute(Arc::new(LargeResponses), outbox, None, command).await.unwrap_err();
+        assert_eq!(failure.code, Code::Busy);
+        assert_eq!(failure.applied, Applied::Yes);
+    }
+}

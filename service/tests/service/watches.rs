@@ -50,6 +50,22 @@ fn a_watcher_that_changes_servers_never_goes_backwards() {
 }
 
 #[test]
+fn an_outdated_watcher_gets_the_answer_even_if_it_does_not_wait() {
+    let site = Site::new(1);
+    let [server] = site.start([1]);
+    let url = &server.url;
+    let a = json!({"Get": "a"});
+    let outdated = query(&a).send(url);
+    command(&add("a", 2)).send(url).ok();
+    // The first request may get its answer before its time ends. The others arrive in the pause after a round.
+    for _ in 0..5 {
+        let response = watch(&a, outdated.header("etag"), 0).send(url);
+        assert_eq!(response.status, 200);
+        assert_eq!(response.ok(), json!({"Sum": 2}));
+    }
+}
+
+#[test]
 fn a_watcher_that_disconnects_is_forgotten() {
     let site = Site::new(1);
     let [server] = site.start([1]);

@@ -63,6 +63,41 @@ fn a_wiped_server_does_not_join_a_stray_restore() {
 }
 
 #[test]
+fn an_empty_server_that_leaves_a_stray_restore_answers_only_from_its_next_cluster() {
+    let mut cluster = Scenario::with_small_log(5);
+    let backup = cluster.write_and_back_up();
+    cluster.wipe(FOUR);
+    cluster.wipe(FIVE);
+    // The last snapshot of the real cluster is ahead of the backup, and lacks the last commands.
+    for command in 10..70 {
+        cluster.write(ONE, [command]);
+    }
+
+    // The stray restore admits server 4, but its snapshot never arrives.
+    cluster.separate(&ALL, &[FOUR, FIVE]);
+    cluster.observer = Some(Box::new(|_, from, packets| {
+        packets.retain(|(_, packet)| from != FIVE || !packet.is_bulk());
+    }));
+    cluster.restore(FIVE, &backup).unwrap();
+    cluster.restart(&[FOUR, FIVE]);
+    let read = cluster.begin_read(FOUR).unwrap();
+    let command = cluster.submit(FOUR, 70);
+    cluster.until(|it| it.raft(FOUR).unwrap().leader().is_some());
+    cluster.run(seconds(1));
+    assert!(cluster.term(FOUR) > cluster.term(ONE), "the term must not keep the server out");
+
+    // On a slow link, the last entries arrive well after the snapshot.
+    cluster.network.delay = millis(20);
+    cluster.kill(FIVE);
+    cluster.repair();
+    cluster.until(|it| it.is_read_ready(read));
+    let seen = cluster.count(FOUR);
+    assert!(seen >= 70, "the read sees only {seen} commands");
+    cluster.expect_response(command, 70);
+    cluster.assert_reads(ONE, 0..71);
+}
+
+#[test]
 fn a_stray_restore_waits_for_slow_answers_after_a_restart_and_after_a_partition() {
     let interruptions: [fn(&mut Scenario); 2] =
         [|cluster| cluster.kill(THREE), |cluster| cluster.isolate(THREE)];

@@ -158,6 +158,17 @@ fn a_retry_gets_the_response_from_before_an_upgrade() {
 }
 
 #[test]
+fn a_retry_that_a_newer_program_encodes_differently_gets_the_first_response() {
+    let mut cluster = cluster(&[THREE]);
+    let id = cluster.request_id();
+    let first = cluster.propose_once(THREE, id, add(1));
+    assert_eq!(outcome(&mut cluster, first), Ok(1));
+    let retry = cluster.propose_once(ONE, id, NewCommand::Add { job: 1, note: Some(0) });
+    assert_eq!(outcome(&mut cluster, retry), Ok(1));
+    assert_eq!(cluster.read(ONE, |new| new.jobs.len()), Some(2));
+}
+
+#[test]
 fn an_old_server_that_is_down_blocks_the_rise_until_its_removal() {
     let mut cluster = cluster(&[THREE]);
     cluster.kill(THREE);
