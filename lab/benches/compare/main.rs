@@ -23,7 +23,7 @@ struct Args {
     #[arg(long, value_name = "TEXT", default_value = "")]
     rows: String,
     /// How many turns each contender has
-    #[arg(long, value_name = "N", default_value_t = 13)]
+    #[arg(long, value_name = "N", default_value_t = 11)]
     rounds: u32,
     /// The approximate duration of a turn
     #[arg(long, value_name = "S", default_value_t = 0.2)]
@@ -88,7 +88,11 @@ fn throughput_rows() -> Vec<Row> {
         row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10),
         row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10),
         row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20),
-        row("broadcast to 32 peers, 64 B", 33, 1, 64),
+        // With keys, 33 servers in one process need about a thousand handshakes for each turn.
+        Row {
+            contenders: &[Contender::Library, Contender::Libzmq],
+            ..row("broadcast to 32 peers, 64 B", 33, 1, 64)
+        },
         row("all five broadcast, 64 B", 5, 5, 64),
         row("one to one, 64 B", 2, 1, 64),
     ]
