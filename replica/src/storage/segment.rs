@@ -128,6 +128,9 @@ impl<F: Files> Spare<F> {
                 self.segment = Some(segment);
                 Ok(())
             }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(self.files.displaced(&Name::Segment(self.number).of(self.files.member)))
+            }
             Err(error) => {
                 // If the disk is full, a snapshot needs the space.
                 self.files.remove(Name::NewSegment)?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::{CLUSTER, entries, owner, voted};
+use super::{CLUSTER, entries, entry_with, owner, voted};
 use crate::storage::{Directory, OpenError, Opened, WriteError, inspect, open};
 
 fn start(path: &Path) -> Opened<Directory> {
@@ -53,6 +53,20 @@ fn a_deleted_or_replaced_directory_stops_the_server() {
     start(&path);
     check();
     assert!(opened.wal.retire().is_err(), "the new directory was changed");
+}
+
+#[test]
+fn the_allocation_of_a_segment_notices_a_deleted_directory() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("data");
+    let mut opened = start(&path);
+    fs::remove_dir_all(&path).unwrap();
+    let mut write = |index| {
+        let entry = entry_with(index, vec![0; 4 << 20]);
+        opened.wal.write(CLUSTER, voted(1, 2), &[entry])
+    };
+    let error = (1..100).find_map(|index| write(index).err()).unwrap();
+    assert!(error.to_string().contains("deleted or replaced"), "{error}");
 }
 
 #[test]
