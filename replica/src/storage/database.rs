@@ -13,7 +13,7 @@ mod backend;
 mod readers;
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use redb::{
@@ -63,9 +63,10 @@ impl Database {
     pub(crate) fn read<R>(&self, read: impl FnOnce(&ReadTransaction) -> R) -> io::Result<R> {
         let ticket = self.readers.enter();
         let transaction = self.redb.begin_read().map_err(|error| self.explain(error))?;
-        let result = read(&transaction);
+        // A table can outlive a closure that panics, too.
+        let result = catch_unwind(AssertUnwindSafe(|| read(&transaction)));
         self.readers.leave(ticket, transaction);
-        Ok(result)
+        Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Begins a transaction that a crash undoes, unless a checkpoint follows it.

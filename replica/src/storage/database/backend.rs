@@ -14,6 +14,8 @@ use crate::storage::volume::Volume;
 pub(super) struct Backend {
     volume: Arc<Volume>,
     state: Mutex<State>,
+    /// The length that redb has set last. The file never shrinks, and redb panics if it takes growth for shrinking.
+    length: Mutex<Option<u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,18 +31,23 @@ enum State {
 impl Backend {
     pub(super) fn new(volume: Arc<Volume>) -> Self {
         // The process before may have ended after it wrote a header.
-        Self { volume, state: Mutex::new(State::HeaderWritten) }
+        Self { volume, state: Mutex::new(State::HeaderWritten), length: Mutex::default() }
     }
 }
 
 impl StorageBackend for Backend {
     fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.volume.length()?)
+        match *self.length.lock() {
+            Some(length) => Ok(length),
+            None => Ok(self.volume.length()?),
+        }
     }
 
     /// redb accepts a file that is too long, since a crash can leave one.
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        Ok(self.volume.grow(length)?)
+        self.volume.grow(length)?;
+        *self.length.lock() = Some(length);
+        Ok(())
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), BackendError> {

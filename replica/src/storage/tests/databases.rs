@@ -1,5 +1,7 @@
 //! The real redb on a simulated disk, with power cuts, wrong bits and full disks.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use fastrand::Rng;
 use redb::{ReadableTable, TableDefinition};
 
@@ -413,6 +415,49 @@ fn a_trim_frees_the_pages_of_deleted_rows_but_none_that_a_reader_needs() {
     process.audit().unwrap();
     frozen.check().unwrap();
     assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.damage, None);
+}
+
+#[test]
+fn a_trim_spares_the_table_of_a_read_that_has_panicked() {
+    let process = Process::filled(&new_disk());
+    let mut old_table = None;
+    let read = AssertUnwindSafe(|| {
+        process.database.read(|transaction| {
+            old_table = Some(transaction.open_table(ROWS).unwrap());
+            resume_unwind(Box::new("the application fails"));
+        })
+    });
+    assert!(catch_unwind(read).is_err());
+    process.checkpoint().unwrap();
+    assert!(process.checkpoints.trim().unwrap_err().to_string().contains("old read"));
+}
+
+#[test]
+fn a_database_grows_again_after_it_has_shrunk() {
+    let mut process = Process::filled(&new_disk());
+    let transaction = process.database.begin().unwrap();
+    let mut rows = transaction.open_table(ROWS).unwrap();
+    rows.insert(KEYS, &vec![1; 3 << 20][..]).unwrap();
+    rows.remove(KEYS).unwrap();
+    drop(rows);
+    transaction.commit().unwrap();
+    // redb gives up a part of its free tail in each checkpoint.
+    for _ in 0..8 {
+        process.checkpoint().unwrap();
+    }
+
+    // Scattered keys let the database grow in the middle of a split, while redb holds a page.
+    let mut random = Rng::with_seed(1);
+    let transaction = process.database.begin().unwrap();
+    for _ in 0..2_000 {
+        let mut rows = transaction.open_table(ROWS).unwrap();
+        rows.insert(random.u64(KEYS..), &[1; 1_000][..]).unwrap();
+    }
+    transaction.commit().unwrap();
+    process.apply(KEYS).unwrap();
+    process.checkpoint().unwrap();
+    process.audit().unwrap();
+    process.checkpoints.check().unwrap();
 }
 
 #[test]
