@@ -314,7 +314,7 @@
 //! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
 //!
-//! The library owns the database, and commits its transactions. After 64 MiB of commands or changed pages, it makes them durable,
+//! The library owns the database, and commits its transactions. After 32 MiB of commands, it makes them durable,
 //! together with their position in the log. Such a *checkpoint* takes the place of a snapshot. A restart continues from the
 //! last one, so each command takes effect exactly once. `testing::DiskSimulation` checks your `apply`.
 //!

@@ -53,6 +53,19 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Returns the defaults for a kind of machine. Checkpoints are cheap, so a machine on disk keeps a shorter log.
+    pub(crate) fn for_machine(machine: MachineKind) -> Self {
+        match machine {
+            MachineKind::InMemory => Self::default(),
+            MachineKind::OnDisk => Self {
+                machine,
+                snapshot_after_bytes: 32 << 20,
+                trailing_bytes: 8 << 20,
+                ..Self::default()
+            },
+        }
+    }
+
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.raft.heartbeat_interval()
     }

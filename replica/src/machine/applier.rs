@@ -15,7 +15,7 @@ use super::error::MachineError;
 use super::host::{Captured, Host, Machine};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
-use super::requests::RequestLimits;
+use super::requests::{Answer, Request, RequestLimits};
 use super::snapshot::{Header, StoredSnapshot};
 use crate::entry::{Command, LogEntry, Payload, Timestamp};
 use crate::id::{Index, SessionId};
@@ -119,7 +119,8 @@ impl<M: Machine> Applier<M> {
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
         // The time goes back only at the first entry of a cluster that was started from a backup.
         if entry.time < self.header.time {
-            self.header.requests.reset_time(entry.time);
+            let mut requests = self.machine.request_table(writer, &mut self.header.requests)?;
+            requests.reset_time(entry.time)?;
         }
         let takes_effect = self.header.apply(entry);
         self.header.sessions.check_version(M::Host::VERSION)?;
@@ -158,15 +159,15 @@ impl<M: Machine> Applier<M> {
                     self.apply_command(writer, command, index, older, &mut buffer)?
                 }
                 Item::Once(request, command) => {
-                    self.header.requests.forget_old(now, self.request_limits);
                     // Such an outcome stays out of the checksum, since only some servers may still have the response.
-                    if let Some(outcome) = self.header.requests.answer(request, version, now) {
-                        outcomes.push(outcome, max_bytes);
+                    if let Some(answer) = self.answer(writer, request, version)? {
+                        outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                         continue;
                     }
                     let outcome = self.apply_command(writer, command, index, older, &mut buffer)?;
-                    let limits = self.request_limits;
-                    self.header.requests.record(request, version, outcome.as_deref(), limits);
+                    let mut requests =
+                        self.machine.request_table(writer, &mut self.header.requests)?;
+                    requests.record(request, version, outcome.as_deref(), self.request_limits)?;
                     outcome
                 }
                 Item::Time => encode_response(&now.to_system_time(), &mut buffer),
@@ -174,6 +175,19 @@ impl<M: Machine> Applier<M> {
             outcomes.push(outcome, max_bytes);
         }
         Ok(outcomes)
+    }
+
+    /// Returns the outcome of a request, unless it is new.
+    fn answer(
+        &mut self,
+        writer: &Writer<M>,
+        request: Request,
+        version: u32,
+    ) -> Result<Option<Answer>, MachineError> {
+        let now = self.header.time;
+        let mut requests = self.machine.request_table(writer, &mut self.header.requests)?;
+        requests.forget_old(now, self.request_limits)?;
+        requests.answer(request, version, now)
     }
 
     /// Applies a command, unless there are `older` servers that do not know it. Adds its response to the checksum.

@@ -1,5 +1,6 @@
 //! State machines whose state is in a database.
 
+mod id_map;
 mod table;
 
 use std::fmt;
@@ -15,10 +16,12 @@ use redb::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::id_map::StoredIdMap;
 use self::table::Table;
 use super::Entry;
 use super::error::MachineError;
 use super::host::{Captured, Host, Machine};
+use super::requests::{IdMap, Record, RequestTable, Requests, Response};
 use super::shared::{Inside, Unreadable};
 use super::snapshot::{Header, StoredState};
 use crate::id::{Index, MachineKind};
@@ -80,7 +83,7 @@ pub trait DiskMachine: 'static {
     ///
     /// This must be deterministic: the result may depend only on the rows, the command and the entry. Several commands
     /// share a transaction, and each server groups them differently. So keep no state outside the database, and never
-    /// use its statistics or savepoints. Leave the table `raft_replica::checkpoint` alone.
+    /// use its statistics or savepoints. Leave the tables alone whose names begin with `raft_replica::`.
     ///
     /// A single command cannot be rolled back. To reject one, check it before you write, and respond with an error of
     /// your own.
@@ -315,6 +318,18 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
 
     fn on_deadline(&self, tx: &mut WriteTransaction, entry: &Entry) -> Result<(), MachineError> {
         D::on_deadline(tx, entry).map_err(|error| self.failure(error))
+    }
+
+    fn request_table<'a>(
+        &'a self,
+        tx: &'a WriteTransaction,
+        requests: &'a mut Requests,
+    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError> {
+        Ok(RequestTable {
+            records: StoredIdMap::open(self.database(), tx, "raft_replica::requests")?,
+            responses: StoredIdMap::open(self.database(), tx, "raft_replica::responses")?,
+            summary: &mut requests.summary,
+        })
     }
 
     fn capture(&self, header: &Header) -> Result<Captured, MachineError> {

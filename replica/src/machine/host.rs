@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::MachineError;
+use super::requests::{IdMap, Record, RequestTable, Requests, Response};
 use super::shared::{SharedMachine, Unreadable};
 use super::snapshot::{CapturedSnapshot, Header, StoredState, catch_panic};
 use super::{Entry, StateMachine};
@@ -65,6 +66,13 @@ pub(crate) trait Host<M: Machine>: Sized + Send + Sync + 'static {
     fn deadline(&self, writer: &Self::Writer) -> Result<Option<SystemTime>, MachineError>;
 
     fn on_deadline(&self, writer: &mut Self::Writer, entry: &Entry) -> Result<(), MachineError>;
+
+    /// Opens the table of request ids. `requests` is its part in the header.
+    fn request_table<'a>(
+        &'a self,
+        writer: &'a Self::Writer,
+        requests: &'a mut Requests,
+    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError>;
 
     /// Begins a snapshot of the present state, which belongs to this header.
     fn capture(&self, header: &Header) -> Result<Captured, MachineError>;
@@ -135,6 +143,14 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
     fn on_deadline(&self, machine: &mut M, entry: &Entry) -> Result<(), MachineError> {
         machine.on_deadline(entry);
         Ok(())
+    }
+
+    fn request_table<'a>(
+        &'a self,
+        _: &'a M,
+        requests: &'a mut Requests,
+    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError> {
+        Ok(requests.table())
     }
 
     fn capture(&self, header: &Header) -> Result<Captured, MachineError> {

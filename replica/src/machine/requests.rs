@@ -2,7 +2,7 @@
 //!
 //! **Each id that was ever recorded is in the table, or is at or below its floor.** Only the other ids count as new,
 //! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
-//! command when it returns, however late that is. Only [`Requests::reset_time`] gives this up, for the ids that it drops.
+//! command when it returns, however late that is. Only [`RequestTable::reset_time`] gives this up, for the ids that it drops.
 //!
 //! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
 //! differ between versions of a program. So they have a limit of their own, and never decide what is applied.
@@ -16,6 +16,7 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::digest::Digest;
+use super::error::MachineError;
 use super::outcomes::NoResponse;
 use crate::entry::Timestamp;
 use crate::request_id::RequestId;
@@ -25,6 +26,9 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 
 /// How far an id may be ahead of its entry. A busy client with later ids would lift the floor above all other clients.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
+
+/// How many ids one command removes at most. After an idle hour, it would otherwise have to empty the whole table.
+const MAX_FORGOTTEN: usize = 8;
 
 /// The size of the table. The defaults are part of the format. Only simulations choose others, for all their servers.
 #[derive(Clone, Copy, Debug)]
@@ -47,22 +51,30 @@ pub(crate) struct Request {
     pub digest: Digest,
 }
 
-/// The recent ids, and their outcomes. A clone shares the maps, so a snapshot captures them in constant time.
+/// The part of the table that the header of a snapshot has. A clone shares the maps, so a capture takes constant time.
+///
+/// A machine on disk leaves both maps empty, and has its own in the database. So a checkpoint writes only their changes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]
-    records: OrdMap<RequestId, Record>,
+    pub(super) records: OrdMap<RequestId, Record>,
+    #[serde(deserialize_with = "decode_map")]
+    pub(super) responses: OrdMap<RequestId, Response>,
+    pub(super) summary: Summary,
+}
+
+/// A forged backup may have any numbers here. They never cause a panic.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Summary {
     /// The greatest id that the table has forgotten.
     floor: Option<RequestId>,
-    /// The responses of the greatest ids that were applied.
-    #[serde(deserialize_with = "decode_map")]
-    responses: OrdMap<RequestId, Response>,
+    /// The size of all responses.
     response_bytes: usize,
 }
 
 /// What all servers know about an id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Record {
+pub(crate) struct Record {
     digest: Digest,
     /// The `VERSION` of the program that has encoded the command.
     version: u32,
@@ -71,24 +83,58 @@ struct Record {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Response {
+pub(crate) enum Response {
     Encoded(Arc<[u8]>),
     /// Says why the response cannot be encoded.
     Invalid(Arc<str>),
 }
 
+/// A sorted map, in memory or in a database.
+pub(crate) trait IdMap<V> {
+    fn count(&self) -> Result<usize, MachineError>;
+    fn smallest(&self) -> Result<Option<RequestId>, MachineError>;
+    fn greatest(&self) -> Result<Option<RequestId>, MachineError>;
+    fn get(&self, id: RequestId) -> Result<Option<V>, MachineError>;
+    fn insert(&mut self, id: RequestId, value: V) -> Result<(), MachineError>;
+    fn remove(&mut self, id: RequestId) -> Result<Option<V>, MachineError>;
+}
+
+/// The recent ids, and their outcomes.
+pub(crate) struct RequestTable<'a, Records, Responses> {
+    pub(super) records: Records,
+    /// The responses of the greatest ids that were applied.
+    pub(super) responses: Responses,
+    pub(super) summary: &'a mut Summary,
+}
+
+/// The outcome of a request whose command must not be applied.
+pub(super) type Answer = Result<Arc<[u8]>, NoResponse>;
+
 impl Requests {
+    /// Returns the table of a machine in memory.
+    pub(super) fn table(&mut self) -> RequestTable<'_, impl IdMap<Record>, impl IdMap<Response>> {
+        let Self { records, responses, summary } = self;
+        RequestTable { records, responses, summary }
+    }
+}
+
+impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Records, Responses> {
     /// Forgets the smallest ids while they are too many or too old, and raises the floor.
-    pub(super) fn forget_old(&mut self, now: Timestamp, limits: RequestLimits) {
-        while let Some(&(oldest, _)) = self.records.get_min() {
+    pub(super) fn forget_old(
+        &mut self,
+        now: Timestamp,
+        limits: RequestLimits,
+    ) -> Result<(), MachineError> {
+        for _ in 0..MAX_FORGOTTEN {
+            let Some(oldest) = self.records.smallest()? else { break };
             let has_expired = now.ahead_of(oldest.time()) > RETENTION;
-            if !has_expired && self.records.len() <= limits.max_ids {
+            if !has_expired && self.records.count()? <= limits.max_ids {
                 break;
             }
-            self.remove(oldest);
-            // Each recorded id is above the floor, so this raises it.
-            self.floor = Some(oldest);
+            self.remove(oldest)?;
+            self.summary.floor = self.summary.floor.max(Some(oldest));
         }
+        Ok(())
     }
 
     /// Returns the outcome of a request whose command must not be applied. Returns `None` if the request is new.
@@ -100,29 +146,29 @@ impl Requests {
         request: Request,
         version: u32,
         now: Timestamp,
-    ) -> Option<Result<&[u8], NoResponse>> {
-        match self.records.get(&request.id) {
+    ) -> Result<Option<Answer>, MachineError> {
+        let answer = match self.records.get(request.id)? {
             Some(record) if record.digest == request.digest || record.version != version => {
-                Some(self.first_outcome(request.id, record))
+                self.first_outcome(request.id, &record)?
             }
-            Some(_) => Some(Err(NoResponse::Reused)),
-            None if Some(request.id) <= self.floor => Some(Err(NoResponse::Expired)),
-            None if request.id.time().ahead_of(now) > MAX_AHEAD => {
-                Some(Err(NoResponse::WrongClock))
-            }
-            None => None,
-        }
+            Some(_) => Err(NoResponse::Reused),
+            None if Some(request.id) <= self.summary.floor => Err(NoResponse::Expired),
+            None if request.id.time().ahead_of(now) > MAX_AHEAD => Err(NoResponse::WrongClock),
+            None => return Ok(None),
+        };
+        Ok(Some(answer))
     }
 
-    fn first_outcome(&self, id: RequestId, record: &Record) -> Result<&[u8], NoResponse> {
+    fn first_outcome(&self, id: RequestId, record: &Record) -> Result<Answer, MachineError> {
         if let Some(pids) = &record.not_upgraded {
-            return Err(NoResponse::NotUpgraded(pids.to_vec()));
+            return Ok(Err(NoResponse::NotUpgraded(pids.to_vec())));
         }
-        match self.responses.get(&id) {
+        let answer = match self.responses.get(id)? {
             Some(Response::Encoded(bytes)) => Ok(bytes),
             Some(Response::Invalid(cause)) => Err(NoResponse::Invalid(cause.to_string())),
             None => Err(NoResponse::Lost),
-        }
+        };
+        Ok(answer)
     }
 
     /// Records the outcome of a new request. That includes `NotUpgraded`, which promises that the command is not applied.
@@ -132,65 +178,65 @@ impl Requests {
         version: u32,
         outcome: Result<&[u8], &NoResponse>,
         limits: RequestLimits,
-    ) {
+    ) -> Result<(), MachineError> {
         let Request { id, digest } = request;
-        assert!(Some(id) > self.floor, "a new id is above the floor");
+        assert!(Some(id) > self.summary.floor, "a new id is above the floor");
         let mut record = Record { digest, version, not_upgraded: None };
         match outcome {
-            Ok(bytes) => self.keep(id, Response::Encoded(bytes.into()), limits),
+            Ok(bytes) => self.keep(id, Response::Encoded(bytes.into()), limits)?,
             Err(NoResponse::Invalid(cause)) => {
-                self.keep(id, Response::Invalid(cause.as_str().into()), limits);
+                self.keep(id, Response::Invalid(cause.as_str().into()), limits)?;
             }
             Err(NoResponse::NotUpgraded(pids)) => record.not_upgraded = Some(pids[..].into()),
             Err(other) => unreachable!("{other:?} is not the outcome of a new request"),
         }
-        self.records.insert(id, record);
+        self.records.insert(id, record)
     }
 
     /// Keeps a response, and drops those of the smallest ids to make room.
-    fn keep(&mut self, id: RequestId, response: Response, limits: RequestLimits) {
+    fn keep(
+        &mut self,
+        id: RequestId,
+        response: Response,
+        limits: RequestLimits,
+    ) -> Result<(), MachineError> {
         // A response that cannot stay must not cost the others.
         if response.size() > limits.max_response_bytes {
-            return;
+            return Ok(());
         }
-        self.response_bytes += response.size();
-        self.responses.insert(id, response);
-        while self.response_bytes > limits.max_response_bytes {
-            let Some(&(oldest, _)) = self.responses.get_min() else { break };
-            self.drop_response(oldest);
+        self.summary.response_bytes = self.summary.response_bytes.saturating_add(response.size());
+        self.responses.insert(id, response)?;
+        while self.summary.response_bytes > limits.max_response_bytes {
+            let Some(oldest) = self.responses.smallest()? else { break };
+            self.drop_response(oldest)?;
         }
+        Ok(())
     }
 
     /// Continues at an earlier time, after an operator has reset it. The later ids lose their protection.
     ///
     /// Otherwise a floor in the future would refuse all new ids, and the later ids would fill the table for as long.
-    pub(super) fn reset_time(&mut self, now: Timestamp) {
+    pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {
         let present = RequestId::from_parts(now, [0; 10]);
-        self.floor = self.floor.min(Some(present));
-        while let Some(&(latest, _)) = self.records.get_max() {
+        self.summary.floor = self.summary.floor.min(Some(present));
+        while let Some(latest) = self.records.greatest()? {
             if latest.time() <= now {
                 break;
             }
-            self.remove(latest);
+            self.remove(latest)?;
         }
+        Ok(())
     }
 
-    fn remove(&mut self, id: RequestId) {
-        self.records.remove(&id);
-        self.drop_response(id);
+    fn remove(&mut self, id: RequestId) -> Result<(), MachineError> {
+        self.records.remove(id)?;
+        self.drop_response(id)
     }
 
-    fn drop_response(&mut self, id: RequestId) {
-        if let Some(response) = self.responses.remove(&id) {
-            self.response_bytes -= response.size();
-        }
-    }
-
-    /// Returns whether the table keeps its invariants. A decoded one may have any content.
-    pub(super) fn is_consistent(&self) -> bool {
-        let is_above_floor = self.records.get_min().is_none_or(|(id, _)| Some(*id) > self.floor);
-        let response_bytes: usize = self.responses.values().map(Response::size).sum();
-        is_above_floor && response_bytes == self.response_bytes
+    fn drop_response(&mut self, id: RequestId) -> Result<(), MachineError> {
+        let Some(response) = self.responses.remove(id)? else { return Ok(()) };
+        self.summary.response_bytes = self.summary.response_bytes.saturating_sub(response.size());
+        Ok(())
     }
 }
 
@@ -200,6 +246,33 @@ impl Response {
             Self::Encoded(bytes) => bytes.len(),
             Self::Invalid(cause) => cause.len(),
         }
+    }
+}
+
+impl<V: Clone> IdMap<V> for &mut OrdMap<RequestId, V> {
+    fn count(&self) -> Result<usize, MachineError> {
+        Ok(self.len())
+    }
+
+    fn smallest(&self) -> Result<Option<RequestId>, MachineError> {
+        Ok(self.get_min().map(|&(id, _)| id))
+    }
+
+    fn greatest(&self) -> Result<Option<RequestId>, MachineError> {
+        Ok(self.get_max().map(|&(id, _)| id))
+    }
+
+    fn get(&self, id: RequestId) -> Result<Option<V>, MachineError> {
+        Ok(OrdMap::get(self, &id).cloned())
+    }
+
+    fn insert(&mut self, id: RequestId, value: V) -> Result<(), MachineError> {
+        OrdMap::insert(self, id, value);
+        Ok(())
+    }
+
+    fn remove(&mut self, id: RequestId) -> Result<Option<V>, MachineError> {
+        Ok(OrdMap::remove(self, &id))
     }
 }
 
@@ -232,12 +305,12 @@ mod tests {
         now: u64,
         response: &str,
     ) -> Result<String, NoResponse> {
-        requests.forget_old(millisecond(now), LIMITS);
-        if let Some(outcome) = requests.answer(request(id), 0, millisecond(now)) {
+        let mut table = requests.table();
+        table.forget_old(millisecond(now), LIMITS).unwrap();
+        if let Some(outcome) = table.answer(request(id), 0, millisecond(now)).unwrap() {
             return outcome.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         }
-        requests.record(request(id), 0, Ok(response.as_bytes()), LIMITS);
-        assert!(requests.is_consistent());
+        table.record(request(id), 0, Ok(response.as_bytes()), LIMITS).unwrap();
         Ok(response.to_owned())
     }
 
@@ -258,9 +331,10 @@ mod tests {
         let mut requests = Requests::default();
         propose(&mut requests, 1, 1, "first").unwrap();
         let encoded_anew = Request { digest: Digest(7), ..request(1) };
-        let answer = |version| requests.answer(encoded_anew, version, millisecond(1));
+        let table = requests.table();
+        let answer = |version| table.answer(encoded_anew, version, millisecond(1)).unwrap();
         assert_eq!(answer(0), Some(Err(NoResponse::Reused)));
-        assert_eq!(answer(1), Some(Ok(&b"first"[..])));
+        assert_eq!(answer(1), Some(Ok(b"first"[..].into())));
     }
 
     #[test]
@@ -270,6 +344,18 @@ mod tests {
         assert_eq!(propose(&mut requests, 3_000, 1_000, "b").unwrap(), "b");
         assert_eq!(propose(&mut requests, 3_000, 3_603_000, "c").unwrap(), "b");
         assert_eq!(propose(&mut requests, 3_000, 3_603_001, "d"), Err(NoResponse::Expired));
+    }
+
+    #[test]
+    fn a_command_after_an_idle_hour_forgets_only_a_few_ids() {
+        let limits = RequestLimits::default();
+        let mut requests = Requests::default();
+        let mut table = requests.table();
+        for id in 1..=100 {
+            table.record(request(id), 0, Ok(&[]), limits).unwrap();
+        }
+        table.forget_old(millisecond(4_000_000), limits).unwrap();
+        assert_eq!(table.records.count().unwrap(), 100 - MAX_FORGOTTEN);
     }
 
     #[test]
@@ -289,7 +375,7 @@ mod tests {
         for id in [10, 20, 30, 5_000, 6_000] {
             propose(&mut requests, id, id, "a").unwrap();
         }
-        requests.reset_time(millisecond(100));
+        requests.table().reset_time(millisecond(100)).unwrap();
         assert_eq!(propose(&mut requests, 10, 100, "b"), Err(NoResponse::Expired));
         assert_eq!(propose(&mut requests, 30, 100, "b").unwrap(), "a");
         assert_eq!(propose(&mut requests, 5_000, 100, "b"), Err(NoResponse::WrongClock));

@@ -158,7 +158,6 @@ impl Header {
         let max_sequence = self.last.index.0;
         self.sessions.greatest_sequence() <= max_sequence
             && self.responses.is_consistent(max_sequence)
-            && self.requests.is_consistent()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

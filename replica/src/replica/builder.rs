@@ -77,7 +77,7 @@ impl<M: Machine> Builder<M> {
             listen: None,
             idle: Idle::default(),
             is_join_only: false,
-            settings: Settings::default(),
+            settings: Settings::for_machine(M::Host::KIND),
             snapshot_check: CheckPolicy::IfItFits(memory::has_room_to_decode),
             timeout: Duration::from_secs(10),
             machine: PhantomData,
@@ -118,13 +118,14 @@ impl<M: Machine> Builder<M> {
         self
     }
 
-    /// Sets after how many bytes of entries the server takes a snapshot. The default is 64 MiB.
+    /// Sets after how many bytes of entries the server takes a snapshot. The default is 64 MiB, or 32 MiB for a machine
+    /// on disk.
     ///
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. The server always
     /// waits for a quarter of the size of its last snapshot, unless it has a machine on disk.
     ///
-    /// Four times as many bytes of older entries stay on the disk, or the size of the last snapshot if that is more. A
-    /// server that has missed no more than that catches up without a snapshot.
+    /// Four times as many bytes of older entries stay on the disk, and 256 MiB by default. If the last snapshot is larger,
+    /// its size counts. A server that has missed no more than that catches up without a snapshot.
     pub fn snapshot_after(mut self, bytes: u64) -> Self {
         self.settings.snapshot_after_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.settings.trailing_bytes = self.settings.snapshot_after_bytes / 4;

@@ -20,10 +20,10 @@ const MAX_RESTART_TIME: Duration = Duration::from_secs(2);
 const MAX_RESPONSE_TIME: Duration = Duration::from_millis(200);
 
 /// A checkpoint is due after this many bytes of entries.
-const CHECKPOINT_BYTES: u64 = 64 * MIB;
+const CHECKPOINT_BYTES: u64 = 32 * MIB;
 
 /// The log after the checkpoint at a crash. This is close to the worst case.
-const REPLAYED_BYTES: u64 = 56 * MIB;
+const REPLAYED_BYTES: u64 = 28 * MIB;
 
 /// What a restart may read, and what it may write. It does not depend on the size of the state.
 const MAX_RESTART_TRAFFIC: u64 = 8 * REPLAYED_BYTES;
