@@ -159,7 +159,7 @@
 //! ```
 //!
 //! After one attempt without an answer, the client must keep its id: the refusal of a second attempt says nothing about the
-//! first. The cluster remembers an id for up to an hour, and then [refuses](ProposeError::Expired) it for good.
+//! first. The cluster remembers an id for about an hour, or less under load, and then [refuses](ProposeError::Expired) it for good.
 //!
 //! Do not build this from ids in your state that expire. A server that was cut off proposes its copy of a command when it
 //! returns, however late, and your state would apply it again.
@@ -314,7 +314,7 @@
 //! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
 //!
-//! The library owns the database, and commits its transactions. After 32 MiB of commands, it makes them durable,
+//! The library owns the database, and commits its transactions. After 32 MiB of commands or 64 MiB of changed pages, it makes them durable,
 //! together with their position in the log. Such a *checkpoint* takes the place of a snapshot. A restart continues from the
 //! last one, so each command takes effect exactly once. `testing::DiskSimulation` checks your `apply`.
 //!

@@ -26,6 +26,16 @@ pub(crate) struct Setup {
     pub seed: u64,
 }
 
+impl Setup {
+    /// Spreads the checkpoints of the listed servers over one interval. Each delays the log of its server, so a majority
+    /// should not take them at the same entry.
+    pub(crate) fn stagger_checkpoints(&mut self) {
+        let rank = self.listed.range(..=self.pid).count();
+        let step = self.settings.snapshot_after_bytes / (self.listed.len() + 1);
+        self.settings.head_start_bytes = rank * step;
+    }
+}
+
 /// Intervals and limits.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -34,6 +44,8 @@ pub(crate) struct Settings {
     /// A server takes a snapshot after this many bytes of entries, or a quarter of its last snapshot if that is
     /// more.
     pub snapshot_after_bytes: usize,
+    /// The first snapshot of a server is due so many bytes early. That also holds after one from the leader.
+    pub head_start_bytes: usize,
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
     pub trailing_bytes: usize,
     /// How many bytes of old segments stay on the disk for followers that are further behind, or the size of the last
@@ -102,6 +114,7 @@ impl Default for Settings {
             machine: MachineKind::InMemory,
             database_reserve_bytes: 256 << 20,
             snapshot_after_bytes: 64 << 20,
+            head_start_bytes: 0,
             trailing_bytes: 16 << 20,
             history_bytes: 256 << 20,
             chunk_bytes: 256 << 10,

@@ -16,7 +16,7 @@ use crate::engine::output::{
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
 use crate::engine::{Engine, Setup};
 use crate::entry::LogEntry;
-use crate::id::Index;
+use crate::id::{Index, MachineKind};
 use crate::machine::{
     Applied, Applier, Captured, CapturedSnapshot, Host, Machine, MachineError, Outcomes,
     SnapshotCheck, StoredSnapshot,
@@ -55,6 +55,9 @@ impl<F: Files> Parts<F> {
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let machine = Arc::new(M::Host::open(machine, &snapshots)?);
         setup.settings.machine = M::Host::KIND;
+        if M::Host::KIND == MachineKind::OnDisk {
+            setup.stagger_checkpoints();
+        }
         let database_reserve_bytes = setup.settings.database_reserve_bytes;
         let response_bytes = setup.settings.response_bytes;
         let request_limits = setup.settings.requests;

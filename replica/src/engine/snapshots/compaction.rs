@@ -22,6 +22,8 @@ pub(in crate::engine) struct Compaction {
     committed_bytes: usize,
     /// Their size when the last snapshot began.
     attempted_bytes: usize,
+    /// The next snapshot is due so many bytes early.
+    head_start_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +36,11 @@ enum State {
 impl Compaction {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
+        // After a restart, the server's own snapshot keeps it out of step with the others.
+        let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,
+            head_start_bytes,
             state,
             latest,
             is_requested: false,
@@ -111,7 +116,7 @@ impl Compaction {
     }
 
     fn is_due(&self) -> bool {
-        self.committed_bytes > self.interval_bytes()
+        self.committed_bytes > self.interval_bytes() - self.head_start_bytes
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
@@ -140,6 +145,7 @@ impl Compaction {
     pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
         self.state = State::Idle(Timer::default());
         self.committed_bytes = later_bytes;
+        self.head_start_bytes = 0;
         self.handle_stored(snapshot);
     }
 
@@ -158,6 +164,7 @@ impl Compaction {
 
     pub(super) fn handle_installed(&mut self) {
         self.committed_bytes = 0;
+        self.head_start_bytes = self.settings.head_start_bytes;
     }
 
     /// Removed members may have used their share of the reserve. So the limit falls only with a snapshot.

@@ -181,6 +181,7 @@ fn random_cluster(
     machine: MachineKind,
 ) -> Journals {
     let mut settings = Settings {
+        head_start_bytes: 0,
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
             max_append_bytes: 1 << random.u8(6..14),

@@ -83,7 +83,7 @@ fn is_transfer(event: &Event) -> bool {
 
 #[test]
 fn each_command_takes_effect_once_however_the_servers_end() {
-    let mut cluster = start(3, settings());
+    let mut cluster = start(3, Settings { history_bytes: 1 << 20, ..settings() });
     let ends: [fn(&mut Databases, Pid); 3] = [Cluster::kill, Cluster::cut_power, Cluster::shutdown];
     for (round, end) in (0..6).zip(ends.iter().cycle()) {
         append(&mut cluster, TWO, round * 25..(round + 1) * 25);
@@ -98,6 +98,25 @@ fn each_command_takes_effect_once_however_the_servers_end() {
     }
     assert!(cluster.status(THREE).unwrap().snapshot > 0);
     assert_eq!(count_events(&cluster, THREE, is_transfer), 0);
+}
+
+#[test]
+fn the_servers_take_turns_with_their_checkpoints() {
+    let settings =
+        Settings { snapshot_after_bytes: 8_000, database_reserve_bytes: 1 << 30, ..settings() };
+    let mut cluster = start(3, settings);
+    append(&mut cluster, ONE, 0..300);
+    let mut checkpoints = Vec::new();
+    for pid in ALL {
+        for event in cluster.events(pid) {
+            if let Event::Snapshot(index) = event {
+                checkpoints.push(*index);
+            }
+        }
+    }
+    checkpoints.sort_unstable();
+    assert!(checkpoints.len() >= 6, "{checkpoints:?}");
+    assert!(checkpoints.windows(2).all(|pair| pair[1] - pair[0] > 4), "{checkpoints:?}");
 }
 
 #[test]
