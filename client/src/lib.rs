@@ -75,7 +75,7 @@
 //!
 //! # Limits
 //!
-//! - The service remembers the last 262,144 ids, for at most an hour. Once it has forgotten an id, that one and all
+//! - The service remembers the last 262,144 ids, for about an hour. Once it has forgotten an id, that one and all
 //!   older ones get the code `expired`. The command is then not applied again, but its outcome stays unknown.
 //! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
 //!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.

@@ -136,7 +136,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Limits
     ///
-    /// The cluster remembers the latest 262,144 ids, until they are an hour old. It keeps the responses to the latest of
+    /// The cluster remembers the latest 262,144 ids, for about an hour. It keeps the responses to the latest of
     /// them, up to 32 MiB in all. Both are part of each snapshot. A forgotten id is refused, however late it arrives.
     ///
     /// The time of an id must be about right. It may be 2 s ahead of the cluster. An id that is behind expires earlier,

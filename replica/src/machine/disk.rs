@@ -83,7 +83,10 @@ pub trait DiskMachine: 'static {
     ///
     /// This must be deterministic: the result may depend only on the rows, the command and the entry. Several commands
     /// share a transaction, and each server groups them differently. So keep no state outside the database, and never
-    /// use its statistics or savepoints. Leave the tables alone whose names begin with `raft_replica::`.
+    /// use its statistics or savepoints.
+    ///
+    /// Leave the tables alone whose names begin with `raft_replica::`. `list_tables` returns them too. If you delete
+    /// them, retries of earlier requests get [`Expired`](crate::ProposeError::Expired) instead of their response.
     ///
     /// A single command cannot be rolled back. To reject one, check it before you write, and respond with an error of
     /// your own.

@@ -68,6 +68,8 @@ pub(crate) struct Requests {
 pub(super) struct Summary {
     /// The greatest id that the table has forgotten.
     floor: Option<RequestId>,
+    /// The greatest id that the table has recorded. It becomes the floor if the table is deleted.
+    greatest: Option<RequestId>,
     /// The size of all responses.
     response_bytes: usize,
 }
@@ -125,6 +127,7 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
         now: Timestamp,
         limits: RequestLimits,
     ) -> Result<(), MachineError> {
+        self.forget_deleted()?;
         for _ in 0..MAX_FORGOTTEN {
             let Some(oldest) = self.records.smallest()? else { break };
             let has_expired = now.ahead_of(oldest.time()) > RETENTION;
@@ -133,6 +136,18 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
             }
             self.remove(oldest)?;
             self.summary.floor = self.summary.floor.max(Some(oldest));
+        }
+        Ok(())
+    }
+
+    /// Keeps the summary true if a command has deleted the maps. A machine on disk can do that, since they are tables
+    /// in its database. All servers then forget the same ids.
+    fn forget_deleted(&mut self) -> Result<(), MachineError> {
+        if self.records.count()? == 0 {
+            self.summary.floor = self.summary.floor.max(self.summary.greatest);
+        }
+        if self.responses.count()? == 0 {
+            self.summary.response_bytes = 0;
         }
         Ok(())
     }
@@ -181,6 +196,8 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
     ) -> Result<(), MachineError> {
         let Request { id, digest } = request;
         assert!(Some(id) > self.summary.floor, "a new id is above the floor");
+        self.forget_deleted()?;
+        self.summary.greatest = self.summary.greatest.max(Some(id));
         let mut record = Record { digest, version, not_upgraded: None };
         match outcome {
             Ok(bytes) => self.keep(id, Response::Encoded(bytes.into()), limits)?,
@@ -217,6 +234,7 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
     ///
     /// Otherwise a floor in the future would refuse all new ids, and the later ids would fill the table for as long.
     pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {
+        self.forget_deleted()?;
         let present = RequestId::from_parts(now, [0; 10]);
         self.summary.floor = self.summary.floor.min(Some(present));
         while let Some(latest) = self.records.greatest()? {
@@ -225,6 +243,7 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
             }
             self.remove(latest)?;
         }
+        self.summary.greatest = self.records.greatest()?;
         Ok(())
     }
 
@@ -347,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_after_an_idle_hour_forgets_only_a_few_ids() {
+    fn a_command_after_an_idle_hour_forgets_only_eight_ids() {
         let limits = RequestLimits::default();
         let mut requests = Requests::default();
         let mut table = requests.table();
@@ -355,7 +374,7 @@ mod tests {
             table.record(request(id), 0, Ok(&[]), limits).unwrap();
         }
         table.forget_old(millisecond(4_000_000), limits).unwrap();
-        assert_eq!(table.records.count().unwrap(), 100 - MAX_FORGOTTEN);
+        assert_eq!(table.records.count().unwrap(), 92);
     }
 
     #[test]

@@ -36,7 +36,7 @@ enum State {
 impl Compaction {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // After a restart, the server's own snapshot keeps it out of step with the others.
+        // A server that restarts has usually had its head start.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,

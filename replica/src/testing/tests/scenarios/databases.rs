@@ -1,12 +1,13 @@
 //! Machines on disk: checkpoints, transfers, damage, full disks and backups.
 
 use bytes::Bytes;
+use redb::WriteTransaction;
 
 use super::*;
 use crate::backup::{BackupError, verify};
 use crate::engine::packet::{self, Chunk, ChunkResult};
 use crate::id::{LogId, MemberId, SnapshotId};
-use crate::machine::OnDisk;
+use crate::machine::{DiskMachine, Entry, NoResponse, OnDisk};
 use crate::replica::ProposeError;
 use crate::request_id::RequestId;
 use crate::storage::inspect;
@@ -129,6 +130,48 @@ fn a_checkpoint_keeps_the_request_ids() {
         checkpoint(&mut cluster, ONE);
         cluster.kill(ONE);
         cluster.start(ONE);
+    }
+}
+
+/// Each command deletes all tables, including those of the library.
+struct DeletesAllTables;
+
+impl DiskMachine for DeletesAllTables {
+    type Command = ();
+    type Response = ();
+
+    fn apply(tx: &WriteTransaction, (): (), _: &Entry) -> Result<(), redb::Error> {
+        for table in tx.list_tables()? {
+            tx.delete_table(table)?;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn a_command_that_deletes_all_tables_lets_no_request_through_twice() {
+    for deletion_has_id in [false, true] {
+        let mut cluster = Cluster::with_settings(1, 1, settings(), OnDisk::<DeletesAllTables>::new);
+        cluster.run(seconds(1));
+        let id = cluster.request_id();
+        let first = cluster.propose_once(ONE, id, ());
+        assert_eq!(cluster.wait(first), Some(()));
+
+        cluster.run(millis(10));
+        let deletion = if deletion_has_id {
+            let deletion_id = cluster.request_id();
+            cluster.propose_once(ONE, deletion_id, ())
+        } else {
+            cluster.propose(ONE, ())
+        };
+        assert_eq!(cluster.wait(deletion), Some(()));
+
+        let retry = cluster.propose_once(ONE, id, ());
+        cluster.wait(retry);
+        assert_eq!(cluster.outcome(retry), Some(Err(&NoResponse::Expired)));
+        let new_id = cluster.request_id();
+        let new = cluster.propose_once(ONE, new_id, ());
+        assert_eq!(cluster.wait(new), Some(()));
     }
 }
 
