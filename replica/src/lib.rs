@@ -337,8 +337,9 @@
 //! Each block of the database has a checksum, so a wrong bit causes an error instead of a wrong answer. The server then
 //! stops, and rejoins at its next start. It also checks the unused data in the background, at 2 MiB in five seconds.
 //!
-//! In a trial with 5 GB of documents and request ids, a busy server took 270 to 470 MiB of memory. Single responses took up to
-//! 0.6 s, and a restart less than 2 s.
+//! In a trial with 5 GB of documents and request ids, a busy server took up to 218 MiB of memory, and a restart 0.6 s.
+//! Responses took up to 0.2 s across checkpoints, and up to 1.7 s while a server rejoined on the same disk. The program
+//! `large-state` in the repository's `lab/` measures this.
 //!
 //! Beside the database, the disk needs room for 1 GB.
 //! A transfer or a backup keeps the pages that change meanwhile: at most a second copy. It fails
@@ -418,7 +419,7 @@
 //! For a machine in memory, the disk needs room for five times the size of a snapshot, and 600 MB. That includes old entries, with which a server
 //! catches up after an outage: up to 256 MiB, or the size of a snapshot if that is more. So deleted data stays on the disk
 //! for a while. The entries since the last snapshot are also in memory: usually up to 80 MB, or a quarter of a snapshot.
-//! [Request ids](Replica::propose_once) add up to about 45 MB to a snapshot.
+//! [Request ids](Replica::propose_once) add up to about 45 MB to such a snapshot.
 //!
 //! # Full disks
 //!
