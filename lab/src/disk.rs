@@ -48,7 +48,7 @@ impl Disk {
 
     /// Takes all free space until [`free`](Self::free) is called.
     pub fn fill(&self) -> Result<()> {
-        let file = File::create(self.root().join("filler"))?;
+        let file = File::options().append(true).create(true).open(self.root().join("filler"))?;
         let result = fallocate(file, FallocateFlags::empty(), 0, SIZE_BYTES);
         ensure!(result == Err(Errno::ENOSPC), "the disk is not full: {result:?}");
         Ok(())

@@ -26,7 +26,8 @@ const SETTLED_LAG: Duration = Duration::from_millis(200);
 
 /// The limits for one server. The state has a few MiB.
 const MAX_MEMORY_MIB: usize = 400;
-const MAX_DISK_MIB: u64 = 300;
+/// That includes 256 MiB of old entries.
+const MAX_DISK_MIB: u64 = 600;
 
 #[derive(Clone, clap::Args)]
 pub struct ClusterOptions {

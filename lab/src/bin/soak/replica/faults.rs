@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use fastrand::Rng;
 use lab::network::Impairment;
+use lab::waits::try_poll;
 use nix::sys::signal::Signal;
 
 use super::cluster::Cluster;
@@ -65,11 +66,7 @@ impl Fault {
                     machine.reset_connections(cluster.machine(other))?;
                 }
             }
-            Self::FillDisk => {
-                let before = cluster.report(at)?.full_disks;
-                cluster.disk(at).fill()?;
-                cluster.await_report(at, "a full disk", |report| report.full_disks > before)?;
-            }
+            Self::FillDisk => fill_disk(cluster, at)?,
             Self::HangDisk => cluster.disk(at).freeze()?,
             Self::FailDisk => {
                 cluster.disk(at).fail()?;
@@ -104,6 +101,17 @@ impl Fault {
         cluster.faulty.remove(&at);
         Ok(())
     }
+}
+
+/// Fills a disk until a write of its server fails. Once may not be enough, since the server deletes old entries to make room.
+fn fill_disk(cluster: &mut Cluster, at: usize) -> Result<()> {
+    let before = cluster.report(at)?.full_disks;
+    let fill = || {
+        cluster.disk(at).fill()?;
+        cluster.report(at)
+    };
+    try_poll("a full disk", fill, |report| report.full_disks > before)?;
+    Ok(())
 }
 
 fn await_problem(cluster: &mut Cluster, at: usize, text: &str) -> Result<()> {
