@@ -429,6 +429,7 @@
 //!
 //! Name the commands that delete data in [`frees_space`](StateMachine::frees_space). They still pass, and normal work
 //! resumes after the next snapshot. Without such a command, only larger disks or a corrected program help.
+//! A follower that has used up its reserve before the others cannot take these commands. Enlarge its disk, or empty its directory.
 //!
 //! # Monitoring
 //!

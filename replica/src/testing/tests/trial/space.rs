@@ -1,6 +1,7 @@
 //! Lets the state grow until all disks are full. The history checks that no refused command is applied.
 
 use super::*;
+use crate::status::Warning;
 use crate::testing::cluster::Ticket;
 use crate::testing::tests::journal::Command;
 
@@ -41,9 +42,22 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
 
     let is_deleted = (0..3).any(|_| drop_ballast(&mut site.cluster, &members, random));
     assert!(is_deleted, "no deletion passes");
+    enlarge_exhausted_disks(&mut site.cluster, &members);
     await_recovery(site, None);
     for pid in members {
         site.cluster.repair_disk(pid);
+    }
+}
+
+/// Helps a follower that has used up the reserve of its log while a quorum had room. It cannot take the deletion.
+fn enlarge_exhausted_disks(cluster: &mut Journals, members: &[Pid]) {
+    let deleted = members.iter().map(|pid| cluster.committed(*pid)).max().unwrap();
+    cluster.run(cluster.settings.election_timeouts(4));
+    for &pid in members {
+        let Some(status) = cluster.status(pid) else { continue };
+        if cluster.committed(pid) < deleted && status.warnings.contains(&Warning::LogFull) {
+            cluster.repair_disk(pid);
+        }
     }
 }
 
