@@ -427,7 +427,10 @@ impl Engine {
         let has_room = match message.body {
             Body::AppendEntries { .. } => compaction.accepts_entries(self.raft.log()),
             // A short server can lead with its reserve.
-            Body::TimeoutNow => self.space.is_short() || !compaction.blocks(self.raft.log()),
+            Body::TimeoutNow if self.space.is_short() => {
+                compaction.has_reserve_for_commands(self.raft.log())
+            }
+            Body::TimeoutNow => !compaction.blocks(self.raft.log()),
             _ => true,
         };
         if has_room {
@@ -725,7 +728,9 @@ impl Engine {
         if let Some(room) = self.space.poll_report(&self.raft) {
             self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));
         }
-        if let Some(successor) = self.space.poll_successor(&self.raft, self.applying.sessions()) {
+        let sessions = self.applying.sessions();
+        let compaction = self.snapshots.compaction();
+        if let Some(successor) = self.space.poll_successor(&self.raft, sessions, compaction) {
             self.raft.transfer_leadership(successor);
         }
     }

@@ -42,6 +42,8 @@ pub(super) struct Space {
     reported: Room,
     next_report: Timer,
     next_transfer: Timer,
+    /// The voter that this leader has last asked to take over.
+    last_successor: Option<MemberId>,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl Space {
             reported: Room::Enough,
             next_report: Timer::default(),
             next_transfer: Timer::default(),
+            last_successor: None,
         }
     }
 
@@ -207,7 +210,15 @@ impl Space {
 
     /// Returns a voter with room, while this server leads and is short. Otherwise the others would use up the reserve
     /// of this leader, and then stall.
-    pub(super) fn poll_successor(&mut self, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
+    ///
+    /// A server may also be elected after it has used up the reserve of its log. It could not even append a deletion.
+    /// So it asks the short voters in turn, and one that still has its reserve takes over.
+    pub(super) fn poll_successor(
+        &mut self,
+        raft: &Raft,
+        sessions: &Sessions,
+        compaction: &Compaction,
+    ) -> Option<MemberId> {
         if !self.is_short() {
             // The others often become short at the same time, and then a transfer is useless.
             self.next_transfer = Timer::after(2 * self.settings.heartbeat_interval());
@@ -216,14 +227,27 @@ impl Space {
         if !raft.accepts_proposals() {
             return None;
         }
-        let (successor, _) = raft.progress().find(|(id, progress)| {
+        let mut successor = self.next_voter_with(Room::Enough, raft, sessions);
+        if successor.is_none() && !compaction.has_reserve_for_commands(raft.log()) {
+            successor = self.next_voter_with(Room::Short, raft, sessions);
+        }
+        let pause = self.settings.election_timeouts(TRANSFER_PAUSE);
+        if successor.is_none() || !self.next_transfer.fire(pause) {
+            return None;
+        }
+        self.last_successor = successor;
+        successor
+    }
+
+    /// Returns each voter in turn that has reported this room, and could take over at once.
+    fn next_voter_with(&self, room: Room, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
+        let fit = raft.progress().filter(|(id, progress)| {
             // A diverged server would hand the leadership back.
             let has_diverged = sessions.diverged().any(|marked| marked == *id);
-            let has_room = self.room_of(*id, raft) == Some(Room::Enough);
-            has_room && !has_diverged && progress.matched() >= raft.commit()
-        })?;
-        let is_due = self.next_transfer.fire(self.settings.election_timeouts(TRANSFER_PAUSE));
-        is_due.then_some(successor)
+            let is_current = progress.matched() >= raft.commit();
+            self.room_of(*id, raft) == Some(room) && !has_diverged && is_current
+        });
+        fit.map(|(id, _)| id).min_by_key(|&id| (Some(id) <= self.last_successor, id))
     }
 
     fn knows_of_shortage(&self) -> bool {

@@ -88,8 +88,7 @@ impl State for Heap {
 
 type Heaps = Cluster<Heap>;
 
-/// Returns a cluster that server 1 leads, in which these servers have small disks.
-fn cluster_with_small_disks(servers: u32, small: &[Pid]) -> Heaps {
+fn settings() -> Settings {
     let mut settings = Settings {
         snapshot_after_bytes: 32_000,
         trailing_bytes: 8_000,
@@ -99,7 +98,12 @@ fn cluster_with_small_disks(servers: u32, small: &[Pid]) -> Heaps {
     };
     settings.raft.max_append_bytes = 1_000;
     settings.raft.max_inflight_bytes = 2_000;
-    let mut cluster = Cluster::with_settings(servers, 1, settings, Heap::default);
+    settings
+}
+
+/// Returns a cluster that server 1 leads, in which these servers have small disks.
+fn cluster_with_small_disks(servers: u32, small: &[Pid]) -> Heaps {
+    let mut cluster = Cluster::with_settings(servers, 1, settings(), Heap::default);
     for &pid in small {
         cluster.disk(pid).limit_space(Some(DISK_BYTES));
     }
@@ -372,4 +376,36 @@ fn a_rolling_upgrade_works_even_after_useless_deletions_have_taken_the_reserve()
         assert_check(&mut cluster, server, Question::Ready);
     }
     assert_resumes(&mut cluster);
+}
+
+#[test]
+fn a_leader_without_reserve_hands_over_to_a_short_voter_that_has_one() {
+    // Only the snapshots of the first server fail.
+    let mut is_corrected = false;
+    let heap = move || {
+        let heap = Heap { is_corrected, ..Heap::default() };
+        is_corrected = true;
+        heap
+    };
+    let mut cluster = Cluster::with_settings(3, 1, settings(), heap);
+    cluster.run(seconds(1));
+    for change in [Change::Poison, Change::Grow(vec![0; 60_000].into())] {
+        let ticket = cluster.propose(ONE, change);
+        assert!(cluster.wait(ticket).is_some());
+    }
+    cluster.run(seconds(1));
+    assert_eq!(cluster.leader(), Some(ONE));
+
+    // These deletions free nothing, and use up the reserve of the leader's log.
+    for _ in 0..1_000 {
+        // The others stay short, though their snapshots fit.
+        for pid in [TWO, THREE] {
+            let disk = cluster.disk(pid);
+            disk.limit_space(Some(disk.used_space() + 70_000));
+        }
+        let ticket = cluster.propose(TWO, Change::Truncate(usize::MAX));
+        assert!(cluster.wait(ticket).is_some(), "{cluster:#?}");
+        cluster.run(millis(50));
+    }
+    assert_ne!(cluster.leader(), Some(ONE));
 }

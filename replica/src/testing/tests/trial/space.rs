@@ -49,13 +49,13 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     }
 }
 
-/// Helps a follower that has used up the reserve of its log while a quorum had room. It cannot take the deletion.
+/// Helps a follower that has used up the reserve of its log while a quorum had room. It takes no further entries.
 fn enlarge_exhausted_disks(cluster: &mut Journals, members: &[Pid]) {
-    let deleted = members.iter().map(|pid| cluster.committed(*pid)).max().unwrap();
+    let committed = members.iter().map(|pid| cluster.committed(*pid)).max().unwrap();
     cluster.run(cluster.settings.election_timeouts(4));
     for &pid in members {
         let Some(status) = cluster.status(pid) else { continue };
-        if cluster.committed(pid) < deleted && status.warnings.contains(&Warning::LogFull) {
+        if cluster.committed(pid) < committed && status.warnings.contains(&Warning::LogFull) {
             cluster.repair_disk(pid);
         }
     }
@@ -69,7 +69,7 @@ fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng)
         site.cluster.propose(server, Command::AddBallast(vec![0; bytes].into()));
     }
     let ticket = site.checks.borrow_mut().history.propose(&mut site.cluster, server, 0);
-    await_end(&mut site.cluster, ticket);
+    await_end(&mut site.cluster, members, ticket);
     ticket
 }
 
@@ -78,14 +78,22 @@ fn drop_ballast(cluster: &mut Journals, members: &[Pid], random: &mut Rng) -> bo
     let server = random.choice(members).copied().unwrap();
     cluster.supervise(server);
     let ticket = cluster.propose(server, Command::DropBallast);
-    await_end(cluster, ticket);
+    await_end(cluster, members, ticket);
     assert_eq!(cluster.refusal(ticket), None);
     cluster.outcome(ticket).is_some()
 }
 
-fn await_end(cluster: &mut Journals, ticket: Ticket) {
+fn await_end(cluster: &mut Journals, members: &[Pid], ticket: Ticket) {
     cluster.wait(ticket);
+    if is_waiting(cluster, ticket) {
+        enlarge_exhausted_disks(cluster, members);
+        cluster.wait(ticket);
+    }
+    assert!(!is_waiting(cluster, ticket), "a command waits for space: {cluster:#?}");
+}
+
+fn is_waiting(cluster: &Journals, ticket: Ticket) -> bool {
     let has_ended = cluster.outcome(ticket).is_some() || cluster.refusal(ticket).is_some();
     // A shutdown that began during the faults may have ended only now.
-    assert!(has_ended || !cluster.can_answer(ticket), "a command waits for space: {cluster:#?}");
+    !has_ended && cluster.can_answer(ticket)
 }
