@@ -1,5 +1,5 @@
-//! Requests and responses: `Asker::ask` returns the matching answer or the reason why there is
-//! none.
+//! Requests and responses: `Asker::ask` returns the matching answer, or says why no answer
+//! arrived.
 
 use std::thread;
 use std::time::Duration;

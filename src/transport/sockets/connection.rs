@@ -68,7 +68,7 @@ fn handshake(socket: &Socket, client: &mut Client) -> io::Result<()> {
     while !client.is_confirmed() {
         send_output(socket, client)?;
         let left = deadline.saturating_duration_since(Instant::now());
-        // The system would round a shorter timeout to zero, which means that there is none.
+        // The system would round a shorter timeout to zero, and zero disables the timeout.
         if left < Duration::from_millis(1) {
             return Err(io::ErrorKind::TimedOut.into());
         }

@@ -186,7 +186,7 @@ impl TlsInlet {
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(error);
             }
-            // The process may have been stopped. The next turn must find what has arrived meanwhile.
+            // The process may have been stopped. The next turn must read the bytes that arrived meanwhile.
             timeout = Some(Duration::ZERO);
         }
         for event in &self.events {

@@ -110,7 +110,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Gives a new connection a place. If there is none, this closes another one.
+    /// Admits a new connection. If all places are taken, closes another connection.
     pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
         let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
         let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
@@ -271,7 +271,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// If a peer may not have another connection, closes the one that has been idle longest.
+    /// Closes the longest idle connection of a peer that has reached its limit.
     fn make_room_for(&mut self, peer: Pid) {
         let connections = self.established.iter().filter(|(_, it)| it.peer.pid == peer);
         if connections.clone().count() < CONNECTIONS_PER_PEER {

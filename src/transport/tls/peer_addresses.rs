@@ -19,7 +19,7 @@ struct Addresses {
     url: Option<String>,
     /// The addresses of the peer's url.
     resolved: Vec<IpAddr>,
-    /// Where the peer has last proved its key. Behind NAT, this is none of the others.
+    /// Where the peer has last proved its key. Behind NAT, this differs from the addresses of its url.
     authenticated: Option<IpAddr>,
 }
 

@@ -40,7 +40,7 @@ impl Bench {
         Some(id)
     }
 
-    /// Opens connections with these ids, and takes the turns meanwhile. Returns who has had a turn.
+    /// Opens connections with these ids, and takes the turns meanwhile. Returns the ids that were served.
     fn flood(&mut self, ids: Range<usize>, address: AddressOf) -> Vec<usize> {
         let mut served = Vec::new();
         for id in ids {
