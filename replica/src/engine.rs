@@ -424,17 +424,22 @@ impl Engine {
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
         let compaction = self.snapshots.compaction();
-        let has_room = match message.body {
-            Body::AppendEntries { .. } => compaction.accepts_entries(self.raft.log()),
-            // A short server can lead with its reserve.
-            Body::TimeoutNow if self.space.is_short() => {
-                compaction.has_reserve_for_commands(self.raft.log())
+        match message.body {
+            Body::AppendEntries { .. } if !compaction.accepts_entries(self.raft.log()) => {
+                self.problems.handle_entries_dropped();
             }
-            Body::TimeoutNow => !compaction.blocks(self.raft.log()),
-            _ => true,
-        };
-        if has_room {
-            self.raft.handle_message(from, message);
+            Body::TimeoutNow if !self.has_room_to_lead() => {}
+            _ => self.raft.handle_message(from, message),
+        }
+    }
+
+    fn has_room_to_lead(&self) -> bool {
+        let compaction = self.snapshots.compaction();
+        // A short server can lead with its reserve.
+        if self.space.is_short() {
+            compaction.has_reserve_for_commands(self.raft.log())
+        } else {
+            !compaction.blocks(self.raft.log())
         }
     }
 

@@ -195,6 +195,9 @@ pub enum Problem {
     SafetyViolation(String),
     /// The server has stopped for this reason.
     Stopped(String),
+    /// This follower drops the leader's entries, since its log has used up its reserve. It continues after a snapshot.
+    /// The [warnings](Status::warnings) say why it has none.
+    LogExhausted,
 }
 
 impl Status {
@@ -368,6 +371,9 @@ impl fmt::Display for Problem {
                  server with an empty data directory",
             ),
             Self::Stopped(reason) => write!(f, "stopped: {reason}"),
+            Self::LogExhausted => f.write_str(
+                "the log has no reserve left, so this server drops new entries until a snapshot succeeds",
+            ),
         }
     }
 }

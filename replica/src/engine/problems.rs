@@ -30,6 +30,8 @@ pub(super) struct Problems {
     snapshot_limit: Duration,
     /// Why the log cannot be written at present.
     write_error: Option<String>,
+    /// This follower has dropped entries, and its log still has no room for them.
+    lacks_entries: bool,
     /// The last follower that was asked to take over.
     successor: Option<MemberId>,
     next_transfer: Timer,
@@ -78,12 +80,19 @@ impl Problems {
         let awaited = if space.is_short() { None } else { snapshots.awaited(raft) };
         self.snapshot.tick(elapsed, awaited);
         self.next_transfer.tick(elapsed);
+        if snapshots.compaction().accepts_entries(raft.log()) {
+            self.lacks_entries = false;
+        }
         let is_log_full = snapshots.compaction().is_log_full(raft.log());
         self.snapshot_limit = if is_log_full || self.is_stalled(self.commit.time) {
             self.settings.peer_timeout()
         } else {
             self.settings.election_timeouts(MAX_SNAPSHOT_WAIT)
         };
+    }
+
+    pub(super) fn handle_entries_dropped(&mut self) {
+        self.lacks_entries = true;
     }
 
     pub(super) fn has_write_error(&self) -> bool {
@@ -133,21 +142,25 @@ impl Problems {
         raft: &Raft,
         applying: &ApplyQueue,
         snapshots: &Snapshots,
+        space: &Space,
     ) -> Option<Problem> {
+        let is_apply_stalled = self.is_stalled(self.apply.time);
         if let Some(error) = &self.write_error {
             Some(Problem::WriteFailed(error.clone()))
         } else if self.is_stalled(raft.disk_stalled_for()) {
             Some(Problem::DiskStalled)
         } else if let Some(cause) = snapshots.damage() {
             Some(Problem::SnapshotDamaged(cause.to_owned()))
-        } else if !self.is_stalled(self.apply.time) {
+        } else if is_apply_stalled && applying.is_loading_snapshot() {
+            Some(Problem::LoadingSnapshot)
+        } else if is_apply_stalled {
+            Some(Problem::StateMachineStalled)
+        } else if self.lacks_entries && space.is_short() {
+            Some(Problem::LogExhausted)
+        } else {
             // A failed snapshot is a warning with its own cause, since it often hits all servers.
             let is_slow = self.is_snapshot_overdue() && !snapshots.are_failing();
             is_slow.then_some(Problem::SnapshotOverdue)
-        } else if applying.is_loading_snapshot() {
-            Some(Problem::LoadingSnapshot)
-        } else {
-            Some(Problem::StateMachineStalled)
         }
     }
 

@@ -134,7 +134,9 @@ impl Parts<'_> {
         }
         self.violations
             .problem()
-            .or_else(|| self.problems.own_problem(self.raft, self.applying, self.snapshots))
+            .or_else(|| {
+                self.problems.own_problem(self.raft, self.applying, self.snapshots, self.space)
+            })
             .or_else(|| self.members.problem(self.raft))
             .or_else(|| self.problems.cluster_problem(self.raft, self.router, faults))
     }

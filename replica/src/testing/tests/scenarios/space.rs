@@ -409,3 +409,22 @@ fn a_leader_without_reserve_hands_over_to_a_short_voter_that_has_one() {
     }
     assert_ne!(cluster.leader(), Some(ONE));
 }
+
+#[test]
+fn a_follower_without_reserve_names_its_own_log_as_the_problem() {
+    let corrected = || Heap { is_corrected: true, ..Heap::default() };
+    let mut cluster = Cluster::with_settings(3, 1, settings(), corrected);
+    cluster.run(seconds(1));
+    cluster.deploy(THREE, Heap::default);
+    assert!(passes(&mut cluster, ONE, Change::Poison));
+    for _ in 0..300 {
+        assert!(passes(&mut cluster, ONE, overwrite()));
+    }
+    cluster.run(seconds(3));
+    assert!(cluster.committed(THREE) < cluster.committed(ONE), "the log has no limit");
+    assert_eq!(cluster.status(THREE).unwrap().problem, Some(Problem::LogExhausted));
+
+    cluster.deploy(THREE, corrected);
+    assert_resumes(&mut cluster);
+    assert_eq!(cluster.status(THREE).unwrap().problem, None);
+}

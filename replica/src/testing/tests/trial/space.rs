@@ -1,7 +1,7 @@
 //! Lets the state grow until all disks are full. The history checks that no refused command is applied.
 
 use super::*;
-use crate::status::Warning;
+use crate::status::Problem;
 use crate::testing::cluster::Ticket;
 use crate::testing::tests::journal::Command;
 
@@ -51,11 +51,10 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
 
 /// Helps a follower that has used up the reserve of its log while a quorum had room. It takes no further entries.
 fn enlarge_exhausted_disks(cluster: &mut Journals, members: &[Pid]) {
-    let committed = members.iter().map(|pid| cluster.committed(*pid)).max().unwrap();
     cluster.run(cluster.settings.election_timeouts(4));
     for &pid in members {
         let Some(status) = cluster.status(pid) else { continue };
-        if cluster.committed(pid) < committed && status.warnings.contains(&Warning::LogFull) {
+        if status.problem == Some(Problem::LogExhausted) {
             cluster.repair_disk(pid);
         }
     }
