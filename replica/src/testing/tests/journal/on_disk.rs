@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 
 use super::{Command, Content, Journal, Record, Response};
 use crate::machine::{DiskMachine, Entry, OnDisk, StateMachine};
@@ -18,6 +18,9 @@ const REST: TableDefinition<(), &[u8]> = TableDefinition::new("rest");
 
 /// Has a row for each command with ballast.
 const BALLAST: TableDefinition<u64, &[u8]> = TableDefinition::new("ballast");
+
+/// A command deletes the tables of the request ids if its index is a multiple of this.
+const DELETION_INTERVAL: u64 = 64;
 
 thread_local! {
     /// A machine on disk has no fields, and a simulation has one thread.
@@ -73,6 +76,9 @@ impl<const VERSION: u32> DiskMachine for DiskJournal<VERSION> {
             Command::DropBallast => drop(tx.delete_table(BALLAST)?),
             _ => {}
         }
+        if entry.index % DELETION_INTERVAL == 0 {
+            delete_library_tables(tx)?;
+        }
         Self::change(tx, |journal| journal.apply(command, entry))
     }
 
@@ -91,6 +97,17 @@ impl<const VERSION: u32> DiskMachine for DiskJournal<VERSION> {
     fn on_deadline(tx: &WriteTransaction, entry: &Entry) -> Result<(), redb::Error> {
         Self::change(tx, |journal| journal.on_deadline(entry))
     }
+}
+
+/// Acts as a machine does that deletes all tables in order to clear its state.
+fn delete_library_tables(tx: &WriteTransaction) -> Result<(), redb::Error> {
+    let own = [IDS.name(), REST.name(), BALLAST.name()];
+    for table in tx.list_tables()? {
+        if !own.contains(&table.name()) {
+            tx.delete_table(table)?;
+        }
+    }
+    Ok(())
 }
 
 impl Content {
