@@ -504,11 +504,11 @@ impl Engine {
             Some(Goal::Committed) if self.raft.is_leader() && self.raft.is_caught_up() => {
                 Some(self.baseline(self.raft.commit()))
             }
-            Some(Goal::Probe) if self.accepts_proposals() => {
+            Some(Goal::Canary) if self.accepts_proposals() => {
                 self.append([Payload::Noop]);
                 Some(self.baseline(self.raft.log().last().index))
             }
-            Some(Goal::Committed | Goal::Probe) | None => None,
+            Some(Goal::Committed | Goal::Canary) | None => None,
         };
         response
     }
@@ -862,7 +862,7 @@ impl Engine {
         }
     }
 
-    /// Returns whether this server leads, and can append a probe or the opening of a session.
+    /// Returns whether this server leads, and can append a canary or the opening of a session.
     fn accepts_proposals(&self) -> bool {
         let log = self.raft.log();
         let has_room = self.snapshots.compaction().has_reserve(log);

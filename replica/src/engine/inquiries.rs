@@ -140,7 +140,7 @@ impl Inquiry {
         }
         match self.question {
             Question::Status | Question::Ready => Some(Goal::Committed),
-            Question::CanStop => Some(Goal::Probe),
+            Question::CanStop => Some(Goal::Canary),
         }
     }
 }

@@ -268,8 +268,8 @@ impl Members {
                 self.reconfigurer.handle_done();
                 None
             }
-            Decision::Probe => {
-                self.reconfigurer.handle_probe(id);
+            Decision::Canary => {
+                self.reconfigurer.handle_canary(id);
                 Some(Payload::Noop)
             }
             Decision::Step(next) if self.roll_call.allows(current, &next) => {
@@ -280,7 +280,7 @@ impl Members {
         }
     }
 
-    /// Returns the next membership, if its addresses or keys must change. Such a step needs no probe.
+    /// Returns the next membership, if its addresses or keys must change. Such a step needs no canary.
     fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
         if let Some(next) = target::with_revocations(current) {
             return Some(next);

@@ -215,7 +215,7 @@ pub(crate) enum Goal {
     /// The last committed one.
     Committed,
     /// A new empty one. In an idle cluster, only that reveals a disk that hangs.
-    Probe,
+    Canary,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

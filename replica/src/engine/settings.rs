@@ -101,7 +101,7 @@ impl Settings {
     }
 
     /// Returns the space that a server keeps for the time when it is short. The share of one more member is for
-    /// commands that free space, and for the entries of sessions, elections, probes and membership changes.
+    /// commands that free space, and for the entries of sessions, elections, canaries and membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
         self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
     }

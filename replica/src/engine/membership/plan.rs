@@ -12,10 +12,10 @@ use crate::status::{Capability, Waiting};
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// What each member has shown with the leader's probe. Members that have not written it, or that have fallen
+    /// What each member has shown with the leader's canary. Members that have not written it, or that have fallen
     /// silent since, are missing.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that are silent, or have not written the probe in time. The others may still write it.
+    /// The members that are silent, or have not written the canary in time. The others may still write it.
     pub unfit: BTreeSet<MemberId>,
     /// The members that have lost entries, or whose pid a new server has taken.
     pub lost: BTreeSet<MemberId>,
@@ -168,7 +168,7 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    /// Returns the view of leader 1, while server 4 asks to join. The fit members have applied the probe.
+    /// Returns the view of leader 1, while server 4 asks to join. The fit members have applied the canary.
     fn survey(fit: &[u64], unfit: &[u64]) -> Survey {
         Survey {
             leader: MemberId(1),
@@ -179,7 +179,7 @@ mod tests {
         }
     }
 
-    /// Returns a view in which some of the fit members have only written the probe.
+    /// Returns a view in which some of the fit members have only written the canary.
     fn survey_with_writers(fit: &[u64], writers: &[u64], unfit: &[u64]) -> Survey {
         let mut survey = survey(fit, unfit);
         for id in ids(writers) {

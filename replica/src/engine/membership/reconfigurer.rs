@@ -12,22 +12,22 @@ use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::{Capability, Waiting};
 
-/// For how many election timeouts a probe counts as recent: at first, and at most.
+/// For how many election timeouts a canary counts as recent: at first, and at most.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
-/// Finds the [`Capability`] of each member with a *probe*: a recent entry of this leader. Heartbeats are no evidence,
+/// Finds the [`Capability`] of each member with a *canary*: a recent entry of this leader. Heartbeats are no evidence,
 /// since a server whose disk or state machine hangs answers them too.
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
-    probe: Option<Probe>,
-    /// The applied index that each member has last reported since the probe. It falls if the member restarts.
+    canary: Option<Canary>,
+    /// The applied index that each member has last reported since the canary. It falls if the member restarts.
     applied: BTreeMap<MemberId, Index>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Probe {
+struct Canary {
     entry: LogId,
     age: Duration,
     lifetime: Duration,
@@ -37,48 +37,49 @@ struct Probe {
 pub(super) enum Decision {
     Done,
     Wait(Waiting),
-    /// Append an empty entry, and pass it to [`Reconfigurer::handle_probe`].
-    Probe,
+    /// Append an empty entry, and pass it to [`Reconfigurer::handle_canary`].
+    Canary,
     /// Append this membership, and pass its entry to [`Reconfigurer::handle_step`].
     Step(Membership),
 }
 
 impl Reconfigurer {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, probe: None, applied: BTreeMap::new() }
+        Self { settings, canary: None, applied: BTreeMap::new() }
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
-        if let Some(probe) = &mut self.probe {
-            probe.age += elapsed;
+        if let Some(canary) = &mut self.canary {
+            canary.age += elapsed;
         }
     }
 
     /// Notes how far a member has applied the log.
     pub(super) fn handle_applied(&mut self, member: MemberId, index: Index, raft: &Raft) {
-        if self.probe.is_some() && raft.log().membership().members.contains_key(&member) {
+        if self.canary.is_some() && raft.log().membership().members.contains_key(&member) {
             self.applied.insert(member, index);
         }
     }
 
-    /// Notes a new probe. It lives twice as long as an expired one, so slow servers pass in the end.
-    pub(super) fn handle_probe(&mut self, entry: LogId) {
+    /// Notes a new canary. It lives twice as long as an expired one, so slow servers pass in the end.
+    pub(super) fn handle_canary(&mut self, entry: LogId) {
         let min = self.settings.election_timeouts(MIN_LIFETIME);
         let max = self.settings.election_timeouts(MAX_LIFETIME);
-        let expired = self.probe.filter(|probe| probe.age >= probe.lifetime && probe.age < max);
-        let lifetime = expired.map_or(min, |probe| max.min(2 * probe.lifetime));
-        self.probe = Some(Probe { entry, age: Duration::ZERO, lifetime });
+        let expired =
+            self.canary.filter(|canary| canary.age >= canary.lifetime && canary.age < max);
+        let lifetime = expired.map_or(min, |canary| max.min(2 * canary.lifetime));
+        self.canary = Some(Canary { entry, age: Duration::ZERO, lifetime });
         self.applied.clear();
     }
 
-    /// Notes a step. Its entry is the probe for the next step.
+    /// Notes a step. Its entry is the canary for the next step.
     pub(super) fn handle_step(&mut self, entry: LogId) {
-        self.probe = self.probe.map(|probe| Probe { entry, age: Duration::ZERO, ..probe });
+        self.canary = self.canary.map(|canary| Canary { entry, age: Duration::ZERO, ..canary });
     }
 
-    /// Forgets the probe, since there is nothing to do.
+    /// Forgets the canary, since there is nothing to do.
     pub(super) fn handle_done(&mut self) {
-        self.probe = None;
+        self.canary = None;
         self.applied.clear();
     }
 
@@ -94,28 +95,28 @@ impl Reconfigurer {
         if current.has_reached_target() && applicants.is_empty() && !has_loss {
             return Decision::Done;
         }
-        let probe = self.probe.filter(|Probe { entry, .. }| {
+        let canary = self.canary.filter(|Canary { entry, .. }| {
             entry.term == raft.term() && entry.index >= raft.log().membership_index()
         });
-        let mut survey = self.survey(raft, applicants, probe);
+        let mut survey = self.survey(raft, applicants, canary);
         survey.distrust(sessions.diverged());
-        match (next_step(current, &survey), probe) {
+        match (next_step(current, &survey), canary) {
             (Ok(None), _) => Decision::Done,
-            (Ok(Some(next)), Some(probe)) if probe.age < probe.lifetime => Decision::Step(next),
+            (Ok(Some(next)), Some(canary)) if canary.age < canary.lifetime => Decision::Step(next),
             (Err(waiting), Some(_)) => Decision::Wait(waiting),
-            (Ok(Some(_)) | Err(_), _) => Decision::Probe,
+            (Ok(Some(_)) | Err(_), _) => Decision::Canary,
         }
     }
 
-    fn survey(&self, raft: &Raft, applicants: &Applicants, probe: Option<Probe>) -> Survey {
+    fn survey(&self, raft: &Raft, applicants: &Applicants, canary: Option<Canary>) -> Survey {
         let current = raft.log().membership();
         let is_new = |id| !current.members.contains_key(&id) && !current.removed.contains(&id);
         let applicant = |pid| applicants.verified(pid).filter(|applicant| is_new(applicant.member));
         let shown = |id, durable| {
             let applied = self.applied.get(&id).copied().unwrap_or(Index::ZERO);
-            Capability::shown(probe?.entry.index, durable, applied)
+            Capability::shown(canary?.entry.index, durable, applied)
         };
-        let is_late = probe.is_some_and(|probe| probe.age >= probe.lifetime / 2);
+        let is_late = canary.is_some_and(|canary| canary.age >= canary.lifetime / 2);
 
         let mut survey = Survey {
             leader: raft.id(),
@@ -186,10 +187,10 @@ mod tests {
             matches!(self.decide(), Decision::Step(next) if next.removed.contains(&MemberId(member)))
         }
 
-        fn probe(&mut self) {
-            assert_eq!(self.decide(), Decision::Probe);
+        fn canary(&mut self) {
+            assert_eq!(self.decide(), Decision::Canary);
             self.raft.propose(Payload::Noop, Timestamp(0));
-            self.reconfigurer.handle_probe(self.raft.log().last());
+            self.reconfigurer.handle_canary(self.raft.log().last());
         }
 
         fn acknowledge(&mut self, member: u64, durable: LogId) {
@@ -225,11 +226,11 @@ mod tests {
     }
 
     #[test]
-    fn a_step_waits_until_the_next_quorum_has_written_a_probe_and_still_answers() {
+    fn a_step_waits_until_the_next_quorum_has_written_a_canary_and_still_answers() {
         let mut leader = Leader::towards(&[1, 2]);
         let waits = Decision::Wait(Waiting::ForQuorum(pids(&[2])));
         leader.replicate_to(2);
-        leader.probe();
+        leader.canary();
         leader.replicate_to(3);
         assert_eq!(leader.decide(), waits);
         leader.replicate_to(2);
@@ -239,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_restarts_has_to_apply_the_probe_again() {
+    fn a_member_that_restarts_has_to_apply_the_canary_again() {
         let mut leader = Leader::towards(&[1, 2]);
-        leader.probe();
+        leader.canary();
         leader.replicate_to(2);
         assert!(leader.removes(3));
         leader.reconfigurer.handle_applied(MemberId(2), Index(0), &leader.raft);
@@ -249,10 +250,10 @@ mod tests {
     }
 
     #[test]
-    fn each_probe_lives_twice_as_long_as_the_expired_one_up_to_a_limit() {
+    fn each_canary_lives_twice_as_long_as_the_expired_one_up_to_a_limit() {
         let mut leader = Leader::towards(&[1, 2]);
         for lifetime in [4, 8, 16, 32, 64, 128, 4] {
-            leader.probe();
+            leader.canary();
             leader.replicate_to(2);
             leader.wait(lifetime - 1, &[2]);
             assert!(leader.removes(3));
@@ -261,25 +262,25 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_of_another_term_membership_or_change_is_no_evidence() {
+    fn a_canary_of_another_term_membership_or_change_is_no_evidence() {
         let mut leader = Leader::towards(&[1, 2]);
         leader.replicate_to(2);
         for (term, index) in [(0, 1), (1, 0)] {
-            leader.reconfigurer.handle_probe(LogId { term: Term(term), index: Index(index) });
-            assert_eq!(leader.decide(), Decision::Probe);
+            leader.reconfigurer.handle_canary(LogId { term: Term(term), index: Index(index) });
+            assert_eq!(leader.decide(), Decision::Canary);
         }
         leader.wait(MIN_LIFETIME, &[2]);
         leader.reconfigurer.handle_step(leader.raft.log().last());
         leader.replicate_to(2);
         assert!(leader.removes(3));
         leader.reconfigurer.handle_done();
-        assert_eq!(leader.decide(), Decision::Probe);
+        assert_eq!(leader.decide(), Decision::Canary);
     }
 
     #[test]
     fn a_member_that_answers_but_does_not_write_becomes_unfit() {
         let mut leader = Leader::towards(&[1, 2, 4]);
-        leader.probe();
+        leader.canary();
         leader.replicate_to(2);
         for is_unfit in [false, true] {
             leader.wait(1, &[2, 3]);
@@ -298,7 +299,7 @@ mod tests {
         leader.verify_as_server_3(2);
         assert_eq!(leader.decide(), Decision::Done, "the id is not new");
         leader.verify_as_server_3(9);
-        leader.probe();
+        leader.canary();
         leader.replicate_to(2);
         assert!(leader.removes(3));
     }

@@ -94,7 +94,7 @@ impl Compaction {
         log.size() <= self.max_log_bytes().saturating_add(reserve)
     }
 
-    /// Returns whether a leader has room to open a session, or for a probe. Commands cannot use up that room.
+    /// Returns whether a leader has room to open a session, or for a canary. Commands cannot use up that room.
     pub(in crate::engine) fn has_reserve(&self, log: &Log) -> bool {
         log.size() <= self.hard_limit_bytes(log)
     }

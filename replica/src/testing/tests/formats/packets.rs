@@ -114,7 +114,7 @@ fn inquiries() -> impl Iterator<Item = Content> {
     let request =
         |goal| StatusRequest { inquiry: InquiryId(1), sent: Duration::new(2, 3), goal: Some(goal) };
     let response = move |role| StatusResponse {
-        request: request(Goal::Probe),
+        request: request(Goal::Canary),
         baseline: Some(Baseline { term: Term(4), index: Index(5), voters: [(PID, MEMBER)].into() }),
         version: 6,
         is_serving: true,
@@ -131,7 +131,7 @@ fn inquiries() -> impl Iterator<Item = Content> {
             faults: vec!["fault".into()],
         },
     };
-    let goals = all_variants([Goal::Committed, Goal::Probe]).into_iter();
+    let goals = all_variants([Goal::Committed, Goal::Canary]).into_iter();
     let roles = all_variants([Joining, Learner, Follower, Candidate, Leader, Stopped]).into_iter();
     let responses = roles.map(response).map(Box::new).map(Content::StatusResponse);
     goals.map(request).map(Content::StatusRequest).chain(responses)
