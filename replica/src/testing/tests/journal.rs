@@ -166,7 +166,7 @@ pub(super) fn read<R>(
 ) -> Option<R> {
     if cluster.settings.machine == MachineKind::OnDisk {
         let content = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, Content::from_database);
-        return match content.unwrap() {
+        return match content? {
             Ok(content) => Some(read(&content)),
             Err(redb::Error::Io(_) | redb::Error::PreviousIo) => None,
             Err(error) => panic!("server {pid}: {error}"),

@@ -197,9 +197,11 @@ fn random_cluster(
         machine,
         database_reserve_bytes: 64 << 10,
     };
+    let mut min_rate = 10_000;
     if machine == MachineKind::OnDisk {
         // Even an empty database has over 100 kB.
         settings.chunk_bytes *= 16;
+        min_rate *= 4;
         settings.database_reserve_bytes <<= random.u8(..4);
     }
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
@@ -215,7 +217,7 @@ fn random_cluster(
     cluster.expects_machine_failures = true;
     cluster.network.delay = Duration::from_micros(100 << random.u8(..9));
     if random.u8(..4) == 0 {
-        cluster.network.rate = Some(10_000 << random.u8(..6));
+        cluster.network.rate = Some(min_rate << random.u8(..6));
     }
     cluster.network.window_bytes = 1 << random.u8(10..=20);
     for server in cluster.servers.values_mut() {

@@ -96,12 +96,15 @@ impl SnapshotFaults {
     /// Flips a bit in the database of a running server. The history checks that it gives no wrong answer.
     fn rot_database(&mut self, site: &mut Site, pid: Pid) {
         let disk = site.cluster.disk(pid).clone();
-        let member = site.cluster.raft(pid).unwrap().id().to_string();
+        let id = site.cluster.raft(pid).unwrap().id();
+        let member = id.to_string();
         let is_own = |name: &String| name.starts_with(&member) && name.ends_with(".database");
         let Some(name) = disk.names().into_iter().rfind(is_own) else { return };
         // The checks learn of a new member at its first turn. Until then, they would count its predecessor as lost.
         let is_known = site.checks.borrow().members.at(pid) == site.cluster.raft(pid).map(Raft::id);
-        if !is_known || !site.can_lose(pid) || site.membership().is_none() {
+        // `can_lose` counts only members. An applicant could take hidden damage into a cluster that cannot lose it.
+        let is_member = site.membership().is_some_and(|it| it.members.contains_key(&id));
+        if !is_known || !is_member || !site.can_lose(pid) {
             return;
         }
         trace(&site.cluster, format_args!("operator: damages {name} of {pid}"));
@@ -110,7 +113,12 @@ impl SnapshotFaults {
         let written: Vec<usize> =
             (0..content.len()).step_by(61).filter(|at| content[*at] != 0).collect();
         let place = self.random.choice(written).unwrap();
-        disk.damage(&name, |file| file[place] ^= 1);
+        disk.damage(&name, |file| {
+            // The synced copy is shorter if the database has just grown.
+            if let Some(byte) = file.get_mut(place) {
+                *byte ^= 1;
+            }
+        });
     }
 
     /// Ends the faults. The servers must then end their warnings by themselves.
