@@ -433,6 +433,7 @@ impl Engine {
         }
     }
 
+    /// A full log is no obstacle if it only waits for commits, since a new leader can commit its entries.
     fn has_room_to_lead(&self) -> bool {
         let compaction = self.snapshots.compaction();
         // A short server can lead with its reserve.

@@ -196,7 +196,7 @@ pub enum Problem {
     /// The server has stopped for this reason.
     Stopped(String),
     /// This follower drops the leader's entries, since its log has used up its reserve. It continues after a snapshot.
-    /// The [warnings](Status::warnings) say why it has none.
+    /// The [warnings](Status::warnings) say why the snapshot is missing.
     LogExhausted,
 }
 

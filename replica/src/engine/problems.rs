@@ -136,7 +136,7 @@ impl Problems {
         self.successor
     }
 
-    /// Returns what is wrong with this server itself.
+    /// Returns a problem of this server's own disk, log or state machine.
     pub(super) fn own_problem(
         &self,
         raft: &Raft,

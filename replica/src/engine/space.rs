@@ -212,7 +212,7 @@ impl Space {
     /// of this leader, and then stall.
     ///
     /// A server may also be elected after it has used up the reserve of its log. It could not even append a deletion.
-    /// So it asks the short voters in turn, and one that still has its reserve takes over.
+    /// So it asks the short voters in turn. A voter takes over only if its own log has reserve left.
     pub(super) fn poll_successor(
         &mut self,
         raft: &Raft,

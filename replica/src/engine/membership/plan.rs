@@ -12,8 +12,8 @@ use crate::status::{Capability, Waiting};
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// What each member has shown with the leader's canary. Members that have not written it, or that have fallen
-    /// silent since, are missing.
+    /// Whether each member has only written the leader's canary, or also applied it. The map omits a member that has
+    /// not written it, or is now silent.
     pub capabilities: BTreeMap<MemberId, Capability>,
     /// The members that are silent, or have not written the canary in time. The others may still write it.
     pub unfit: BTreeSet<MemberId>,
