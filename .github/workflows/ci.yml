@@ -51,7 +51,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       # Builds each package from its archive, against the archives of the others.
-      - run: cargo package --locked --workspace --all-features --exclude node --exclude raft-kv
+      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv
 
   dependencies:
     name: Advisories and licences

@@ -9,7 +9,7 @@ mod with_keys;
 #[path = "../../examples/worker_pool.rs"]
 mod worker_pool;
 
-use crate::support::within_bound;
+use harness::within_bound;
 
 #[test]
 fn hello_ends() {

@@ -6,11 +6,11 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use harness::BOUND;
 use raft_cluster::{Config, Envelope, Event, Mailbox, Rejection, Server};
 
 use crate::support::{
-    BOUND, Cluster, ONE, THREE, TWO, await_event, await_rejection, builder, free_url, receive,
-    start,
+    Cluster, ONE, THREE, TWO, await_event, await_rejection, builder, free_url, receive, start,
 };
 
 /// Checks that messages between two servers still arrive.

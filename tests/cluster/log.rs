@@ -3,12 +3,13 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use harness::BOUND;
 use raft_cluster::crossbeam_channel::{Receiver, Sender, unbounded};
 use raft_cluster::{Envelope, Pid};
 use serde_json::Value;
 use tracing::Level;
 
-use crate::support::{BOUND, Cluster, ONE, TWO, join, receive, shut_down, start};
+use crate::support::{Cluster, ONE, TWO, join, receive, shut_down, start};
 
 /// Writes each log line, which is JSON, to a channel of the test.
 #[derive(Clone)]

@@ -4,9 +4,10 @@
 use std::thread;
 use std::time::Duration;
 
+use harness::BOUND;
 use raft_cluster::{Asker, Envelope, Mailbox, NoAnswer, Pid, Reason};
 
-use crate::support::{BOUND, Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
+use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
 fn serve(mailbox: &Mailbox, asker: &Asker) -> usize {

@@ -2,11 +2,11 @@
 
 use std::thread;
 
+use harness::BOUND;
 use raft_cluster::{Config, Envelope, Event, NoAnswer, Reason, ReconfigureError};
 
 use crate::support::{
-    BOUND, Cluster, ONE, THREE, TWO, await_event, await_returned, builder, join, receive, start,
-    until_end,
+    Cluster, ONE, THREE, TWO, await_event, await_returned, builder, join, receive, start, until_end,
 };
 
 #[test]

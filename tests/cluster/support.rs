@@ -3,18 +3,15 @@
 mod proxy;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raft_cluster::crossbeam_channel::{RecvTimeoutError, bounded};
+use harness::{BOUND, Site, free_address, poll, within_bound};
+use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
     Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver, Rejection, Report,
     SecretKey, Server, ServerEntry,
 };
-use tempfile::TempDir;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
 
@@ -24,9 +21,6 @@ pub const ONE: Pid = Pid::new(1);
 pub const TWO: Pid = Pid::new(2);
 pub const THREE: Pid = Pid::new(3);
 
-/// The time limit for every wait. No test comes near it, even on a busy machine.
-pub const BOUND: Duration = Duration::from_secs(60);
-
 /// Longer than any test takes.
 pub const DAY: Duration = Duration::from_secs(86_400);
 
@@ -35,15 +29,15 @@ pub struct Cluster {
     pub config: Config,
     keys: BTreeMap<Pid, SecretKey>,
     network: Option<Network>,
-    _folder: Option<TempDir>,
+    _site: Option<Site>,
 }
 
 impl Cluster {
     /// Configures servers 1 to `total` with sockets in a temporary folder.
     pub fn new(total: u32) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Self::at(total, |pid| format!("ipc://{}/{pid}", folder.path().display()));
-        Self { _folder: Some(folder), ..cluster }
+        let site = Site::empty();
+        let cluster = Self::at(total, |pid| site.url(pid.as_u32()));
+        Self { _site: Some(site), ..cluster }
     }
 
     /// Configures servers 1 to `total` over TCP.
@@ -59,7 +53,7 @@ impl Cluster {
 
     fn at(total: u32, url: impl Fn(Pid) -> String) -> Self {
         let config = config((1..=total).map(Pid::new).map(|pid| ServerEntry::new(pid, url(pid))));
-        Self { config, keys: BTreeMap::new(), network: None, _folder: None }
+        Self { config, keys: BTreeMap::new(), network: None, _site: None }
     }
 
     /// Gives each server a key.
@@ -157,24 +151,9 @@ pub fn config(entries: impl IntoIterator<Item = ServerEntry>) -> Config {
     builder.build().unwrap()
 }
 
-/// Returns a TCP address of this host that no other test uses.
-///
-/// On Linux each test process has its own loopback address. So no other process takes the port
-/// before the server starts.
+/// Returns a TCP url that no other test uses.
 pub fn free_url() -> String {
-    static NEXT: AtomicU16 = AtomicU16::new(10_000);
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let host = if cfg!(target_os = "linux") {
-        Ipv4Addr::new(127, 64 | high, middle, low)
-    } else {
-        Ipv4Addr::LOCALHOST
-    };
-    loop {
-        let port = NEXT.fetch_add(1, Ordering::Relaxed);
-        if TcpListener::bind((host, port)).is_ok() {
-            return format!("tcp://{host}:{port}");
-        }
-    }
+    format!("tcp://{}", free_address())
 }
 
 /// Logs to the output of the test, which is shown if the test fails. This applies to all servers
@@ -233,11 +212,8 @@ pub fn await_returned(server: &Server) -> (Pid, i64, Reason) {
 
 /// Polls the statistics of a peer until they match. No event reports these changes.
 pub fn await_stats(server: &Server, peer: Pid, is_wanted: impl Fn(&PeerStats) -> bool) {
-    let started = Instant::now();
-    while !server.stats_of(peer).is_some_and(|stats| is_wanted(&stats)) {
-        assert!(started.elapsed() < BOUND, "{:?}", server.stats_of(peer));
-        thread::yield_now();
-    }
+    let is_wanted = |stats: &Option<PeerStats>| stats.as_ref().is_some_and(&is_wanted);
+    poll("the statistics of a peer", || server.stats_of(peer), is_wanted);
 }
 
 /// Waits until server 1 has a connection to server 2, which shows it when server 2 crashes.
@@ -255,21 +231,4 @@ pub fn join(server: Server) -> Report {
 /// Shuts the server down.
 pub fn shut_down(server: Server) -> Report {
     within_bound("the server shuts down", move || server.shutdown())
-}
-
-/// Runs the action. Fails the test if it takes longer than [`BOUND`].
-pub fn within_bound<T: Send + 'static>(
-    what: &str,
-    action: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let (sender, result) = bounded(1);
-    let thread = thread::spawn(move || sender.send(action()));
-    match result.recv_timeout(BOUND) {
-        Ok(result) => result,
-        Err(RecvTimeoutError::Timeout) => panic!("timed out waiting until {what}"),
-        Err(RecvTimeoutError::Disconnected) => match thread.join() {
-            Err(panic) => std::panic::resume_unwind(panic),
-            Ok(_) => unreachable!("the result was sent"),
-        },
-    }
 }

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
-use std::path::Path;
 
-use tempfile::tempdir;
+use harness::{Server, Site};
+use serde_json::json;
 
-use crate::harness::Server;
+use crate::support::{connect, refusal, start};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
@@ -14,18 +14,16 @@ const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is di
 /// Creates the key `big`, with almost the largest value.
 const CREATE_BIG: &str = "SETRANGE big 7999999 x";
 
-fn start_with_password(directory: &Path, address: &str, options: &[&str]) -> Server {
-    let file = directory.join("password");
-    fs::write(&file, "secret\n").unwrap();
-    let password = ["--password-file", file.to_str().unwrap()];
-    Server::start_at(directory, address, &[&password, options].concat())
+fn start_with_password(site: &Site, options: &[&str]) -> Server {
+    site.write("password", "secret\n");
+    start(site, &[&["--password-file", "password"], options].concat())
 }
 
 #[test]
 fn only_the_password_gives_access() {
-    let directory = tempdir().unwrap();
-    let server = start_with_password(directory.path(), "127.0.0.1:0", &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start_with_password(&site, &[]);
+    let mut client = connect(&server);
     for request in ["AUTH secre", "AUTH other secret", "HELLO 3 AUTH default x"] {
         assert_eq!(client.first_line(request), WRONGPASS);
     }
@@ -40,18 +38,18 @@ fn only_the_password_gives_access() {
     let value = "x".repeat(10_000);
     assert_eq!(client.send(&format!("AUTH secret;GET a;SET a {value}")), "+OK $-1 +OK");
 
-    let replies = server.connect().send("HELLO 3 SETNAME me AUTH default secret;GET b");
+    let replies = connect(&server).send("HELLO 3 SETNAME me AUTH default secret;GET b");
     assert!(replies.starts_with("%7 ") && replies.ends_with(" _"), "{replies}");
 }
 
 #[test]
 fn a_client_without_the_password_gets_few_and_small_requests() {
-    let directory = tempdir().unwrap();
-    let server = start_with_password(directory.path(), "127.0.0.1:0", &[]);
-    let error = server.connect().first_line("*3000");
+    let site = Site::with_clients(1);
+    let server = start_with_password(&site, &[]);
+    let error = connect(&server).first_line("*3000");
     assert!(error.contains("unauthenticated multibulk length"), "{error}");
 
-    let mut client = server.connect();
+    let mut client = connect(&server);
     for _ in 0..32 {
         assert_eq!(client.first_line("AUTH guess"), WRONGPASS);
     }
@@ -61,47 +59,44 @@ fn a_client_without_the_password_gets_few_and_small_requests() {
     // An empty request gets no reply, but it takes the server's time.
     for empty in [";", "*0;"] {
         let pipeline = empty.repeat(32) + "AUTH secret";
-        assert_eq!(server.connect().first_line(&pipeline), NOAUTH);
+        assert_eq!(connect(&server).first_line(&pipeline), NOAUTH);
     }
 }
 
 #[test]
 fn idle_connections_without_the_password_lock_nobody_out() {
-    let directory = tempdir().unwrap();
-    let server = start_with_password(directory.path(), "127.0.0.1:0", &["--max-clients", "3"]);
-    let mut early = server.connect();
+    let site = Site::with_clients(1);
+    let server = start_with_password(&site, &["--max-clients", "3"]);
+    let mut early = connect(&server);
     assert_eq!(early.send("AUTH secret"), "+OK");
-    let mut idle: Vec<_> = (0..10).map(|_| server.connect()).collect();
-    assert_eq!(server.connect().send("AUTH secret;INCR a"), "+OK :1");
+    let mut idle: Vec<_> = (0..10).map(|_| connect(&server)).collect();
+    assert_eq!(connect(&server).send("AUTH secret;INCR a"), "+OK :1");
     assert_eq!(early.send("INCR a"), ":2");
     assert_eq!(idle[0].receive(), "");
 }
 
 #[test]
 fn beyond_loopback_the_server_needs_a_password_or_insecure() {
-    const ALL_ADDRESSES: &str = "0.0.0.0:0";
-    let directory = tempdir().unwrap();
-    let refused = Server::start_at(directory.path(), ALL_ADDRESSES, &[]);
-    assert_eq!(refused.address, "");
-    let exit = refused.wait();
-    assert_eq!(exit.code, Some(1));
-    assert!(exit.errors.contains("--password-file"), "{}", exit.errors);
+    let site = Site::with_clients(1);
+    site.set_info("clients", |_| json!("0.0.0.0:0"));
+    let error = refusal(&site, &[]);
+    assert!(error.contains("--password-file"), "{error}");
 
-    let insecure = Server::start_at(directory.path(), ALL_ADDRESSES, &["--insecure"]);
-    assert!(insecure.address.starts_with("0.0.0.0:"));
+    let insecure = start(&site, &["--insecure"]);
+    assert!(insecure.url.starts_with("0.0.0.0:"));
     drop(insecure);
-    let protected = start_with_password(directory.path(), ALL_ADDRESSES, &[]);
-    assert!(protected.address.starts_with("0.0.0.0:"));
+    let protected = start_with_password(&site, &[]);
+    assert!(protected.url.starts_with("0.0.0.0:"));
 }
 
 #[test]
 fn the_server_must_own_its_data_directory() {
-    let directory = tempdir().unwrap();
-    let data = directory.path().join("data");
+    let site = Site::with_clients(1);
+    let data = site.data(1);
     // Kubernetes gives this mode to all directories of a volume with `fsGroup`.
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o2770)).unwrap();
-    assert_eq!(Server::start(directory.path(), &[]).connect().send("INCR a"), ":1");
+    assert_eq!(connect(&start(&site, &[])).send("INCR a"), ":1");
 
     if rustix::process::geteuid().is_root() {
         chown(&data, Some(12_345), None).unwrap();
@@ -109,17 +104,15 @@ fn the_server_must_own_its_data_directory() {
         fs::remove_dir_all(&data).unwrap();
         symlink("/", &data).unwrap();
     }
-    let refused = Server::start(directory.path(), &[]);
-    assert_eq!(refused.address, "");
-    let exit = refused.wait();
-    assert!(exit.errors.contains("chown"), "{}", exit.errors);
+    let error = refusal(&site, &[]);
+    assert!(error.contains("chown"), "{error}");
 }
 
 #[test]
 fn a_costly_pattern_ends_with_an_error() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     client.send(&format!("SET {} 1", "a".repeat(60_000)));
     let error = client.send(&format!("KEYS *{}b", "a".repeat(10_000)));
     assert!(error.contains("takes too long"), "{error}");
@@ -127,9 +120,9 @@ fn a_costly_pattern_ends_with_an_error() {
 
 #[test]
 fn a_large_command_is_applied_once_and_in_order() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     client.send(CREATE_BIG);
     let replies = client.send("INCR a;MULTI;INCR a;APPEND big y;EXEC;INCR a;GETRANGE big -2 -1");
     assert_eq!(replies, ":1 +OK +QUEUED +QUEUED *2 :2 :8000001 :3 $2 xy");
@@ -142,17 +135,17 @@ fn a_large_command_is_applied_once_and_in_order() {
 #[cfg(target_os = "linux")]
 #[test]
 fn clients_that_never_read_take_bounded_memory_and_stop_nobody() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     client.send(CREATE_BIG);
-    let before = peak_mebibytes(&server);
+    let before = server.process.peak_mebibytes();
 
     // The replies to the reads share the stored value. Those to the transactions are copies.
     let pipelines = ["GET big;".repeat(8), "MULTI;GET big;GET big;EXEC;".repeat(8)];
     let mut idle = Vec::new();
     for pipeline in pipelines.iter().cycle().take(32) {
-        let mut client = server.connect();
+        let mut client = connect(&server);
         client.write(pipeline);
         idle.push(client);
     }
@@ -161,14 +154,6 @@ fn clients_that_never_read_take_bounded_memory_and_stop_nobody() {
     for _ in 0..2 {
         assert_eq!(client.send("GETEX big").len(), "$8000000 ".len() + 8_000_000);
     }
-    let growth = peak_mebibytes(&server) - before;
+    let growth = server.process.peak_mebibytes() - before;
     assert!(growth < 512, "the server has grown by {growth} MiB");
-}
-
-#[cfg(target_os = "linux")]
-fn peak_mebibytes(server: &Server) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.process.id())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-    let kibibytes: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    kibibytes / 1_024
 }

@@ -1,28 +1,22 @@
 //! Tests the whole program, with real clients.
 
-mod harness;
 mod hostile;
+mod support;
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
-use std::process::Command;
-use std::time::Instant;
+use std::io::{BufRead, Write};
 
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
-use tempfile::tempdir;
+use harness::{Process, Server, Signal, Site, command, wait_until};
 
-use crate::harness::{BOUND, Client, PROGRAM, Server};
+use crate::support::{Client, PROGRAM, connect, start};
 
 #[test]
 fn a_pipeline_is_executed_in_order() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     assert_eq!(client.send("GET a;INCR a;;INCR a;ECHO x;GET a"), "$-1 :1 :2 $1 x $1 2");
-    server.connect().send("INCR a");
+    connect(&server).send("INCR a");
     assert_eq!(client.send("GET a"), "$1 3");
     let replies = client.send("SET a 1 NX;HELLO 3;SET a 1 NX");
     assert!(replies.starts_with("$-1 %7 ") && replies.ends_with(" _"), "{replies}");
@@ -31,11 +25,11 @@ fn a_pipeline_is_executed_in_order() {
 
 #[test]
 fn a_failed_transaction_writes_nothing() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     client.send("WATCH w");
-    server.connect().send("SET w 1");
+    connect(&server).send("SET w 1");
     assert_eq!(client.send("MULTI;INCR a;EXEC"), "+OK +QUEUED *-1");
     assert_eq!(client.send("MULTI;INCR a;DISCARD"), "+OK +QUEUED +OK");
     let too_much = format!("SET b {};", "x".repeat(60_000)).repeat(150);
@@ -47,85 +41,69 @@ fn a_failed_transaction_writes_nothing() {
 
 #[test]
 fn replies_and_clients_are_limited() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &["--max-clients", "1"]);
-    let mut client = server.connect();
+    let site = Site::with_clients(1);
+    let server = start(&site, &["--max-clients", "1"]);
+    let mut client = connect(&server);
     client.send(&format!("SET big {}", "x".repeat(60_000)));
     assert!(client.send(&format!("MGET{}", " big".repeat(300))).contains("reply is too large"));
-    assert_eq!(server.connect().receive(), "-ERR max number of clients reached");
+    assert_eq!(connect(&server).receive(), "-ERR max number of clients reached");
 }
 
 #[test]
 fn a_key_expires_without_further_writes() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
-    let begun = Instant::now();
+    let site = Site::with_clients(1);
+    let server = start(&site, &[]);
+    let mut client = connect(&server);
     assert_eq!(client.send("SET a 1 PX 50"), "+OK");
-    while client.send("EXISTS a") != ":0" {
-        assert!(begun.elapsed() < BOUND, "the key never expires");
-    }
+    wait_until(|| client.send("EXISTS a") == ":0");
 }
 
 #[test]
 fn sigterm_stops_the_server_and_keeps_its_data() {
-    let directory = tempdir().unwrap();
+    let site = Site::with_clients(1);
     for expected in [":1", ":2"] {
-        let server = Server::start(directory.path(), &[]);
-        let mut client = server.connect();
+        let mut server = start(&site, &[]);
+        let mut client = connect(&server);
         assert_eq!(client.send("INCR a"), expected);
-        kill_process(Pid::from_child(&server.process), Signal::TERM).unwrap();
+        server.process.signal(Signal::TERM);
         assert_eq!(client.receive(), "");
-        let exit = server.wait();
+        let exit = server.process.finish();
         assert_eq!(exit.code, Some(0));
-        assert_eq!(exit.errors, "");
+        assert!(exit.stderr.is_empty(), "{exit:#?}");
     }
 }
 
 #[test]
 fn the_program_fails_with_the_reason_when_the_replica_stops() {
-    let directory = tempdir().unwrap();
-    let server = Server::start(directory.path(), &[]);
-    let mut client = server.connect();
-    let begun = Instant::now();
+    let site = Site::with_clients(1);
+    let mut server = start(&site, &[]);
+    let mut client = connect(&server);
     assert_eq!(client.send("INCR a"), ":1");
-    fs::rename(directory.path().join("data"), directory.path().join("moved")).unwrap();
+    fs::rename(site.data(1), site.path("moved")).unwrap();
     let Client(mut stream) = client;
-    while stream.get_mut().write_all(b"INCR a\n").is_ok() {
-        if stream.skip_until(b'\n').is_err() {
-            break;
-        }
-        assert!(begun.elapsed() < BOUND, "the server never stops");
-    }
-    let exit = server.wait();
+    wait_until(|| {
+        stream.get_mut().write_all(b"INCR a\n").is_err() || stream.skip_until(b'\n').is_err()
+    });
+    let exit = server.process.finish();
     assert_eq!(exit.code, Some(1));
-    assert!(exit.errors.contains("deleted or replaced"), "{}", exit.errors);
+    assert!(exit.stderr.concat().contains("deleted or replaced"), "{exit:#?}");
 }
 
 #[test]
 fn the_log_has_the_problem_of_a_server_and_its_cause() {
-    let directory = tempdir().unwrap();
-    let info = json!({"clients": "127.0.0.1:0", "folder": "data"});
-    let url = |pid| format!("ipc://{}/{pid}", directory.path().display());
-    let servers = [1, 2].map(|pid| json!({"mypid": pid, "url": url(pid), "info": info}));
-    let config = json!({"object": {"total": 2, "Servers": servers}});
-    fs::write(directory.path().join("config.json"), config.to_string()).unwrap();
-    let mut command = Command::new(PROGRAM);
-    command.args(["--pid", "1", "--config", "config.json"]).current_dir(&directory);
-    let (output, input) = UnixStream::pair().unwrap();
-    input.set_read_timeout(Some(BOUND)).unwrap();
-    command.env("RUST_LOG", "raft_replica=warn").stdout(OwnedFd::from(output));
-    let _server = Server { process: command.spawn().unwrap(), address: String::new() };
-    let mut lines = BufReader::new(input).lines().map(Result::unwrap).skip(1);
+    let site = Site::with_clients(2);
+    let mut command = site.server_command(PROGRAM, 1, &[]);
+    command.env("RUST_LOG", "raft_replica=warn");
+    let server = Server::start(command);
     for text in ["no answer from server 2", "server 2 refuses connections"] {
-        let line = lines.next().unwrap();
+        let line = &server.process.stdout.until("")[0];
         assert!(line.contains(&format!("WARN replica{{pid=1}}: raft_replica: {text}")), "{line}");
     }
 }
 
 #[test]
 fn the_demonstration_ends_with_equal_copies() {
-    let output = Command::new(PROGRAM).arg("--demo").output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    assert!(output.stdout.ends_with(b"All copies are equal.\n"), "{output:?}");
+    let demo = Process::spawn(command(PROGRAM).arg("--demo")).finish();
+    assert_eq!(demo.code, Some(0), "{demo:#?}");
+    assert_eq!(demo.stdout.last().unwrap(), "All copies are equal.");
 }

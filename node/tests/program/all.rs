@@ -5,18 +5,16 @@ use std::net::{Shutdown, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use nix::sys::signal::Signal;
+use harness::{Finished, Process, Signal, Site, configuration};
 use serde_json::Value;
 
-use crate::support::{
-    Cluster, Finished, Process, configuration, wait_for_the_end_of, without_time,
-};
+use crate::support::{RunNode, supervised, wait_for_the_end_of, without_time};
 
 const FIVE: [u32; 5] = [1, 2, 3, 4, 5];
 
 #[test]
 fn five_servers_receive_the_broadcasts_of_the_others() {
-    let stdout = Cluster::of(&FIVE).succeeds("--all");
+    let stdout = Site::of(&FIVE).succeeds("--all");
     for pid in FIVE {
         let label = format!("[{pid}] ");
         let lines: Vec<_> = stdout.iter().filter_map(|line| line.strip_prefix(&label)).collect();
@@ -32,8 +30,8 @@ fn five_servers_receive_the_broadcasts_of_the_others() {
 
 #[test]
 fn each_line_of_json_names_its_server() {
-    let cluster = Cluster::of(&FIVE);
-    let stdout = cluster.succeeds("--all --json");
+    let site = Site::of(&FIVE);
+    let stdout = site.succeeds("--all --json");
     let mut lines_of: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for line in &stdout {
         let object: Value = serde_json::from_str(line).unwrap();
@@ -41,7 +39,7 @@ fn each_line_of_json_names_its_server() {
     }
     for pid in FIVE {
         let lines = &lines_of[&pid.into()];
-        let url = cluster.ipc(pid);
+        let url = site.url(pid);
         let place = |line: &str| lines.iter().position(|other| other == line);
         for peer in FIVE.into_iter().filter(|&peer| peer != pid) {
             let up = place(&format!(r#"{{"event":"up","pid":{pid},"peer":{peer}}}"#));
@@ -59,10 +57,10 @@ fn each_line_of_json_names_its_server() {
 
 #[test]
 fn every_server_gets_the_arguments() {
-    let cluster = Cluster::of(&[9, 10]);
-    let config = cluster.config();
+    let site = Site::of(&[9, 10]);
+    let config = site.config_file();
     let arguments = ["--all", "--message=--all", "--config", config.to_str().unwrap()];
-    let Finished { code, stdout, .. } = Cluster::empty().node(&arguments).finish();
+    let Finished { code, stdout, .. } = Site::empty().node(&arguments).finish();
     assert_eq!(code, Some(0), "{stdout:#?}");
     for line in ["[ 9] peer 10 to all: --all", "[10] peer 9 to all: --all"] {
         assert!(stdout.iter().any(|other| other == line), "{line} is not in {stdout:#?}");
@@ -72,11 +70,11 @@ fn every_server_gets_the_arguments() {
 #[test]
 fn the_others_leave_if_a_server_cannot_start() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let cluster = Cluster::empty();
+    let site = Site::empty();
     let url = taken.local_addr().unwrap().to_string();
-    let urls = [(1, cluster.ipc(1)), (2, url.clone()), (3, cluster.ipc(3))];
-    cluster.configure(&configuration(&urls));
-    let Finished { code, stdout, stderr } = cluster.node(&["--all", "--linger=0.2"]).finish();
+    let urls = [(1, site.url(1)), (2, url.clone()), (3, site.url(3))];
+    site.configure(&configuration(&urls));
+    let Finished { code, stdout, stderr } = site.node(&["--all", "--linger=0.2"]).finish();
     assert_eq!(code, Some(2), "{stdout:#?} {stderr:#?}");
     assert_eq!(stderr.len(), 1, "{stdout:#?} {stderr:#?}");
     assert!(stderr[0].starts_with("[2] node: ") && stderr[0].contains(&url), "{stderr:#?}");
@@ -85,8 +83,8 @@ fn the_others_leave_if_a_server_cannot_start() {
 
 #[test]
 fn an_interrupt_makes_all_servers_leave() {
-    let (_cluster, node) = Cluster::supervised();
-    node.signal(Signal::SIGINT);
+    let (_site, mut node) = supervised();
+    node.signal(Signal::INT);
     let Finished { code, stdout, stderr } = node.finish();
     assert_eq!(code, Some(0), "{stdout:#?}");
     assert_eq!(stopped(&stdout), 3, "{stdout:#?}");
@@ -95,9 +93,9 @@ fn an_interrupt_makes_all_servers_leave() {
 
 #[test]
 fn no_server_outlives_its_parent() {
-    let (cluster, node) = Cluster::supervised();
-    let connections = [1, 2, 3].map(|pid| UnixStream::connect(cluster.socket(pid)).unwrap());
-    node.signal(Signal::SIGKILL);
+    let (site, node) = supervised();
+    let connections = [1, 2, 3].map(|pid| UnixStream::connect(site.socket(pid)).unwrap());
+    node.signal(Signal::KILL);
     for connection in connections {
         wait_for_the_end_of(connection);
     }
@@ -105,10 +103,11 @@ fn no_server_outlives_its_parent() {
 
 #[test]
 fn the_servers_leave_when_nobody_reads_the_output() {
-    let cluster = Cluster::of(&FIVE);
+    let site = Site::of(&FIVE);
     let (reader, writer) = UnixStream::pair().unwrap();
     reader.shutdown(Shutdown::Both).unwrap();
-    let node = Process::spawn(cluster.command(&["--all", "--stay"]).stdout(OwnedFd::from(writer)));
+    let mut node =
+        Process::spawn(site.node_command(&["--all", "--stay"]).stdout(OwnedFd::from(writer)));
     let Finished { code, stderr, .. } = node.finish();
     assert!(matches!(code, Some(0 | 1)) && stderr.is_empty(), "{code:?} {stderr:#?}");
 }
@@ -116,8 +115,8 @@ fn the_servers_leave_when_nobody_reads_the_output() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_others_leave_if_a_server_is_killed() {
-    let cluster = Cluster::of(&[1, 2, 3]);
-    let all = crate::support::Terminal::run(cluster.command(&["--all", "--linger=0.2"]));
+    let site = Site::of(&[1, 2, 3]);
+    let mut all = crate::support::Terminal::node(&site, &["--all", "--linger=0.2"]);
     all.node.stderr.until("a line typed");
     all.node.stdout.until("[2] server 2 listens");
     kill_server(&all.node, 2);
@@ -130,12 +129,12 @@ fn the_others_leave_if_a_server_is_killed() {
 #[cfg(target_os = "linux")]
 #[test]
 fn with_stay_the_others_go_on_if_a_server_is_killed() {
-    let cluster = Cluster::of(&[1, 2, 3]);
-    let node = cluster.node(&["--all", "--stay", "--linger=0.2"]);
+    let site = Site::of(&[1, 2, 3]);
+    let mut node = site.node(&["--all", "--stay", "--linger=0.2"]);
     node.stdout.until_all(&["[1] peer 2 to all", "[3] peer 2 to all"]);
     kill_server(&node, 2);
     node.stdout.until_all(&["[1] peer 2 is down", "[3] peer 2 is down"]);
-    node.signal(Signal::SIGTERM);
+    node.signal(Signal::TERM);
     let Finished { code, stdout, .. } = node.finish();
     assert_eq!(code, Some(1), "{stdout:#?}");
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
@@ -146,6 +145,8 @@ fn with_stay_the_others_go_on_if_a_server_is_killed() {
 fn kill_server(node: &Process, pid: u32) {
     use std::fs::read_to_string;
 
+    use rustix::process::{Pid, kill_process};
+
     let id = node.id();
     let children = read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
     let is_server = |child: &&str| {
@@ -153,8 +154,7 @@ fn kill_server(node: &Process, pid: u32) {
         command.ends_with(&format!("--pid\0{pid}\0"))
     };
     let child = children.split_whitespace().find(is_server).expect("a child for each server");
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.parse().unwrap()), Signal::SIGKILL)
-        .unwrap();
+    kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
 }
 
 /// Counts the servers that have left in order.

@@ -2,32 +2,34 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Cluster, Finished, configuration};
+use harness::{Finished, Site, configuration};
+
+use crate::support::RunNode;
 
 #[test]
 fn a_wrong_argument_is_named() {
-    let cluster = Cluster::of(&[1, 2]);
-    cluster.refuses("", "--pid <N>|--all|--demo");
-    cluster.refuses("--pid 1 --all", "cannot be used with");
-    cluster.refuses("--demo --json", "'--demo' cannot be used with");
-    cluster.refuses("--all --metrics [::1]:1", "'--all' cannot be used with '--metrics <ADDR>'");
-    cluster.refuses("--pid 1 --stay --idle-timeout 1", "'--stay' cannot be used with");
-    cluster.refuses("--pid -1", "invalid value '-1'");
-    cluster.refuses("--pid 3", "1, 2");
-    cluster.refuses("--pid 1 --config elsewhere.json", "elsewhere.json");
-    cluster.refuses("--pid 1 --idle-timeout soon", "or `never`");
+    let site = Site::of(&[1, 2]);
+    site.refuses("", "--pid <N>|--all|--demo");
+    site.refuses("--pid 1 --all", "cannot be used with");
+    site.refuses("--demo --json", "'--demo' cannot be used with");
+    site.refuses("--all --metrics [::1]:1", "'--all' cannot be used with '--metrics <ADDR>'");
+    site.refuses("--pid 1 --stay --idle-timeout 1", "'--stay' cannot be used with");
+    site.refuses("--pid -1", "invalid value '-1'");
+    site.refuses("--pid 3", "1, 2");
+    site.refuses("--pid 1 --config elsewhere.json", "elsewhere.json");
+    site.refuses("--pid 1 --idle-timeout soon", "or `never`");
     for seconds in ["never", "-2", "NaN", "1e99"] {
-        cluster.refuses(&format!("--pid 1 --linger {seconds}"), "a number of seconds is expected");
+        site.refuses(&format!("--pid 1 --linger {seconds}"), "a number of seconds is expected");
     }
 }
 
 #[test]
 fn a_wrong_configuration_is_named_with_its_cause() {
-    let cluster = Cluster::empty();
-    cluster.configure("{\n\"object\": 3x}");
+    let site = Site::empty();
+    site.configure("{\n\"object\": 3x}");
     for mode in ["--pid 1", "--all"] {
-        cluster.refuses(mode, "config.json");
-        cluster.refuses(mode, "line 2");
+        site.refuses(mode, "config.json");
+        site.refuses(mode, "line 2");
     }
 }
 
@@ -35,22 +37,22 @@ fn a_wrong_configuration_is_named_with_its_cause() {
 fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let cluster = Cluster::of(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let error = format!("cannot serve metrics on {address}: ");
-    cluster.refuses(&format!("--pid 1 --metrics {address}"), &error);
-    cluster.configure(&configuration(&[(1, address.to_string())]));
-    cluster.refuses("--pid 1", "in use");
+    site.refuses(&format!("--pid 1 --metrics {address}"), &error);
+    site.configure(&configuration(&[(1, address.to_string())]));
+    site.refuses("--pid 1", "in use");
 }
 
 #[test]
 fn the_parent_alone_prints_the_warnings_of_a_configuration() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = u32::from(taken.local_addr().unwrap().port());
-    let cluster = Cluster::empty();
+    let site = Site::empty();
     let wrapping = (port + 65536).to_string();
-    let urls = [(1, format!("127.0.0.1:{wrapping}")), (2, cluster.ipc(2))];
-    cluster.configure(&configuration(&urls));
-    let Finished { code, stdout, stderr } = cluster.node(&["--all", "--linger=0.2"]).finish();
+    let urls = [(1, format!("127.0.0.1:{wrapping}")), (2, site.url(2))];
+    site.configure(&configuration(&urls));
+    let Finished { code, stdout, stderr } = site.node(&["--all", "--linger=0.2"]).finish();
     assert_eq!(code, Some(2), "{stdout:#?}");
     let warnings: Vec<_> = stderr.iter().filter(|line| line.contains(&wrapping)).collect();
     assert_eq!(warnings.len(), 1, "{stderr:#?}");
@@ -59,9 +61,9 @@ fn the_parent_alone_prints_the_warnings_of_a_configuration() {
 
 #[test]
 fn help_and_version_are_on_stdout() {
-    let cluster = Cluster::empty();
+    let site = Site::empty();
     let version = format!("node {} ({})", env!("CARGO_PKG_VERSION"), raft_cluster::libzmq());
-    assert_eq!(cluster.succeeds("--version"), [version]);
-    let help = cluster.succeeds("--help").join("\n");
+    assert_eq!(site.succeeds("--version"), [version]);
+    let help = site.succeeds("--help").join("\n");
     assert!(help.contains("--pid") && !help.contains("supervised"), "{help}");
 }

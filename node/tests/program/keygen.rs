@@ -2,40 +2,40 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
-use std::process::{Command, Stdio};
 
+use harness::{Finished, Process, Site, in_shell};
 use raft_cluster::{Config, Pid, SecretKey};
 
-use crate::support::{Cluster, Finished, Process};
+use crate::support::RunNode;
 
 #[test]
 fn keygen_writes_a_secret_key_and_prints_the_public_one() {
-    let cluster = Cluster::empty();
+    let site = Site::empty();
     let keygen = "keygen --out server.key";
-    let stdout = cluster.succeeds(keygen);
-    let path = cluster.path("server.key");
+    let stdout = site.succeeds(keygen);
+    let path = site.path("server.key");
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     let key = SecretKey::load(&path).unwrap().public_key();
     assert_eq!(stdout, [key.to_string()]);
 
     let secret = fs::read_to_string(&path).unwrap();
-    cluster.refuses(keygen, "server.key already exists");
+    site.refuses(keygen, "server.key already exists");
     assert_eq!(fs::read_to_string(&path).unwrap(), secret);
 }
 
 #[test]
 fn keygen_all_adds_public_keys_and_changes_nothing_else() {
-    let cluster = Cluster::of(&[1, 20]);
-    let before = fs::read_to_string(cluster.config()).unwrap();
+    let site = Site::of(&[1, 20]);
+    let before = site.read("config.json");
     let keygen = "keygen --all --out-dir keys";
-    let stdout = cluster.succeeds(keygen);
+    let stdout = site.succeeds(keygen);
     assert_eq!(stdout, ["keys/server-1.key", "keys/server-20.key", "./config.json"]);
 
-    let after = fs::read_to_string(cluster.config()).unwrap();
+    let after = site.read("config.json");
     let config: Config = after.parse().unwrap();
     let mut stripped = after.clone();
     for pid in [1, 20] {
-        let path = cluster.path(&format!("keys/server-{pid}.key"));
+        let path = site.path(&format!("keys/server-{pid}.key"));
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         let key = SecretKey::load(&path).unwrap().public_key();
         assert_eq!(config.public_key(Pid::new(pid)), Some(key));
@@ -43,78 +43,76 @@ fn keygen_all_adds_public_keys_and_changes_nothing_else() {
     }
     assert_eq!(stripped, before);
 
-    cluster.refuses(keygen, "config.json has keys already");
-    assert_eq!(fs::read_to_string(cluster.config()).unwrap(), after);
+    site.refuses(keygen, "config.json has keys already");
+    assert_eq!(site.read("config.json"), after);
 }
 
 #[test]
 fn a_link_to_the_configuration_stays_a_link() {
-    let cluster = Cluster::of(&[1]);
-    fs::rename(cluster.config(), cluster.path("real.json")).unwrap();
-    symlink("real.json", cluster.config()).unwrap();
-    cluster.succeeds("keygen --all");
-    assert!(fs::symlink_metadata(cluster.config()).unwrap().is_symlink());
-    let config = Config::load(cluster.path("real.json")).unwrap();
+    let site = Site::of(&[1]);
+    fs::rename(site.config_file(), site.path("real.json")).unwrap();
+    symlink("real.json", site.config_file()).unwrap();
+    site.succeeds("keygen --all");
+    assert!(fs::symlink_metadata(site.config_file()).unwrap().is_symlink());
+    let config = Config::load(site.path("real.json")).unwrap();
     assert!(config.public_key(Pid::new(1)).is_some());
 }
 
-/// Runs a program that cannot write to any file, as if the disk were full.
-const FULL_DISK: &str = r#"trap '' XFSZ; ulimit -f 0; exec "$@""#;
+/// Keeps a program from writing to any file, as if the disk were full.
+const FULL_DISK: &str = "trap '' XFSZ; ulimit -f 0";
 
 #[test]
 fn a_full_disk_leaves_no_incomplete_key() {
-    let cluster = Cluster::of(&[1, 2]);
-    let mut keygen = Command::new("sh");
-    keygen.args(["-c", FULL_DISK, "sh", env!("CARGO_BIN_EXE_node"), "keygen", "--all"]);
-    keygen.current_dir(cluster.path("")).stdout(Stdio::piped());
+    let site = Site::of(&[1, 2]);
+    let mut keygen = in_shell(FULL_DISK, &site.node_command(&["keygen", "--all"]));
     let Finished { code, stdout, stderr } = Process::spawn(&mut keygen).finish();
     assert_eq!(code, Some(2));
     assert!(stdout.is_empty(), "{stdout:#?}");
     assert!(stderr[0].contains("cannot write the secret key to ./server-1.key"), "{stderr:?}");
     // Once there is room again, nothing is in the way.
-    cluster.succeeds("keygen --all");
+    site.succeeds("keygen --all");
 }
 
 #[test]
 fn an_existing_key_is_kept_and_nothing_else_is_written() {
-    let cluster = Cluster::of(&[1, 2]);
-    let before = fs::read_to_string(cluster.config()).unwrap();
-    fs::write(cluster.path("server-2.key"), "precious").unwrap();
-    cluster.refuses("keygen --all", "server-2.key already exists");
-    assert_eq!(fs::read_to_string(cluster.path("server-2.key")).unwrap(), "precious");
-    assert_eq!(fs::read_to_string(cluster.config()).unwrap(), before);
-    let names = fs::read_dir(cluster.path(".")).unwrap();
+    let site = Site::of(&[1, 2]);
+    let before = site.read("config.json");
+    fs::write(site.path("server-2.key"), "precious").unwrap();
+    site.refuses("keygen --all", "server-2.key already exists");
+    assert_eq!(fs::read_to_string(site.path("server-2.key")).unwrap(), "precious");
+    assert_eq!(site.read("config.json"), before);
+    let names = fs::read_dir(site.path(".")).unwrap();
     assert_eq!(names.count(), 2);
 }
 
 /// A cluster of two servers with keys, all its files in one directory.
-fn with_keys() -> Cluster {
-    let cluster = Cluster::of(&[1, 2]);
-    cluster.succeeds("keygen --all");
-    cluster
+fn with_keys() -> Site {
+    let site = Site::of(&[1, 2]);
+    site.succeeds("keygen --all");
+    site
 }
 
 #[test]
 fn a_key_is_replaced_in_two_steps() {
-    let cluster = with_keys();
-    let read = || fs::read_to_string(cluster.config()).unwrap();
+    let site = with_keys();
+    let read = || site.read("config.json");
     let before = read();
     let two = Pid::new(2);
-    let stdout = cluster.succeeds("keygen --pid 2 --replace");
+    let stdout = site.succeeds("keygen --pid 2 --replace");
     assert_eq!(stdout[..2], ["./server-2.new.key", "./config.json"]);
     assert!(stdout[2].starts_with("next: ") && stdout[2].contains("docs/changing.md"));
     assert_eq!(stdout.len(), 3);
 
-    let path = cluster.path("server-2.new.key");
+    let path = site.path("server-2.new.key");
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     let new = SecretKey::load(&path).unwrap().public_key();
-    let old = SecretKey::load(cluster.path("server-2.key")).unwrap().public_key();
-    assert_eq!(Config::load(cluster.config()).unwrap().public_keys(two), [old, new]);
+    let old = SecretKey::load(site.path("server-2.key")).unwrap().public_key();
+    assert_eq!(Config::load(site.config_file()).unwrap().public_keys(two), [old, new]);
     let one = format!("\"{old}\"");
     let both = format!("[\"{old}\", \"{new}\"]");
     assert_eq!(read(), before.replace(&one, &both));
 
-    let stdout = cluster.succeeds("keygen --pid 2 --retire");
+    let stdout = site.succeeds("keygen --pid 2 --retire");
     assert_eq!(stdout[0], "./config.json");
     assert!(stdout[1].starts_with("next: ") && stdout.len() == 2, "{stdout:?}");
     assert_eq!(read(), before.replace(&one, &format!("\"{new}\"")));
@@ -122,59 +120,59 @@ fn a_key_is_replaced_in_two_steps() {
 
 #[test]
 fn a_second_replacement_needs_the_first_one_finished() {
-    let cluster = with_keys();
+    let site = with_keys();
     let replace = "keygen --pid 2 --replace";
-    cluster.succeeds(replace);
-    fs::rename(cluster.path("server-2.new.key"), cluster.path("server-2.key")).unwrap();
-    let before = fs::read_to_string(cluster.config()).unwrap();
-    cluster.refuses(replace, "server 2 has an old and a new key in ./config.json");
-    assert!(!cluster.path("server-2.new.key").exists());
-    assert_eq!(fs::read_to_string(cluster.config()).unwrap(), before);
+    site.succeeds(replace);
+    fs::rename(site.path("server-2.new.key"), site.path("server-2.key")).unwrap();
+    let before = site.read("config.json");
+    site.refuses(replace, "server 2 has an old and a new key in ./config.json");
+    assert!(!site.path("server-2.new.key").exists());
+    assert_eq!(site.read("config.json"), before);
     // Another server's key can be replaced meanwhile.
-    cluster.succeeds("keygen --pid 1 --replace");
+    site.succeeds("keygen --pid 1 --replace");
 }
 
 #[test]
 fn no_secret_key_is_left_if_the_configuration_cannot_be_written() {
-    let cluster = with_keys();
-    let before = fs::read_to_string(cluster.config()).unwrap();
+    let site = with_keys();
+    let before = site.read("config.json");
     // The new text has a longer name than the old one, which has the longest that a file can have.
     let longest = format!("{}.json", "x".repeat(250));
-    fs::rename(cluster.config(), cluster.path(&longest)).unwrap();
+    fs::rename(site.config_file(), site.path(&longest)).unwrap();
     let replace = &format!("keygen --pid 2 --replace --config {longest}");
-    cluster.refuses(replace, "cannot replace");
-    assert!(!cluster.path("server-2.new.key").exists());
-    assert_eq!(fs::read_to_string(cluster.path(&longest)).unwrap(), before);
+    site.refuses(replace, "cannot replace");
+    assert!(!site.path("server-2.new.key").exists());
+    assert_eq!(fs::read_to_string(site.path(&longest)).unwrap(), before);
 }
 
 #[test]
 fn wrong_arguments_are_named() {
-    let cluster = with_keys();
-    let plain = Cluster::of(&[1, 2]);
+    let site = with_keys();
+    let plain = Site::of(&[1, 2]);
     SecretKey::generate().unwrap().save(plain.path("some.key")).unwrap();
     fs::write(plain.path("open.key"), "").unwrap();
-    cluster.refuses("keygen", "--out <FILE>|--all|--replace|--retire");
-    cluster.refuses("keygen --pid 1", "<--out <FILE>|--all|--replace|--retire>");
-    cluster.refuses("keygen --replace", "--pid <N>");
-    cluster.refuses("keygen --retire", "--pid <N>");
-    cluster.refuses("keygen --pid 1 --all", "cannot be used with");
-    cluster.refuses("keygen --pid 1 --out x", "cannot be used with");
-    cluster.refuses("keygen --pid 1 --replace --retire", "cannot be used with");
-    cluster.refuses("keygen --pid 1 --replace --all", "cannot be used with");
-    cluster.refuses("keygen --pid 1 --retire --out-dir x", "cannot be used with");
-    cluster.refuses("keygen --pid -1 --replace", "'-1'");
-    cluster.refuses("keygen --pid 7 --replace", "./config.json, which lists 1, 2");
-    cluster.refuses("keygen --pid 7 --retire", "server 7 is not listed in ./config.json");
-    cluster.refuses("keygen --pid 1 --retire", "server 1 has one key in ./config.json");
+    site.refuses("keygen", "--out <FILE>|--all|--replace|--retire");
+    site.refuses("keygen --pid 1", "<--out <FILE>|--all|--replace|--retire>");
+    site.refuses("keygen --replace", "--pid <N>");
+    site.refuses("keygen --retire", "--pid <N>");
+    site.refuses("keygen --pid 1 --all", "cannot be used with");
+    site.refuses("keygen --pid 1 --out x", "cannot be used with");
+    site.refuses("keygen --pid 1 --replace --retire", "cannot be used with");
+    site.refuses("keygen --pid 1 --replace --all", "cannot be used with");
+    site.refuses("keygen --pid 1 --retire --out-dir x", "cannot be used with");
+    site.refuses("keygen --pid -1 --replace", "'-1'");
+    site.refuses("keygen --pid 7 --replace", "./config.json, which lists 1, 2");
+    site.refuses("keygen --pid 7 --retire", "server 7 is not listed in ./config.json");
+    site.refuses("keygen --pid 1 --retire", "server 1 has one key in ./config.json");
     plain.refuses("keygen --pid 1 --replace", "./config.json has no keys");
     plain.refuses("keygen --pid 1 --retire", "./config.json has no keys");
-    cluster.refuses("keygen --all --out x", "cannot be used with");
-    cluster.refuses("keygen --out x --out-dir y", "cannot be used with");
-    cluster.refuses("--pid 1 keygen --all", "cannot be used with");
-    cluster.refuses("--pid 1", "use `--secret-key FILE`");
-    cluster.refuses("--pid 1 --secret-key server-2.key", "listed for server 2");
-    cluster.refuses("--pid 1 --secret-key none.key", "none.key");
-    cluster.refuses("--all --secret-key server-1.key", "is not a directory");
+    site.refuses("keygen --all --out x", "cannot be used with");
+    site.refuses("keygen --out x --out-dir y", "cannot be used with");
+    site.refuses("--pid 1 keygen --all", "cannot be used with");
+    site.refuses("--pid 1", "use `--secret-key FILE`");
+    site.refuses("--pid 1 --secret-key server-2.key", "listed for server 2");
+    site.refuses("--pid 1 --secret-key none.key", "none.key");
+    site.refuses("--all --secret-key server-1.key", "is not a directory");
     plain.refuses("--pid 1 --secret-key some.key", "no public keys");
     plain.refuses("--pid 1 --secret-key open.key", "chmod 600");
 }

@@ -3,13 +3,13 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use nix::sys::signal::Signal;
+use harness::{Finished, Signal, Site, configuration};
 
-use crate::support::{Cluster, Finished, Terminal, configuration};
+use crate::support::{RunNode, Terminal, supervised};
 
 /// Has the server read its files again, and waits until it reports these changes.
 fn reload(server: &Terminal, changes: &str) {
-    server.node.signal(Signal::SIGHUP);
+    server.node.signal(Signal::HUP);
     await_changes(server, changes);
 }
 
@@ -26,13 +26,13 @@ fn await_error(server: &Terminal, error: &str) {
 
 #[test]
 fn a_server_can_be_added_and_removed() {
-    let cluster = Cluster::of(&[1, 2]);
-    let mut servers = Terminal::two_servers(&cluster, &[]);
-    cluster.list(&[1, 2, 3]);
+    let site = Site::of(&[1, 2]);
+    let mut servers = Terminal::two_servers(&site, &[]);
+    site.list(&[1, 2, 3]);
     for server in &servers {
         reload(server, "added 3");
     }
-    let third = Terminal::server(&cluster, 3, &["--message=here I am"]);
+    let third = Terminal::server(&site, 3, &["--message=here I am"]);
     for server in &mut servers {
         server.node.stdout.until("peer 3 to all: here I am");
         server.types("@3 welcome");
@@ -40,7 +40,7 @@ fn a_server_can_be_added_and_removed() {
     // A server can say goodbye only once it is connected.
     third.node.stdout.until_all(&["peer 1 to 3: welcome", "peer 2 to 3: welcome"]);
 
-    cluster.list(&[1, 2]);
+    site.list(&[1, 2]);
     for server in &servers {
         reload(server, "removed 3");
     }
@@ -48,47 +48,47 @@ fn a_server_can_be_added_and_removed() {
     servers[0].types("@3 are you there?");
     let error = servers[0].node.stderr.until("");
     assert_eq!(error, ["node: server 3 is not a peer: the peers are 2"]);
-    third.node.signal(Signal::SIGHUP);
+    third.node.signal(Signal::HUP);
     await_error(&third, "server 3 is not listed in the configuration, which lists 1, 2");
 }
 
 #[test]
 fn a_wrong_configuration_changes_nothing() {
-    let cluster = Cluster::of(&[1, 2]);
-    let mut servers = Terminal::two_servers(&cluster, &[]);
-    let good = fs::read_to_string(cluster.config()).unwrap();
-    let moved = configuration(&[(1, cluster.ipc(9)), (2, cluster.ipc(2))]);
+    let site = Site::of(&[1, 2]);
+    let mut servers = Terminal::two_servers(&site, &[]);
+    let good = site.read("config.json");
+    let moved = configuration(&[(1, site.url(9)), (2, site.url(2))]);
     for (text, error) in [
         (good.replace("total", "sum"), "unknown field \"sum\""),
         (moved, "to move a server, start it again"),
     ] {
-        cluster.configure(&text);
-        servers[0].node.signal(Signal::SIGHUP);
+        site.configure(&text);
+        servers[0].node.signal(Signal::HUP);
         await_error(&servers[0], error);
     }
-    fs::remove_file(cluster.config()).unwrap();
-    servers[0].node.signal(Signal::SIGHUP);
+    fs::remove_file(site.config_file()).unwrap();
+    servers[0].node.signal(Signal::HUP);
     await_error(&servers[0], "config.json: No such file");
 
     servers[1].types("@1 all well?");
     servers[0].node.stdout.until("peer 2 to 1: all well?");
-    cluster.configure(&good);
+    site.configure(&good);
     reload(&servers[0], "nothing has changed");
 }
 
 #[test]
 fn json_reports_changes_and_errors() {
-    let cluster = Cluster::of(&[1, 2]);
-    let server = cluster.node(&["--pid=1", "--json", "--stay"]);
+    let site = Site::of(&[1, 2]);
+    let server = site.node(&["--pid=1", "--json", "--stay"]);
     server.stdout.until(r#"{"event":"absent","pid":1,"peer":2,"#);
-    cluster.list(&[3, 1, 4]);
-    server.signal(Signal::SIGHUP);
+    site.list(&[3, 1, 4]);
+    server.signal(Signal::HUP);
     server.stdout.until_all(&[
         r#"{"event":"reconfigured","pid":1,"added":[3,4],"removed":[2],"changed":[],"at":"#,
         r#"{"event":"undeliverable","pid":1,"peer":2,"to":"broadcast","msg_id":0,"msg":"hello there","reason":"#,
     ]);
-    cluster.list(&[3, 4]);
-    server.signal(Signal::SIGHUP);
+    site.list(&[3, 4]);
+    server.signal(Signal::HUP);
     let line = server.stdout.until("configured").pop().unwrap();
     let start = r#"{"event":"not_reconfigured","pid":1,"error":"server 1 is not listed"#;
     assert!(line.starts_with(start), "{line}");
@@ -96,31 +96,31 @@ fn json_reports_changes_and_errors() {
 
 #[test]
 fn with_all_each_server_reads_the_files() {
-    let (cluster, node) = Cluster::supervised();
-    cluster.list(&[1, 2, 5]);
-    node.signal(Signal::SIGHUP);
+    let (site, node) = supervised();
+    site.list(&[1, 2, 5]);
+    node.signal(Signal::HUP);
     let error = node.stderr.until("");
     assert!(error[0].starts_with("[3] node: server 3 is not listed"), "{error:#?}");
     node.stdout.until_all(&[
         "[1] server 1 has read its configuration again: added 5; removed 3",
         "[2] server 2 has read its configuration again: added 5; removed 3",
     ]);
-    assert!(!cluster.socket(5).exists(), "a server was started");
+    assert!(!site.socket(5).exists(), "a server was started");
 }
 
 #[test]
 fn a_watched_configuration_is_read_when_it_changes() {
-    let cluster = Cluster::of(&[1, 2]);
-    let server = Terminal::server(&cluster, 1, &["--watch-config", "--linger=0.2"]);
-    let good = fs::read_to_string(cluster.config()).unwrap();
-    cluster.list(&[1, 2, 3]);
+    let site = Site::of(&[1, 2]);
+    let mut server = Terminal::server(&site, 1, &["--watch-config", "--linger=0.2"]);
+    let good = site.read("config.json");
+    site.list(&[1, 2, 3]);
     await_changes(&server, "added 3");
-    cluster.configure(&good.replace("total", "sum"));
+    site.configure(&good.replace("total", "sum"));
     await_error(&server, "unknown field \"sum\"");
     // In place, as an editor may write it.
-    fs::write(cluster.config(), &good).unwrap();
+    fs::write(site.config_file(), &good).unwrap();
     await_changes(&server, "removed 3");
-    server.node.signal(Signal::SIGTERM);
+    server.node.signal(Signal::TERM);
     let Finished { stderr, .. } = server.node.finish();
     assert_eq!(stderr.len(), 1, "the error was reported more than once: {stderr:#?}");
 }
@@ -129,44 +129,44 @@ fn a_watched_configuration_is_read_when_it_changes() {
 /// the directory.
 #[test]
 fn a_watched_configuration_may_be_behind_links() {
-    let cluster = Cluster::empty();
+    let site = Site::empty();
     let mount = |name: &str, pids: &[u32]| {
-        let urls: Vec<_> = pids.iter().map(|&pid| (pid, cluster.ipc(pid))).collect();
-        fs::create_dir(cluster.path(name)).unwrap();
-        fs::write(cluster.path(name).join("config.json"), configuration(&urls)).unwrap();
-        symlink(name, cluster.path("..data.new")).unwrap();
-        fs::rename(cluster.path("..data.new"), cluster.path("..data")).unwrap();
+        let urls: Vec<_> = pids.iter().map(|&pid| (pid, site.url(pid))).collect();
+        fs::create_dir(site.path(name)).unwrap();
+        fs::write(site.path(name).join("config.json"), configuration(&urls)).unwrap();
+        symlink(name, site.path("..data.new")).unwrap();
+        fs::rename(site.path("..data.new"), site.path("..data")).unwrap();
     };
     mount("..first", &[1, 2]);
-    symlink("..data/config.json", cluster.config()).unwrap();
-    let server = Terminal::server(&cluster, 1, &["--watch-config"]);
+    symlink("..data/config.json", site.config_file()).unwrap();
+    let server = Terminal::server(&site, 1, &["--watch-config"]);
     mount("..second", &[1, 2, 3]);
-    fs::remove_dir_all(cluster.path("..first")).unwrap();
+    fs::remove_dir_all(site.path("..first")).unwrap();
     await_changes(&server, "added 3");
 }
 
 #[test]
 fn a_watched_key_is_read_when_it_changes() {
-    let cluster = Cluster::of(&[1, 2]);
-    cluster.succeeds("keygen --all");
-    let server = Terminal::server(&cluster, 1, &["--watch-config", "--secret-key=."]);
-    fs::rename(cluster.path("server-2.key"), cluster.path("server-1.key")).unwrap();
+    let site = Site::of(&[1, 2]);
+    site.succeeds("keygen --all");
+    let server = Terminal::server(&site, 1, &["--watch-config", "--secret-key=."]);
+    fs::rename(site.path("server-2.key"), site.path("server-1.key")).unwrap();
     await_error(&server, "key");
 }
 
 /// Follows "Rotating a key" in `docs/changing.md`.
 #[test]
 fn a_key_can_be_rotated_while_the_servers_run() {
-    let cluster = Cluster::of(&[1, 2]);
-    cluster.succeeds("keygen --all");
-    let mut servers = Terminal::two_servers(&cluster, &["--secret-key=."]);
-    cluster.succeeds("keygen --pid=2 --replace");
+    let site = Site::of(&[1, 2]);
+    site.succeeds("keygen --all");
+    let mut servers = Terminal::two_servers(&site, &["--secret-key=."]);
+    site.succeeds("keygen --pid=2 --replace");
     for server in &servers {
         reload(server, "changed 2");
     }
-    fs::rename(cluster.path("server-2.new.key"), cluster.path("server-2.key")).unwrap();
+    fs::rename(site.path("server-2.new.key"), site.path("server-2.key")).unwrap();
     reload(&servers[1], "changed 2");
-    cluster.succeeds("keygen --pid=2 --retire");
+    site.succeeds("keygen --pid=2 --retire");
     for server in &servers {
         reload(server, "changed 2");
     }

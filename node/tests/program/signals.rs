@@ -1,14 +1,14 @@
 //! SIGINT and SIGTERM to one server.
 
-use nix::sys::signal::Signal;
+use harness::{Finished, Signal, Site};
 
-use crate::support::{Cluster, Finished};
+use crate::support::RunNode;
 
 #[test]
 fn an_interrupted_server_reports_what_was_not_delivered() {
-    for signal in [Signal::SIGINT, Signal::SIGTERM] {
-        let cluster = Cluster::of(&[1, 2]);
-        let server = cluster.server(1, &["--linger=0.2"]);
+    for signal in [Signal::INT, Signal::TERM] {
+        let site = Site::of(&[1, 2]);
+        let mut server = site.server(1, &["--linger=0.2"]);
         server.signal(signal);
         let Finished { code, stdout, stderr } = server.finish();
         assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
@@ -21,15 +21,15 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
 
 #[test]
 fn a_leaving_server_still_shows_messages_and_ignores_sighup() {
-    let cluster = Cluster::of(&[1, 2, 3]);
-    let first = cluster.server(1, &["--linger=3600"]);
-    first.signal(Signal::SIGINT);
+    let site = Site::of(&[1, 2, 3]);
+    let mut first = site.server(1, &["--linger=3600"]);
+    first.signal(Signal::INT);
     first.stderr.until("interrupt again");
-    first.signal(Signal::SIGHUP);
-    let _second = cluster.server(2, &[]);
+    first.signal(Signal::HUP);
+    let _second = site.server(2, &[]);
     first.stdout.until("peer 2 to all: hello there");
     // Server 1 waits until server 3 has acknowledged its greeting.
-    let _third = cluster.server(3, &[]);
+    let _third = site.server(3, &[]);
     let Finished { code, stdout, .. } = first.finish();
     assert_eq!(code, Some(0), "{stdout:#?}");
     assert!(!stdout.iter().any(|line| line.contains("read its configuration")), "{stdout:#?}");
@@ -37,25 +37,25 @@ fn a_leaving_server_still_shows_messages_and_ignores_sighup() {
 
 #[test]
 fn a_second_interrupt_ends_at_once() {
-    let cluster = Cluster::of(&[1, 2]);
-    let server = cluster.server(1, &["--linger=3600"]);
-    server.signal(Signal::SIGINT);
+    let site = Site::of(&[1, 2]);
+    let mut server = site.server(1, &["--linger=3600"]);
+    server.signal(Signal::INT);
     server.stderr.until("interrupt again");
-    server.signal(Signal::SIGTERM);
+    server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(130));
 }
 
 #[test]
 fn with_stay_a_server_outlives_its_peers_and_ends_at_a_signal() {
-    let cluster = Cluster::of(&[1, 2]);
-    let stays = cluster.server(1, &["--stay"]);
+    let site = Site::of(&[1, 2]);
+    let mut stays = site.server(1, &["--stay"]);
     for _ in 0..2 {
-        let leaves = cluster.server(2, &["--linger=20"]);
+        let mut leaves = site.server(2, &["--linger=20"]);
         stays.stdout.until("peer 2 to all: hello there");
-        leaves.signal(Signal::SIGTERM);
+        leaves.signal(Signal::TERM);
         stays.stdout.until("peer 2 has left");
         assert_eq!(leaves.finish().code, Some(0));
     }
-    stays.signal(Signal::SIGTERM);
+    stays.signal(Signal::TERM);
     assert_eq!(stays.finish().code, Some(0));
 }

@@ -2,15 +2,15 @@
 
 use std::process::Command;
 
+use harness::{Finished, Site};
 use serde_json::Value;
 
-use crate::support::{Cluster, Finished, Terminal};
+use crate::support::{NODE, RunNode, Terminal};
 
 #[test]
 fn a_typed_line_is_broadcast_or_goes_to_the_addressed_server() {
-    let cluster = Cluster::of(&[1, 2, 3]);
-    let mut servers =
-        [1, 2, 3].map(|pid| Terminal::server(&cluster, pid, &["--json", "--linger=20"]));
+    let site = Site::of(&[1, 2, 3]);
+    let mut servers = [1, 2, 3].map(|pid| Terminal::server(&site, pid, &["--json", "--linger=20"]));
     for line in ["good morning", "@3 only for you", "@x", "@9 who?", "@1 me?", "good bye"] {
         servers[0].types(line);
     }
@@ -18,7 +18,7 @@ fn a_typed_line_is_broadcast_or_goes_to_the_addressed_server() {
         server.ends_input();
     }
 
-    let [first, second, third] = servers.map(|server| server.node.finish());
+    let [first, second, third] = servers.map(|mut server| server.node.finish());
     let all = |text: &str| (Value::from("broadcast"), text.to_owned());
     let hello = all("hello there");
     let morning = all("good morning");
@@ -46,8 +46,8 @@ fn messages_from(peer: u32, server: &Finished) -> Vec<(Value, String)> {
 
 #[test]
 fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
-    let cluster = Cluster::of(&[1, 2]);
-    let [mut leaves, stays] = Terminal::two_servers(&cluster, &[]);
+    let site = Site::of(&[1, 2]);
+    let [mut leaves, stays] = Terminal::two_servers(&site, &[]);
     leaves.ends_input();
     assert_eq!(leaves.node.finish().code, Some(0));
     stays.node.stdout.until("peer 1 has left");
@@ -55,8 +55,8 @@ fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
 
 #[test]
 fn a_server_leaves_when_its_terminal_is_closed() {
-    let cluster = Cluster::of(&[1, 2]);
-    let server = Terminal::server(&cluster, 1, &["--linger=0.2"]);
+    let site = Site::of(&[1, 2]);
+    let server = Terminal::server(&site, 1, &["--linger=0.2"]);
     let Finished { code, stdout, .. } = server.hangs_up().finish();
     assert_eq!(code, Some(1));
     assert!(stdout.last().unwrap().starts_with("server 1 has stopped: "), "{stdout:#?}");
@@ -65,20 +65,20 @@ fn a_server_leaves_when_its_terminal_is_closed() {
 /// The system would stop a background job that reads the terminal.
 #[test]
 fn a_background_job_does_not_read_the_terminal() {
-    let cluster = Cluster::of(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let mut shell = Command::new("sh");
     let script = r#"set -m; "$@" & wait $!; echo "exit status $?""#;
-    shell.args(["-c", script, "sh", env!("CARGO_BIN_EXE_node"), "--pid=1"]);
-    shell.current_dir(cluster.path(""));
+    shell.args(["-c", script, "sh", NODE, "--pid=1"]);
+    shell.current_dir(site.directory());
     let job = Terminal::run(shell);
-    assert_eq!(cluster.node(&["--pid=2"]).finish().code, Some(0));
+    assert_eq!(site.node(&["--pid=2"]).finish().code, Some(0));
     job.node.stdout.until("exit status 0");
 }
 
 #[test]
 fn with_all_the_first_server_or_the_named_one_sends_a_typed_line() {
-    let cluster = Cluster::of(&[1, 2, 3]);
-    let mut all = Terminal::run(cluster.command(&["--all", "--linger=20"]));
+    let site = Site::of(&[1, 2, 3]);
+    let mut all = Terminal::node(&site, &["--all", "--linger=20"]);
     all.node.stderr.until("a line typed goes from the first server to all");
     for (line, shown) in [
         (

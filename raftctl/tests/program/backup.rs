@@ -2,11 +2,13 @@
 
 use std::fs::{self, File};
 
-use crate::site::{Site, wait_until};
+use harness::{Site, wait_until};
+
+use crate::support::Operate;
 
 #[test]
 fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let server = site.start(1);
     server.propose(1).unwrap();
     site.expect("-d 1 snapshot", 0, "the snapshot has all entries");
@@ -32,7 +34,7 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
 
 #[test]
 fn the_directory_of_a_removed_server_needs_allow_stale() {
-    let site = Site::new(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let servers = site.start_all();
     servers[1].propose(1).unwrap();
     site.expect("-d 1 member remove 2 --config config.json", 0, "does not list server 2");
@@ -48,16 +50,16 @@ fn the_directory_of_a_removed_server_needs_allow_stale() {
 
 #[test]
 fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let server = site.start(1);
     server.propose(5).unwrap();
     for (backup, consumer, conclusion) in [
         ("-d 1 backup - --json", "inspect -", "intact"),
         ("-d 1 backup -", "-d restored restore - --config config.json --pid 1", "Restored"),
     ] {
-        let mut producer = site.command(backup).spawn().unwrap();
+        let mut producer = site.raftctl(backup).spawn().unwrap();
         let pipe = producer.stdout.take().unwrap();
-        let consumed = site.command(consumer).stdin(pipe).output().unwrap();
+        let consumed = site.raftctl(consumer).stdin(pipe).output().unwrap();
         assert!(producer.wait().unwrap().success());
         assert!(consumed.status.success(), "{consumed:?}");
         assert!(consumed.stdout.is_empty(), "{consumed:?}");
@@ -66,7 +68,7 @@ fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
     assert!(!site.path("-").exists());
 
     let file = File::create(site.path("redirected")).unwrap();
-    let output = site.command("-d 1 backup -").stdout(file).output().unwrap();
+    let output = site.raftctl("-d 1 backup -").stdout(file).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     site.expect("inspect redirected", 0, "intact");
 
@@ -78,7 +80,7 @@ fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
 
 #[test]
 fn only_force_replaces_a_file_and_only_a_regular_one() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let _servers = site.start_all();
     site.write("file", "earlier");
     site.expect("-d 1 backup file", 1, "--force");
@@ -94,7 +96,7 @@ fn only_force_replaces_a_file_and_only_a_regular_one() {
 
 #[test]
 fn a_failed_backup_leaves_only_the_earlier_file() {
-    let site = Site::new(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let _leaderless = site.start(1);
     fs::create_dir(site.path("backups")).unwrap();
     site.write("backups/file", "earlier");
@@ -105,16 +107,16 @@ fn a_failed_backup_leaves_only_the_earlier_file() {
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::process::Child;
+    use harness::Process;
 
     use super::*;
-    use crate::site::{expect_end, wait_until};
+    use crate::support::{expect_end, expect_end_at_terminal};
 
     /// Starts a backup that waits for a leader, and returns when it has opened its file.
-    fn begin_backup(site: &Site) -> Child {
+    fn begin_backup(site: &Site) -> Process {
         fs::create_dir(site.path("backups")).unwrap();
         let directory = fs::canonicalize(site.path("backups")).unwrap();
-        let backup = site.command("-d 1 backup backups/file --timeout 60s").spawn().unwrap();
+        let backup = site.spawn("-d 1 backup backups/file --timeout 60s");
         wait_until(|| {
             let descriptors = fs::read_dir(format!("/proc/{}/fd", backup.id())).unwrap();
             // A descriptor may be closed meanwhile.
@@ -126,17 +128,15 @@ mod linux {
 
     #[test]
     fn sigkill_leaves_no_file() {
-        let site = Site::new(&[1, 2]);
+        let site = Site::of(&[1, 2]);
         let _leaderless = site.start(1);
-        let mut backup = begin_backup(&site);
-        backup.kill().unwrap();
-        backup.wait().unwrap();
+        begin_backup(&site).kill();
         assert_eq!(fs::read_dir(site.path("backups")).unwrap().count(), 0);
     }
 
     #[test]
     fn a_file_that_appears_during_the_backup_stays() {
-        let site = Site::new(&[1, 2]);
+        let site = Site::of(&[1, 2]);
         let _one = site.start(1);
         let backup = begin_backup(&site);
         site.write("backups/file", "newer");
@@ -147,8 +147,8 @@ mod linux {
 
     #[test]
     fn a_terminal_neither_gets_nor_gives_a_backup() {
-        let site = Site::new(&[1]);
-        site.at_terminal("-d 1 backup -").expect_end(1, "is a terminal");
-        site.at_terminal("inspect -").expect_end(1, "is a terminal");
+        let site = Site::of(&[1]);
+        expect_end_at_terminal(site.at_terminal("-d 1 backup -"), 1, "is a terminal");
+        expect_end_at_terminal(site.at_terminal("inspect -"), 1, "is a terminal");
     }
 }

@@ -3,14 +3,16 @@
 mod backup;
 mod member;
 mod reconfigure;
-mod site;
 mod status;
+mod support;
 
-use self::site::Site;
+use harness::Site;
+
+use self::support::Operate;
 
 #[test]
 fn wrong_use_and_failures_have_different_exit_statuses() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     site.expect("status", 2, "-d <DIR>");
     site.expect("-d 1 transfer-leader two", 2, "invalid value");
     site.expect("-d 1 member add 2 b:2 --info {", 2, "invalid value");

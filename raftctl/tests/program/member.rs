@@ -1,9 +1,10 @@
 //! `member` and `config`.
 
+use harness::{Site, wait_until};
 use raft_replica::{Config, Pid};
 use serde_json::json;
 
-use crate::site::{Site, expect_end, wait_until};
+use crate::support::{Operate, expect_end};
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
@@ -11,12 +12,12 @@ const THREE: Pid = Pid::new(3);
 
 #[test]
 fn a_server_is_added_promoted_and_removed_and_each_command_can_be_repeated() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let one = site.start(1);
     let original = site.read("config.json");
     let url = site.url(2);
     let add = format!(r#"-d 1 member add 2 {url} --learner --info {{"a":1}} --config config.json"#);
-    let adding = site.command(&add).spawn().unwrap();
+    let adding = site.spawn(&add);
     // The new server gets its file while the command waits for it.
     wait_until(|| site.config().pids() == [ONE, TWO]);
     let _two = site.start(2);
@@ -40,7 +41,7 @@ fn a_server_is_added_promoted_and_removed_and_each_command_can_be_repeated() {
 
 #[test]
 fn an_addition_that_has_timed_out_completes_when_it_is_repeated() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let one = site.start(1);
     let add = format!("-d 1 member add 2 {} --config config.json", site.url(2));
     site.until(&format!("{add} --timeout 500ms"), 1, "waits for server 2 to start");
@@ -51,7 +52,7 @@ fn an_addition_that_has_timed_out_completes_when_it_is_repeated() {
 
 #[test]
 fn a_leader_removes_itself() {
-    let site = Site::new(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let _servers = site.start_all();
     site.until("-d 1 transfer-leader 1", 0, "server 1 leads");
     site.expect("-d 1 member remove 1 --config config.json", 0, "does not list server 1");
@@ -60,7 +61,7 @@ fn a_leader_removes_itself() {
 
 #[test]
 fn an_outdated_file_drops_no_server() {
-    let site = Site::new(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let servers = site.start_all();
     site.list(&[1]);
     let add = format!("-d 1 member add 3 {} --no-wait --config config.json", site.url(3));
@@ -71,16 +72,16 @@ fn an_outdated_file_drops_no_server() {
 
 #[test]
 fn simultaneous_commands_never_undo_each_other() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let servers = site.start_all();
     let mut commands = Vec::new();
     for pid in 2..8 {
         let add = format!("-d 1 member add {pid} {} --learner --no-wait", site.url(pid));
-        commands.push((pid, site.command(&add).spawn().unwrap()));
+        commands.push((pid, site.spawn(&add)));
     }
     let mut expected = vec![ONE];
-    for (pid, command) in commands {
-        if command.wait_with_output().unwrap().status.success() {
+    for (pid, mut command) in commands {
+        if command.finish().code == Some(0) {
             expected.push(Pid::new(pid));
         }
     }
@@ -91,7 +92,7 @@ fn simultaneous_commands_never_undo_each_other() {
 
 #[test]
 fn a_refused_change_leaves_the_cluster_and_the_file_alone() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let servers = site.start_all();
     let original = site.read("config.json");
     let own_url = site.url(1);
@@ -115,7 +116,7 @@ fn a_refused_change_leaves_the_cluster_and_the_file_alone() {
 
 #[test]
 fn file_only_needs_no_server_and_keeps_all_other_bytes() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let before = r#"{"object": {"total": 1, "cluster": "c", "Servers": [
         {"mypid": 1, "URL": "a:1", "listen": "0.0.0.0:1", "info": {"z": 1.50, "a": 2}}]}}"#;
     let after = r#"{"object": {"total": 2, "cluster": "c", "Servers": [
@@ -130,7 +131,7 @@ fn file_only_needs_no_server_and_keeps_all_other_bytes() {
 
 #[test]
 fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let named = site.read("config.json").replace(r#""total""#, r#""cluster":"c","total""#);
     site.write("config.json", &named);
     let _servers = site.start_all();
@@ -156,11 +157,11 @@ fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
 #[test]
 #[cfg(feature = "tls")]
 fn member_update_rotates_a_key_and_member_add_needs_one() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     site.stdout("keygen --all");
     let servers = site.start_all();
     let old = site.config().public_key(ONE).unwrap();
-    let new = site.stdout("keygen --out new.key").trim().parse().unwrap();
+    let new = site.stdout("keygen --out new.key").parse().unwrap();
     let update = "-d 1 member update 1 --config config.json";
     site.expect(&format!("{update} --add-key {new}"), 0, "done: accept the key");
     site.expect(&format!("{update} --key {new}"), 1, "drops the key that server 1 uses");
@@ -176,7 +177,7 @@ fn member_update_rotates_a_key_and_member_add_needs_one() {
     site.expect(&add, 1, "public_key");
     site.expect(&format!("{add} --key {old}"), 1, "was revoked");
     let key = site.stdout("keygen --out server-2.key");
-    site.stdout(&format!("{add} --key {}", key.trim()));
+    site.stdout(&format!("{add} --key {}", key));
     let _two = site.start(2);
     site.until("-d 2 ready", 0, "yes");
 }

@@ -1,12 +1,13 @@
 //! `reconfigure`.
 
+use harness::Site;
 use raft_replica::Pid;
 
-use crate::site::Site;
+use crate::support::Operate;
 
 #[test]
 fn reconfigure_shows_its_steps_and_what_it_waits_for() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let one = site.start(1);
     site.list(&[1, 2]);
     let steps = "1. add server 2 as a learner\n2. promote";
@@ -23,7 +24,7 @@ fn reconfigure_shows_its_steps_and_what_it_waits_for() {
 
 #[test]
 fn without_a_terminal_only_the_loss_of_a_vote_needs_yes() {
-    let site = Site::new(&[1, 2]);
+    let site = Site::of(&[1, 2]);
     let servers = site.start_all();
     let demoting = site.read("config.json").replace(r#""mypid":2"#, r#""mypid":2,"voter":false"#);
     site.write("demoting.json", &demoting);
@@ -38,7 +39,7 @@ fn without_a_terminal_only_the_loss_of_a_vote_needs_yes() {
 
 #[test]
 fn a_voter_counts_although_the_plan_waits_before_its_removal() {
-    let site = Site::new(&[1, 2, 3]);
+    let site = Site::of(&[1, 2, 3]);
     let mut servers = site.start_all();
     site.until("-d 1 transfer-leader 1", 0, "server 1 leads");
     drop(servers.pop());
@@ -52,35 +53,37 @@ fn a_voter_counts_although_the_plan_waits_before_its_removal() {
 #[test]
 #[cfg(target_os = "linux")]
 fn at_a_terminal_the_answer_holds_only_for_the_list_of_the_plan() {
-    let site = Site::new(&[1, 2]);
+    use crate::support::expect_end_at_terminal;
+
+    let site = Site::of(&[1, 2]);
     let servers = site.start_all();
     site.list(&[1]);
     let ask = || {
-        let mut terminal = site.at_terminal("-d 1 reconfigure config.json");
-        terminal.expect("Continue?");
+        let terminal = site.at_terminal("-d 1 reconfigure config.json");
+        terminal.stdout.until("Continue?");
         terminal
     };
 
-    let mut terminal = ask();
-    terminal.answer("");
-    terminal.expect_end(1, "cancelled");
+    let terminal = ask();
+    terminal.write_line("");
+    expect_end_at_terminal(terminal, 1, "cancelled");
 
-    let mut terminal = ask();
+    let terminal = ask();
     site.stdout(&format!("-d 2 member add 3 {} --no-wait", site.url(3)));
-    terminal.answer("y");
-    terminal.expect_end(1, "another change of the members came first");
+    terminal.write_line("y");
+    expect_end_at_terminal(terminal, 1, "another change of the members came first");
     assert_eq!(servers[0].status().target.len(), 3);
 
-    let mut terminal = ask();
-    terminal.answer("y");
-    terminal.expect_end(0, "The members are as listed");
+    let terminal = ask();
+    terminal.write_line("y");
+    expect_end_at_terminal(terminal, 0, "The members are as listed");
     assert_eq!(servers[0].status().target, [Pid::new(1)]);
 }
 
 #[test]
 #[cfg(feature = "tls")]
 fn keygen_and_reconfigure_rotate_a_key() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     site.expect("keygen --all", 0, "server-1.key");
     let server = site.start(1);
     site.expect("keygen --pid 1 --replace", 0, "next: `raftctl reconfigure`");

@@ -1,12 +1,13 @@
 //! `status`, `ready`, `can-stop` and `transfer-leader`.
 
+use harness::Site;
 use serde_json::Value;
 
-use crate::site::Site;
+use crate::support::Operate;
 
 #[test]
 fn the_status_and_the_checks_follow_a_cluster_that_loses_its_servers() {
-    let site = Site::new(&[0, 1, 2]);
+    let site = Site::of(&[0, 1, 2]);
     let zero = site.start(0);
     let _one = site.start(1);
     let two = site.start(2);
@@ -36,7 +37,7 @@ fn the_status_and_the_checks_follow_a_cluster_that_loses_its_servers() {
 
 #[test]
 fn a_warning_shows_in_the_table_and_in_a_paragraph_of_its_own() {
-    let site = Site::new(&[1]);
+    let site = Site::of(&[1]);
     let _servers = site.start_all();
     site.stdout(&format!("-d 1 member add 2 {} --no-wait", site.url(2)));
     let status = site.until("-d 1 status", 0, "healthy (warning)");

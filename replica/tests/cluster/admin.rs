@@ -5,16 +5,17 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 
+use harness::BOUND;
 use raft_replica::admin::{AdminError, Client};
 use raft_replica::{Config, Event, Fault, PeerFault, Pid, Replica};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_event, wait_for_status};
+use crate::support::{Cluster, Sum, wait_for_event, wait_for_status};
 
 const BACKUP: &[u8] = b"{\"operation\": \"Backup\", \"timeout\": [60, 0]}\n";
 
 fn connect(cluster: &Cluster, request: &[u8]) -> UnixStream {
     let mut stream = UnixStream::connect(cluster.data(1).join("admin.sock")).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(BOUND)).unwrap();
     stream.write_all(request).unwrap();
     stream
 }
@@ -29,7 +30,7 @@ fn a_directory_with_a_long_path_has_a_private_socket_while_its_server_runs() {
     let cluster = Cluster::new(1);
     let directory = cluster.data(1).join("long".repeat(50));
     let server = Replica::start(&cluster.config, Pid::new(1), &directory, Sum::default()).unwrap();
-    Client::new(&directory).timeout(TIMEOUT).status().unwrap();
+    Client::new(&directory).timeout(BOUND).status().unwrap();
     let socket = directory.join("admin.sock");
     assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     drop(server);
@@ -41,7 +42,7 @@ fn a_server_replaces_the_socket_of_a_killed_process() {
     let cluster = Cluster::new(1);
     fs::create_dir(cluster.data(1)).unwrap();
     drop(UnixListener::bind(cluster.data(1).join("admin.sock")).unwrap());
-    let client = Client::new(cluster.data(1)).timeout(TIMEOUT);
+    let client = Client::new(cluster.data(1)).timeout(BOUND);
     assert!(matches!(client.status(), Err(AdminError::NotRunning(_))));
     let _server = cluster.start(1).unwrap();
     client.status().unwrap();
@@ -69,7 +70,7 @@ fn stuck_and_hostile_clients_disturb_neither_probes_nor_commands_nor_the_shutdow
     let silent: Vec<_> = (0..50).map(|_| connect(&cluster, b"")).collect();
     assert_eq!(io::read_to_string(&silent[0]).unwrap(), "", "a later client replaces it");
 
-    Client::new(cluster.data(1)).timeout(TIMEOUT).cluster_status().unwrap();
+    Client::new(cluster.data(1)).timeout(BOUND).cluster_status().unwrap();
     assert_eq!(server.propose(vec![1]).unwrap(), 2);
     assert_eq!(server.shutdown().failure, None);
     assert_eq!(cluster.start(1).unwrap().read(|sum| sum.0), Ok(2));

@@ -10,7 +10,7 @@ use raft_replica::{
 };
 
 use crate::directories::contents;
-use crate::harness::{Cluster, wait_for_status, wait_until_ready};
+use crate::support::{Cluster, wait_for_status, wait_until_ready};
 
 #[test]
 fn a_cluster_continues_from_its_last_directory() {

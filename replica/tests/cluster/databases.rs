@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use harness::BOUND;
 use raft_replica::redb::{self, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use raft_replica::{DiskMachine, Entry, OnDisk, Pid, Replica, Warning, admin, backup};
 
 use crate::directories::contents;
-use crate::harness::{Cluster, TIMEOUT, wait_for_status, wait_for_stop};
+use crate::support::{Cluster, wait_for_status, wait_for_stop};
 
 const SUM: TableDefinition<(), u64> = TableDefinition::new("sum");
 
@@ -74,8 +75,8 @@ fn a_cluster_continues_from_a_backup_and_sends_its_database() {
         let new = Cluster::new(2);
         backup::restore(&file[..], &new.data(1), &new.config, Pid::new(1)).unwrap();
         let servers = [1, 2].map(|pid| start(&new, pid));
-        servers[0].submit(100).unwrap().wait(TIMEOUT).unwrap();
-        assert_eq!(servers[1].wait_for(TIMEOUT, |tx| (sum(tx) == 111).then_some(())), Ok(()));
+        servers[0].submit(100).unwrap().wait(BOUND).unwrap();
+        assert_eq!(servers[1].wait_for(BOUND, |tx| (sum(tx) == 111).then_some(())), Ok(()));
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raft_replica::{Config, Event, Pid};
 
-use crate::harness::{Cluster, wait_for_event, wait_for_stop, wait_until_ready};
+use crate::support::{Cluster, wait_for_event, wait_for_stop, wait_until_ready};
 
 #[test]
 fn a_deleted_directory_stops_its_server() {

@@ -1,9 +1,10 @@
 //! The keys in the log reach the transport.
 
+use harness::BOUND;
 use raft_cluster::ServerEntry;
 use raft_replica::{Config, Fault, PeerFault, Pid, Problem, ReconfigureError, Replica, SecretKey};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status, wait_until_ready};
+use crate::support::{Cluster, Sum, wait_for_status, wait_until_ready};
 
 const THREE: Pid = Pid::new(3);
 
@@ -22,7 +23,7 @@ fn with_keys(cluster: &Cluster, keys: [&[&SecretKey]; 3]) -> Config {
 
 fn start(cluster: &Cluster, config: &Config, pid: u32, key: &SecretKey) -> Replica<Sum> {
     let builder = Replica::builder(config, Pid::new(pid), cluster.data(pid));
-    builder.timeout(TIMEOUT).secret_key(key.clone()).start(Sum::default()).unwrap()
+    builder.timeout(BOUND).secret_key(key.clone()).start(Sum::default()).unwrap()
 }
 
 #[test]
@@ -40,7 +41,7 @@ fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
     let pending: Vec<_> = (0..100).map(|_| two.submit(vec![1]).unwrap()).collect();
     drop(three);
     let three = start(&cluster, &during, 3, new);
-    assert!(pending.into_iter().map(|pending| pending.wait(TIMEOUT).unwrap()).eq(2..=101));
+    assert!(pending.into_iter().map(|pending| pending.wait(BOUND).unwrap()).eq(2..=101));
     assert_eq!(three.propose(vec![1]).unwrap(), 102);
     one.reconfigure(&after).unwrap();
     assert_eq!(one.reconfigure(&during), Err(ReconfigureError::KeyReused(THREE)));

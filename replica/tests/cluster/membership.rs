@@ -1,23 +1,24 @@
 //! Servers join, leave and move.
 
+use harness::Site;
 use raft_cluster::ServerEntry;
 use raft_replica::{Config, Fault, PeerFault, Pid, ProposeError, StartError};
 
-use crate::harness::{Cluster, Sum, config, wait_for_status, wait_for_stop};
+use crate::support::{Cluster, Sum, config, wait_for_status, wait_for_stop};
 
 #[test]
 fn servers_find_each_other_after_all_have_moved() {
     let mut cluster = Cluster::new(3);
     assert_eq!(cluster.start_all()[0].propose(vec![1]).unwrap(), 1);
-    let elsewhere = tempfile::tempdir().unwrap();
-    cluster.config = config(elsewhere.path(), 1..=3);
+    let elsewhere = Site::empty();
+    cluster.config = config(&elsewhere, 1..=3);
     assert_eq!(cluster.start_all()[1].propose(vec![1]).unwrap(), 2);
 }
 
 #[test]
 fn a_new_server_takes_the_url_of_a_former_one() {
-    let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster { config: config(directory.path(), [1, 2, 4]), directory };
+    let site = Site::empty();
+    let cluster = Cluster { config: config(&site, [1, 2, 4]), site };
     let mut servers = cluster.start_all();
     assert_eq!(servers[0].propose(vec![5]).unwrap(), 5);
     drop(servers.pop());
@@ -34,7 +35,7 @@ fn a_removed_server_can_be_added_again() {
     let cluster = Cluster::new(2);
     let [one, two] = [1, 2].map(|pid| cluster.start(pid).unwrap());
     assert_eq!(two.propose(vec![1]).unwrap(), 1);
-    one.reconfigure(&config(cluster.directory.path(), [1])).unwrap();
+    one.reconfigure(&config(&cluster.site, [1])).unwrap();
     wait_for_stop(&two, "the server was removed");
     assert!(matches!(two.propose(vec![1]), Err(ProposeError::Stopped)));
     drop(two);
@@ -64,7 +65,7 @@ fn the_configuration_demotes_and_promotes() {
 #[test]
 fn a_server_that_is_not_added_yet_does_not_blame_the_network() {
     let cluster = Cluster::new(2);
-    let _one = cluster.start_with(&config(cluster.directory.path(), 1..=1), 1).unwrap();
+    let _one = cluster.start_with(&config(&cluster.site, 1..=1), 1).unwrap();
     let two = cluster.builder(2).join_only().start(Sum::default()).unwrap();
     wait_for_status(&two, |status| !status.faults.is_empty());
     let status = two.status();

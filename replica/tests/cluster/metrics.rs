@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raft_replica::Pid;
 use raft_replica::prometheus::{self, prometheus_client};
 
-use crate::harness::{Cluster, config, wait_for_status};
+use crate::support::{Cluster, config, wait_for_status};
 
 /// Returns the names of the metrics in a text. A histogram has three series with one name.
 fn metrics(text: &str) -> BTreeSet<&str> {
@@ -46,7 +46,7 @@ fn the_metrics_are_documented_and_on_the_dashboard() {
 #[test]
 fn the_metrics_tell_leader_0_from_no_leader_and_have_the_failure_tolerance() {
     let cluster = Cluster::new(3);
-    let config = config(cluster.directory.path(), 0..3);
+    let config = config(&cluster.site, 0..3);
     let server = cluster.start_with(&config, 0).unwrap();
     let mut registry = prometheus_client::registry::Registry::default();
     prometheus::register(&mut registry, &server);

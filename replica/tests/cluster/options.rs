@@ -3,10 +3,11 @@
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
+use harness::BOUND;
 use raft_cluster::ServerEntry;
 use raft_replica::{Config, Event, Pid, Problem, ReadError};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event, wait_for_status};
+use crate::support::{Cluster, Sum, config, wait_for_event, wait_for_status};
 
 /// A port that the system gives to no other socket, while a server can still listen at it.
 struct ReservedPort {
@@ -32,7 +33,7 @@ fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
     let one = cluster.start(1).unwrap();
     wait_for_status(&one, |status| status.problem == Some(Problem::NoClusterToJoin));
     drop(one);
-    let one = cluster.start_with(&config(cluster.directory.path(), [1]), 1).unwrap();
+    let one = cluster.start_with(&config(&cluster.site, [1]), 1).unwrap();
     one.reconfigure(&cluster.config).unwrap();
     assert_eq!(two.propose(vec![1]).unwrap(), 1);
 }
@@ -74,7 +75,7 @@ fn an_early_snapshot_replaces_the_log_for_a_new_server() {
     let events = one.events();
     one.propose(vec![7; 1_000]).unwrap();
     wait_for_event(&events, |event| matches!(event, Event::Snapshot(_)));
-    let both = config(cluster.directory.path(), [1, 2]);
+    let both = config(&cluster.site, [1, 2]);
     let two = cluster.start_with(&both, 2).unwrap();
     let events = two.events();
     one.reconfigure(&both).unwrap();
@@ -96,5 +97,5 @@ fn no_server_campaigns_before_its_election_timeout() {
     let servers = start_both(Duration::MAX, Duration::from_secs(3));
     assert_eq!(servers[0].read(|sum| sum.0), Err(ReadError::TimedOut));
     drop(servers);
-    assert_eq!(start_both(Duration::from_millis(200), TIMEOUT)[0].read(|sum| sum.0), Ok(1));
+    assert_eq!(start_both(Duration::from_millis(200), BOUND)[0].read(|sum| sum.0), Ok(1));
 }

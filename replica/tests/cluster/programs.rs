@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use harness::BOUND;
 use raft_replica::{Entry, Pid, ProposeError, StartError, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::directories::contents;
-use crate::harness::{Cluster, TIMEOUT};
+use crate::support::Cluster;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Alarm<const VERSION: u32>(Option<SystemTime>);
@@ -53,7 +54,7 @@ fn values_that_do_not_survive_encoding_are_errors() {
     let server = cluster.builder(1).start(Alarm::<1>(None)).unwrap();
     let refused = server.propose(Command::Set(Some(None)));
     assert!(matches!(refused, Err(ProposeError::InvalidCommand(_))));
-    server.propose(Command::Set(Some(Some(TIMEOUT)))).unwrap();
+    server.propose(Command::Set(Some(Some(BOUND)))).unwrap();
     assert!(matches!(server.propose(Command::Cancel), Err(ProposeError::InvalidResponse(_))));
     assert_eq!(server.read(|alarm| alarm.0), Ok(None));
 }
@@ -63,7 +64,7 @@ fn a_deadline_wakes_a_waiter() {
     let cluster = Cluster::new(2);
     let [one, two] = [1, 2].map(|pid| cluster.builder(pid).start(Alarm::<0>(None)).unwrap());
     one.propose(Command::Set(Some(Some(Duration::from_millis(200))))).unwrap();
-    two.wait_for(TIMEOUT, |alarm| alarm.0.is_none().then_some(())).unwrap();
+    two.wait_for(BOUND, |alarm| alarm.0.is_none().then_some(())).unwrap();
 }
 
 #[test]

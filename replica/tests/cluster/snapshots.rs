@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use raft_replica::{Entry, Snapshot, SnapshotError, State, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Folder {

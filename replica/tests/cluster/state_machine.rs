@@ -6,12 +6,13 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
+use harness::BOUND;
 use raft_replica::{
     Builder, Entry, Problem, ProposeError, ReadError, Replica, Snapshot, State, StateMachine,
     Warning,
 };
 
-use crate::harness::{Cluster, Sum, TIMEOUT, wait_for_status, wait_for_stop};
+use crate::support::{Cluster, Sum, wait_for_status, wait_for_stop};
 
 /// A sum whose `apply` and snapshots pause halfway, until the test tells them how to continue.
 struct Paused {
@@ -67,7 +68,7 @@ impl State for Paused {
 fn start(builder: Builder<Paused>) -> (Replica<Paused>, impl Fn() -> Pause) {
     let (pauses, paused) = bounded(0);
     let server = builder.start(Paused { sum: Sum::default(), pauses }).unwrap();
-    (server, move || paused.recv_timeout(TIMEOUT).unwrap())
+    (server, move || paused.recv_timeout(BOUND).unwrap())
 }
 
 /// Returns a server that is writing a snapshot of the sum 7.
@@ -75,7 +76,7 @@ fn start_snapshot(cluster: &Cluster) -> (Replica<Paused>, Pause) {
     let (server, next_pause) = start(cluster.builder(1).snapshot_after(1_000));
     let pending = server.submit(vec![7; 1_000]).unwrap();
     drop(next_pause());
-    pending.wait(TIMEOUT).unwrap();
+    pending.wait(BOUND).unwrap();
     (server, next_pause())
 }
 
@@ -108,7 +109,7 @@ fn a_panic_in_apply_stops_the_server_and_hides_the_state() {
     next_pause().panic();
     assert_eq!(server.read(|_| ()), Err(ReadError::Stopped));
     assert!(catch_unwind(AssertUnwindSafe(|| server.read_local(|_| ()))).is_err());
-    assert!(matches!(pending.wait(TIMEOUT), Err(ProposeError::Stopped)));
+    assert!(matches!(pending.wait(BOUND), Err(ProposeError::Stopped)));
     let reason = "the application's `apply` has panicked at entry 3";
     wait_for_stop(&server, reason);
     assert!(server.shutdown().failure.unwrap().contains(reason));
@@ -123,7 +124,7 @@ fn reads_and_shutdown_do_not_wait_for_a_hanging_apply() {
     assert_eq!(server.read(|_| ()), Err(ReadError::TimedOut));
     wait_for_status(&server, |status| status.problem == Some(Problem::StateMachineStalled));
     assert!(server.shutdown().failure.unwrap().contains("apply-1"));
-    assert!(matches!(pending.wait(TIMEOUT), Err(ProposeError::Stopped)));
+    assert!(matches!(pending.wait(BOUND), Err(ProposeError::Stopped)));
 }
 
 #[test]

@@ -10,9 +10,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use harness::{BOUND, Site};
 use raft_replica::{Event, Pending, Pid, ProposeError, ReadError, Replica};
 
-use crate::harness::{Cluster, Sum, TIMEOUT, config, wait_for_event};
+use crate::support::{Cluster, Sum, config, wait_for_event};
 
 /// Lets a thread wait for a sum, without a timeout. Returns once it has looked in vain.
 fn wait_for_sum(server: &Arc<Replica<Sum>>, least: u64) -> Receiver<Result<u64, ReadError>> {
@@ -27,7 +28,7 @@ fn wait_for_sum(server: &Arc<Replica<Sum>>, least: u64) -> Receiver<Result<u64, 
         (sum.0 >= least).then_some(sum.0)
     };
     thread::spawn(move || done.send(server.wait_for(Duration::MAX, find)));
-    assert!(looks.recv_timeout(TIMEOUT).unwrap() < least);
+    assert!(looks.recv_timeout(BOUND).unwrap() < least);
     result
 }
 
@@ -40,7 +41,7 @@ fn waiters_on_all_servers_see_a_change() {
     servers[0].propose(vec![1]).unwrap();
     servers[0].propose(vec![1]).unwrap();
     for waiter in waiters {
-        assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Ok(2)));
+        assert_eq!(waiter.recv_timeout(BOUND), Ok(Ok(2)));
     }
 }
 
@@ -49,13 +50,13 @@ fn a_wait_ends_at_its_timeout_or_when_the_server_stops() {
     let cluster = Cluster::new(1);
     // The last read gets two election timeouts.
     let server =
-        Arc::new(cluster.builder(1).election_timeout(TIMEOUT).start(Sum::default()).unwrap());
+        Arc::new(cluster.builder(1).election_timeout(BOUND).start(Sum::default()).unwrap());
     let waiter = wait_for_sum(&server, 1);
     let result = server.wait_for(Duration::from_millis(50), |_| None::<()>);
     assert_eq!(result, Err(ReadError::NotFound));
     assert_eq!(server.wait_for(Duration::ZERO, |sum| Some(sum.0)), Ok(0));
     server.shutdown();
-    assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Err(ReadError::Stopped)));
+    assert_eq!(waiter.recv_timeout(BOUND), Ok(Err(ReadError::Stopped)));
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn a_server_that_is_cut_off_does_not_report_that_nothing_has_changed() {
 fn a_wait_never_sees_a_stale_state() {
     let cluster = Cluster::new(2);
     cluster.start_all()[0].propose(vec![5]).unwrap();
-    assert_eq!(cluster.start_all()[1].wait_for(TIMEOUT, |sum| Some(sum.0)), Ok(5));
+    assert_eq!(cluster.start_all()[1].wait_for(BOUND, |sum| Some(sum.0)), Ok(5));
 }
 
 #[test]
@@ -85,14 +86,14 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
     two.read(|_| ()).unwrap();
     drop((one, two));
     // Two servers continue at sockets that the third one does not know, and cannot reach it either.
-    let elsewhere = tempfile::tempdir().unwrap();
-    let socket = cluster.directory.path().join("3.socket");
-    let hidden = elsewhere.path().join("hidden");
+    let elsewhere = Site::empty();
+    let socket = cluster.site.socket(3);
+    let hidden = elsewhere.path("hidden");
     fs::rename(&socket, &hidden).unwrap();
-    let moved = config(elsewhere.path(), 1..=3);
+    let moved = config(&elsewhere, 1..=3);
     let majority = [1, 2].map(|pid| {
         let builder = Replica::builder(&moved, Pid::new(pid), cluster.data(pid));
-        builder.timeout(TIMEOUT).snapshot_after(1_000).start(Sum::default()).unwrap()
+        builder.timeout(BOUND).snapshot_after(1_000).start(Sum::default()).unwrap()
     });
     // The command does not fit into the first segment. So a snapshot deletes entries that the third server lacks.
     majority[0].propose(vec![200; 1 << 20]).unwrap();
@@ -103,7 +104,7 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
     drop(majority);
     fs::rename(hidden, socket).unwrap();
     let _majority = [1, 2].map(start);
-    assert_eq!(waiter.recv_timeout(TIMEOUT), Ok(Ok(200)));
+    assert_eq!(waiter.recv_timeout(BOUND), Ok(Ok(200)));
     wait_for_event(&events, |event| matches!(event, Event::SnapshotReceived(_)));
 }
 
@@ -126,7 +127,7 @@ fn complete<F: Future, G>(future: F, unblock: impl FnOnce() -> G) -> F::Output {
         assert!(future.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
     }
     let _guard = unblock();
-    woken.recv_timeout(TIMEOUT).unwrap();
+    woken.recv_timeout(BOUND).unwrap();
     let Poll::Ready(output) = future.poll(&mut Context::from_waker(&waker)) else {
         panic!("the task was woken in vain")
     };
@@ -145,7 +146,7 @@ fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
     assert_eq!(two.read_local(|sum| sum.0), 5);
     let result = complete(two.submit(vec![1]).unwrap(), || two.shutdown());
     assert!(matches!(result, Err(ProposeError::Stopped)));
-    assert!(matches!(two.barrier().wait(TIMEOUT), Err(ProposeError::Stopped)));
+    assert!(matches!(two.barrier().wait(BOUND), Err(ProposeError::Stopped)));
 }
 
 /// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it yet.
@@ -160,7 +161,7 @@ fn block_on<F: Future + Send>(future: F, mut idle: impl FnMut()) -> F::Output {
         if woken.is_empty() {
             idle();
         }
-        woken.recv_timeout(TIMEOUT).unwrap();
+        woken.recv_timeout(BOUND).unwrap();
     }
 }
 
@@ -190,9 +191,9 @@ fn the_applied_index_covers_each_response_and_each_barrier() {
     let answered = servers[0].applied_index();
     assert!(answered > before);
 
-    servers[1].barrier().wait(TIMEOUT).unwrap();
+    servers[1].barrier().wait(BOUND).unwrap();
     assert!(servers[1].applied_index() >= answered);
-    servers[1].changed_since(before).wait(TIMEOUT).unwrap();
+    servers[1].changed_since(before).wait(BOUND).unwrap();
 }
 
 #[test]
@@ -209,7 +210,7 @@ fn each_subscriber_gets_all_events_until_the_server_stops() {
     server.shutdown();
     for events in subscribers.into_iter().chain([server.events()]) {
         while events.try_recv().is_ok() {}
-        assert_eq!(events.recv_timeout(TIMEOUT), Err(RecvTimeoutError::Disconnected));
+        assert_eq!(events.recv_timeout(BOUND), Err(RecvTimeoutError::Disconnected));
     }
 }
 

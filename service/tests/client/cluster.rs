@@ -1,16 +1,13 @@
 //! Three servers in this process, with TLS and tokens. Their state is a counter.
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use clap::Parser;
+use harness::{Site, loopback_host};
 use raft_service::raft_replica::Replica;
 use raft_service::{Entry, Options, Server, Service, StateMachine};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use tempfile::TempDir;
 
 pub type Client = raft_client::Client<u64, u64, (), u64>;
 pub type Builder = raft_client::Builder<u64, u64, (), u64>;
@@ -55,7 +52,7 @@ pub struct Cluster {
     certificate: String,
     servers: Vec<RunningServer>,
     /// Dropped after the servers.
-    _directory: TempDir,
+    _site: Site,
 }
 
 /// Dropping this stops the server.
@@ -66,25 +63,23 @@ struct RunningServer {
 
 impl Cluster {
     pub fn start() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path();
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let site = Site::with_clients(3);
+        let identity = rcgen::generate_simple_self_signed([loopback_host().to_string()]).unwrap();
         let certificate = identity.cert.pem();
-        fs::write(path.join("tls-cert"), &certificate).unwrap();
-        fs::write(path.join("tls-key"), identity.signing_key.serialize_pem()).unwrap();
-        fs::write(path.join("tokens"), format!("{WRITE_TOKEN}\n{READ_TOKEN} read\n")).unwrap();
-        fs::write(path.join("config"), config(path)).unwrap();
+        site.write("tls-cert", &certificate);
+        site.write("tls-key", identity.signing_key.serialize_pem());
+        site.write("tokens", format!("{WRITE_TOKEN}\n{READ_TOKEN} read\n"));
 
         let mut urls = Vec::new();
         let mut servers = Vec::new();
         for pid in 1..=3 {
-            let server = Server::start(&options(path, pid), Counter::default()).unwrap();
+            let server = Server::start(&options(&site, pid), Counter::default()).unwrap();
             urls.push(server.url());
             let replica = Arc::clone(server.replica());
             let thread = thread::spawn(|| server.run().unwrap());
             servers.push(RunningServer { replica, thread: Some(thread) });
         }
-        Self { urls, certificate, servers, _directory: directory }
+        Self { urls, certificate, servers, _site: site }
     }
 
     /// Returns the builder of a client that trusts the servers, and has no token yet.
@@ -109,20 +104,12 @@ impl Drop for RunningServer {
     }
 }
 
-fn config(directory: &Path) -> String {
-    let entry = |pid: u32| {
-        let url = format!("ipc://{}/{pid}.socket", directory.display());
-        let info = json!({ "clients": "127.0.0.1:0", "folder": directory.join(pid.to_string()) });
-        json!({ "mypid": pid, "url": url, "info": info })
-    };
-    json!({ "object": { "total": 3, "Servers": [entry(1), entry(2), entry(3)] } }).to_string()
-}
-
 /// Returns the options of a server. Each file has the name of its option.
-fn options(directory: &Path, pid: u32) -> Options {
+fn options(site: &Site, pid: u32) -> Options {
     let mut arguments = vec!["server".to_owned(), format!("--pid={pid}")];
-    for name in ["config", "tls-cert", "tls-key", "tokens"] {
-        arguments.push(format!("--{name}={}", directory.join(name).display()));
+    arguments.push(format!("--config={}", site.config_file().display()));
+    for name in ["tls-cert", "tls-key", "tokens"] {
+        arguments.push(format!("--{name}={}", site.path(name).display()));
     }
     Args::try_parse_from(arguments).unwrap().server
 }

@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use harness::http::{command, get, post, query};
+use harness::{Site, wait_until};
 use raft_service::Server;
 use serde_json::{Value, json};
 
-use crate::http::{await_condition, command, get, post, query};
-use crate::tally::{Running, Site, Tally, add};
+use crate::tally::{Running, Tally, add, create_certificate, options};
 
 fn install_certificate(site: &Site, name: &str) {
     for extension in ["pem", "key"] {
@@ -18,9 +19,9 @@ fn install_certificate(site: &Site, name: &str) {
 
 #[test]
 fn a_token_allows_what_its_line_says() {
-    let site = Site::new(1);
-    fs::write(site.path("tokens"), "writer\n\n# for dashboards\nreader read\n").unwrap();
-    let mut options = site.options(1);
+    let site = Site::with_clients(1);
+    site.write("tokens", "writer\n\n# for dashboards\nreader read\n");
+    let mut options = options(&site, 1);
     options.tokens = Some(site.path("tokens"));
     let server = Running::start(&options);
     server.await_ready();
@@ -48,16 +49,16 @@ fn a_token_allows_what_its_line_says() {
     let anonymous = requests[0].send(&server.url);
     assert_eq!(anonymous.problem(), "401 unauthorized no");
     assert_eq!(anonymous.header("www-authenticate"), "Bearer");
-    await_condition(|| get("/ready").send(&server.url).status == 200);
+    wait_until(|| get("/ready").send(&server.url).status == 200);
 }
 
 #[test]
 fn a_renewed_certificate_is_used_without_a_restart() {
-    let site = Site::new(1);
-    site.create_certificate("old");
-    site.create_certificate("new");
+    let site = Site::with_clients(1);
+    create_certificate(&site, "old");
+    create_certificate(&site, "new");
     install_certificate(&site, "old");
-    let mut options = site.options(1);
+    let mut options = options(&site, 1);
     options.tls_cert = Some(site.path("server.pem"));
     options.tls_key = Some(site.path("server.key"));
     let server = Running::start(&options);
@@ -74,15 +75,15 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     assert!(is_trusted_by("old.pem", "1.2"));
     assert!(!is_trusted_by("new.pem", "1.3"));
     install_certificate(&site, "new");
-    await_condition(|| is_trusted_by("new.pem", "1.3"));
+    wait_until(|| is_trusted_by("new.pem", "1.3"));
     assert!(!is_trusted_by("old.pem", "1.3"));
 }
 
 #[test]
 fn tls_without_tokens_keeps_web_pages_out() {
-    let site = Site::new(1);
-    site.create_certificate("server");
-    let mut options = site.options(1);
+    let site = Site::with_clients(1);
+    create_certificate(&site, "server");
+    let mut options = options(&site, 1);
     options.tls_cert = Some(site.path("server.pem"));
     options.tls_key = Some(site.path("server.key"));
     let server = Running::start(&options);
@@ -97,16 +98,17 @@ fn tls_without_tokens_keeps_web_pages_out() {
 
 #[test]
 fn an_address_beyond_loopback_needs_tls_and_tokens_or_the_option_insecure() {
-    let site = Site::listening_at("0.0.0.0:0", 1);
-    site.create_certificate("server");
-    site.create_certificate("other");
-    fs::write(site.path("tokens"), "secret").unwrap();
+    let site = Site::with_clients(1);
+    site.set_info("clients", |_| json!("0.0.0.0:0"));
+    create_certificate(&site, "server");
+    create_certificate(&site, "other");
+    site.write("tokens", "secret");
     // No server accepts a connection, since none runs.
     let refusal = |options| {
         Server::start(options, Tally::default()).map(|server| server.replica().shutdown()).err()
     };
 
-    let bare = site.options(1);
+    let bare = options(&site, 1);
     let mut only_tokens = bare.clone();
     only_tokens.tokens = Some(site.path("tokens"));
     let mut only_tls = bare.clone();
@@ -115,7 +117,7 @@ fn an_address_beyond_loopback_needs_tls_and_tokens_or_the_option_insecure() {
     for options in [&bare, &only_tokens, &only_tls] {
         assert!(refusal(options).unwrap().to_string().contains("--insecure"));
     }
-    assert!(!site.path("1").exists());
+    assert!(!site.data(1).exists());
 
     let mut both = only_tls.clone();
     both.tokens = Some(site.path("tokens"));

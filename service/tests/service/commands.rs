@@ -3,22 +3,23 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raft_replica::{Config, Pid, Replica, RequestId};
+use harness::http::{command, get, metric, post, query, watch};
+use harness::{Site, wait_until};
+use raft_replica::{Pid, Replica, RequestId};
 use raft_service::axum::Router;
 use raft_service::axum::extract::Request;
 use raft_service::{Access, Api, Server};
 use serde_json::json;
 use tower_service::Service;
 
-use crate::http::{await_condition, command, get, metric, post, query, watch};
-use crate::tally::{Command, Number, Output, Query, Site, Tally, add};
+use crate::tally::{Command, Number, Output, Query, Tally, add, options, start};
 
 const KEY: &str = "idempotency-key";
 
 #[test]
 fn a_command_with_a_key_is_applied_once_on_whichever_servers_it_arrives() {
-    let site = Site::new(3);
-    let servers = site.start([1, 2, 3]);
+    let site = Site::with_clients(3);
+    let servers = start(&site, [1, 2, 3]);
     let quoted_id = post("/v1/ids", "").send(&servers[0].url).ok();
     let request = command(&add("a", 5));
     for server in &servers {
@@ -37,19 +38,20 @@ fn a_command_with_a_key_is_applied_once_on_whichever_servers_it_arrives() {
 
 #[test]
 fn responses_name_the_leader() {
-    let site = Site::new(3);
-    let [one, _two, _three] = site.start([1, 2, 3]);
+    let site = Site::with_clients(3);
+    site.set_info("public_url", |pid| json!(format!("http://server-{pid}.test")));
+    let [one, _two, _three] = start(&site, [1, 2, 3]);
     for pid in [2, 3] {
-        await_condition(|| one.replica.transfer_leadership(Pid::new(pid)).is_ok());
+        wait_until(|| one.replica.transfer_leadership(Pid::new(pid)).is_ok());
         let url = format!("http://server-{pid}.test");
-        await_condition(|| query(&json!("All")).send(&one.url).header("raft-leader") == url);
+        wait_until(|| query(&json!("All")).send(&one.url).header("raft-leader") == url);
     }
 }
 
 #[test]
 fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let valid = command(&add("a", 1));
     let ancient = RequestId::at(UNIX_EPOCH + Duration::from_secs(1));
     let future = RequestId::at(UNIX_EPOCH + Duration::from_secs(1 << 36));
@@ -88,8 +90,8 @@ fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
 
 #[test]
 fn message_pack_gets_message_pack_and_the_digest_of_json() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let send = |path, body| {
         let response =
             post(path, body).header("content-type", "application/msgpack").send(&server.url);
@@ -110,8 +112,8 @@ fn message_pack_gets_message_pack_and_the_digest_of_json() {
 
 #[test]
 fn a_server_without_a_majority_is_live_but_answers_nothing() {
-    let site = Site::new(3);
-    let [one, two, three] = site.start([1, 2, 3]);
+    let site = Site::with_clients(3);
+    let [one, two, three] = start(&site, [1, 2, 3]);
     let all = json!("All");
     let current = query(&all).send(&one.url);
     drop((two, three));
@@ -132,8 +134,8 @@ fn a_server_without_a_majority_is_live_but_answers_nothing() {
 
 #[test]
 fn a_server_ends_with_an_error_if_its_replica_stops() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let response = command(&json!("PanicInApply")).send(&server.url);
     assert_eq!(response.problem(), "503 unavailable unknown");
     let error = server.join().unwrap_err().to_string();
@@ -142,8 +144,8 @@ fn a_server_ends_with_an_error_if_its_replica_stops() {
 
 #[test]
 fn a_program_adds_routes_of_its_own() {
-    let site = Site::new(1);
-    let server = Server::start(&site.options(1), Tally::default()).unwrap();
+    let site = Site::with_clients(1);
+    let server = Server::start(&options(&site, 1), Tally::default()).unwrap();
     let url = server.url();
     let replica = Arc::clone(server.replica());
     let routes = Router::new().route("/version", axum::routing::get(|| async { "7" }));
@@ -156,9 +158,9 @@ fn a_program_adds_routes_of_its_own() {
 
 #[test]
 fn the_router_works_in_another_application() {
-    let site = Site::new(1);
-    let config = Config::load(site.path("config.json")).unwrap();
-    let replica = Replica::start(&config, Pid::new(1), site.path("1"), Tally::default()).unwrap();
+    let site = Site::with_clients(1);
+    let config = site.config();
+    let replica = Replica::start(&config, Pid::new(1), site.data(1), Tally::default()).unwrap();
     replica.read(|_| ()).unwrap();
     let api = Api::new(Arc::new(replica), &config, Access::Loopback).unwrap();
     let mut application = Router::new().nest("/tally", api.router());

@@ -1,21 +1,12 @@
 //! A service whose state is on disk: the example `documents`.
 
-use std::process::Command;
-
+use harness::http::{await_watchers, command, post, query, watch};
+use harness::{Server, Site, example};
 use serde_json::{Value, json};
-
-use crate::http::{await_condition, await_watchers, command, get, post, query, watch};
-use crate::process::{Process, example};
-use crate::tally::Site;
-
-struct Server {
-    url: String,
-    _process: Process,
-}
 
 #[test]
 fn documents_and_request_ids_survive_a_crash_of_all_servers() {
-    let site = Site::new(3);
+    let site = Site::with_clients(3).with_keys();
     let servers = start(&site, [1, 2, 3]);
     let get_a = json!({"Get": {"key": "a"}});
     let missing = query(&get_a).send(&servers[2].url);
@@ -43,7 +34,7 @@ fn documents_and_request_ids_survive_a_crash_of_all_servers() {
 
 #[test]
 fn a_range_comes_in_pages() {
-    let site = Site::new(1);
+    let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
     let url = &server.url;
     let large = "x".repeat(300_000);
@@ -61,16 +52,7 @@ fn a_range_comes_in_pages() {
 }
 
 fn start<const N: usize>(site: &Site, pids: [u32; N]) -> [Server; N] {
-    let servers = pids.map(|pid| {
-        let mut command = Command::new(example("documents"));
-        command.args(["--pid", &pid.to_string(), "--config"]).arg(site.path("config.json"));
-        let process = Process::start(&mut command);
-        Server { url: process.await_url("waits for clients"), _process: process }
-    });
-    for server in &servers {
-        await_condition(|| get("/ready").send(&server.url).status == 200);
-    }
-    servers
+    site.start_service(example("documents"), pids, &[])
 }
 
 fn put(key: &str, value: &str) -> Value {

@@ -5,20 +5,18 @@
 //! cargo test --release -p raft-service -- --ignored --nocapture --test-threads 1 full_scale::
 //! ```
 
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
+use harness::http::{Request, await_watchers, command, get, post, query, watch};
+use harness::{Process, Server, Site, example};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 use crate::hostile::{MEBIBYTE, all_but_the_last_byte, restock, stall, stock};
-use crate::http::{
-    self, Request, await_condition, await_watchers, command, get, post, query, watch,
-};
-use crate::process::{Process, server_command};
-use crate::tally::Site;
+use crate::tally::create_certificate;
 
-const MAX_MEBIBYTES: u64 = 256;
+const MAX_MEBIBYTES: usize = 256;
 
 struct Target {
     process: Process,
@@ -29,15 +27,12 @@ impl Target {
     fn start(site: &Site, options: &[&str]) -> Self {
         let limit = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-        let mut command = server_command(site, 1, "");
-        let process = Process::start(command.args(options).current_dir(site.directory()));
-        let url = process.await_url("waits for clients");
-        await_condition(|| get("/ready").send(&url).status == 200);
+        let [Server { process, url, .. }] = site.start_service(example("bookings"), [1], options);
         Self { process, url }
     }
 
     /// Checks that honest clients are served. Returns the most memory that the process has ever had.
-    fn check(&self, situation: &str) -> u64 {
+    fn check(&self, situation: &str) -> usize {
         let connections = self.count_connections();
         let begun = Instant::now();
         for request in [get("/live"), get("/ready"), restock("other", 1), query(&stock())] {
@@ -95,7 +90,7 @@ fn slow_body(bytes: usize) -> Vec<u8> {
 #[test]
 #[ignore = "see the top of this file"]
 fn an_open_server_survives_stalled_clients() {
-    let site = Site::new(1);
+    let site = Site::with_clients(1);
     let target = Target::start(&site, &[]);
     let unread = query(&target.create_large_answer()).to_bytes().repeat(100);
     target.survive("12,000 idle connections", &[(12_000, b"")]);
@@ -111,10 +106,9 @@ fn an_open_server_survives_stalled_clients() {
 #[test]
 #[ignore = "see the top of this file"]
 fn a_server_with_tls_survives_clients_without_a_token() {
-    let site = Site::new(1);
-    site.create_certificate("server");
-    http::trust(&site.path("server.pem"));
-    fs::write(site.path("tokens"), "secret").unwrap();
+    let site = Site::with_clients(1);
+    create_certificate(&site, "server");
+    site.write("tokens", "secret");
     let options = ["--tls-cert", "server.pem", "--tls-key", "server.key", "--tokens", "tokens"];
     let target = Target::start(&site, &options);
     let wrong_token = restock("seat", 1).header("authorization", "Bearer wrong").to_bytes();
@@ -128,7 +122,7 @@ fn a_server_with_tls_survives_clients_without_a_token() {
 #[test]
 #[ignore = "see the top of this file"]
 fn ten_thousand_watchers_get_their_answers() {
-    let site = Site::new(1);
+    let site = Site::with_clients(1);
     let target = Target::start(&site, &[]);
     let url = &target.url;
     let first = query(&stock()).send(url);

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use raft_replica::{Config, Pid, Replica};
+use harness::http::{
+    Connection, Request, await_watchers, command, get, metric, post, query, watch,
+};
+use harness::{Server, Site, example, in_shell, wait_until};
+use raft_replica::{Pid, Replica};
 use raft_service::{Access, Api};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower_service::Service;
 
-use crate::http::{
-    Connection, Request, await_condition, await_watchers, command, get, metric, post, query, watch,
-};
-use crate::process::{Process, server_command};
-use crate::tally::{Site, Tally};
+use crate::tally::{Tally, start};
 
 pub const MEBIBYTE: usize = 1 << 20;
 
@@ -55,17 +55,10 @@ fn assert_bookings_serves(url: &str) {
     query(&stock()).send(url).ok();
 }
 
-fn start_bookings(site: &Site, setup: &str) -> (Process, String) {
-    let process = Process::start(&mut server_command(site, 1, setup));
-    let url = process.await_url("waits for clients");
-    await_condition(|| get("/ready").send(&url).status == 200);
-    (process, url)
-}
-
 #[test]
 fn huge_and_deep_requests_get_an_error() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let url = &server.url;
     let packed =
         |body: Vec<u8>| post("/v1/command", body).header("content-type", "application/msgpack");
@@ -90,45 +83,48 @@ fn huge_and_deep_requests_get_an_error() {
 
 #[test]
 fn stalled_connections_make_room_for_new_ones() {
-    let site = Site::new(1);
+    let site = Site::with_clients(1);
     // This leaves 100 connections.
-    let (_process, url) = start_bookings(&site, "ulimit -n 200");
-    let first = query(&stock()).send(&url);
-    let mut watcher = watch(&stock(), first.header("etag"), 300).begin(&url);
-    await_watchers(&url, 1);
+    let bookings = site.server_command(example("bookings"), 1, &[]);
+    let server = Server::start(in_shell("ulimit -n 200", &bookings));
+    server.await_ready();
+    let url = &server.url;
+    let first = query(&stock()).send(url);
+    let mut watcher = watch(&stock(), first.header("etag"), 300).begin(url);
+    await_watchers(url, 1);
 
     let slow_body = all_but_the_last_byte(&restock("seat", 1));
     for bytes in [&b""[..], b"GET /live HTTP/1.1\r\nhos", &slow_body] {
-        let _stalled = stall(&url, 120, bytes);
-        assert_bookings_serves(&url);
+        let _stalled = stall(url, 120, bytes);
+        assert_bookings_serves(url);
     }
-    assert!(disconnects(&url, "too_many_connections") > 0);
-    restock("seat", 5).send(&url).ok();
+    assert!(disconnects(url, "too_many_connections") > 0);
+    restock("seat", 5).send(url).ok();
     assert_eq!(watcher.response().unwrap().ok(), json!({"Stock": 5}));
 }
 
 #[test]
 fn stalled_bodies_make_room_for_new_ones() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let large = query(&json!({"Get": "x".repeat(1_000_000)}));
     let _stalled = stall(&server.url, 40, &all_but_the_last_byte(&large));
-    await_condition(|| disconnects(&server.url, "too_many_bytes") > 0);
+    wait_until(|| disconnects(&server.url, "too_many_bytes") > 0);
     assert_eq!(large.send(&server.url).status, 200);
 }
 
 #[test]
 fn unread_responses_make_room_for_new_ones() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let body = rmp_serde::to_vec(&json!({"Bytes": 20 * MEBIBYTE})).unwrap();
     let large = post("/v1/query", body).header("content-type", "application/msgpack");
     let mut deaf = large.begin(&server.url);
     let responses = r#"raft_service_responses_total{path="/v1/query",code="ok"}"#;
-    await_condition(|| metric(&server.url, responses) == 1);
+    wait_until(|| metric(&server.url, responses) == 1);
 
     query(&json!("All")).send(&server.url).ok();
-    await_condition(|| large.send(&server.url).status == 200);
+    wait_until(|| large.send(&server.url).status == 200);
     assert!(deaf.response().is_err());
 }
 
@@ -144,9 +140,9 @@ async fn code_for_large_body(mut router: Router, path: &str) -> Value {
 #[tokio::test(start_paused = true)]
 async fn waiting_queries_leave_room_for_commands() {
     // The other servers never start, so the queries wait.
-    let site = Site::new(3);
-    let config = Config::load(site.path("config.json")).unwrap();
-    let replica = Replica::builder(&config, Pid::new(1), site.path("1")).start(Tally::default());
+    let site = Site::with_clients(3);
+    let config = site.config();
+    let replica = Replica::builder(&config, Pid::new(1), site.data(1)).start(Tally::default());
     let router = Api::new(Arc::new(replica.unwrap()), &config, Access::Anyone).unwrap().router();
 
     let mut queries = JoinSet::new();

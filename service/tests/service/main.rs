@@ -7,13 +7,6 @@ mod commands;
 mod documents;
 mod full_scale;
 mod hostile;
-mod http;
-mod process;
 mod program;
 mod tally;
 mod watches;
-
-use std::time::Duration;
-
-/// How long a test waits for an event before it fails.
-const BOUND: Duration = Duration::from_secs(60);

@@ -3,19 +3,17 @@
 use std::fs;
 use std::process::Command;
 
+use harness::http::{Connection, await_watchers, command, get, query, watch};
+use harness::{Process, Signal, Site, example};
 use serde_json::{Value, json};
-
-use crate::http::{Connection, await_condition, await_watchers, command, get, query, watch};
-use crate::process::{Process, program, server_command};
-use crate::tally::Site;
 
 #[test]
 fn the_commands_that_local_prints_work_as_they_stand() {
-    let site = Site::new(1);
-    let mut bookings = Command::new(program());
-    let mut process =
-        Process::start(bookings.args(["--local", "3"]).env("TMPDIR", site.directory()));
-    let lines = process.lines_until("Ctrl-C");
+    let site = Site::with_clients(1);
+    let mut bookings = site.command(example("bookings"));
+    bookings.args(["--local", "3"]).env("TMPDIR", site.directory());
+    let mut process = Process::spawn(&mut bookings);
+    let lines = process.stdout.until("Ctrl-C");
     let script: Vec<_> = lines.iter().filter(|line| line.contains("curl")).cloned().collect();
     let mut shell = Command::new("sh");
     let output = shell.args(["-c", &script.join("\n")]).env("no_proxy", "*").output().unwrap();
@@ -31,17 +29,16 @@ fn the_commands_that_local_prints_work_as_they_stand() {
     let booking = booked["Ok"]["Booked"]["booking"].as_str().unwrap();
     assert_eq!(*bookings, json!({"Bookings": {booking: "example"}}));
 
-    process.terminate();
-    assert_eq!(process.exit_code(), Some(0));
+    process.signal(Signal::TERM);
+    assert_eq!(process.finish().code, Some(0));
     assert_eq!(fs::read_dir(site.directory()).unwrap().count(), 1, "only config.json stays");
 }
 
 #[test]
 fn after_sigterm_a_server_ends_its_watches_and_answers_what_has_arrived() {
-    let site = Site::new(1);
-    let mut process = Process::start(&mut server_command(&site, 1, ""));
-    let url = process.await_url("waits for clients");
-    await_condition(|| get("/ready").send(&url).status == 200);
+    let site = Site::with_clients(1);
+    let [mut server] = site.start_service(example("bookings"), [1], &[]);
+    let url = server.url.clone();
     let stock = json!({"Stock": {"item": "seat"}});
     let restock = command(&json!({"Restock": {"item": "seat", "count": 3}})).to_bytes();
     let (beginning, end) = restock.split_at(restock.len() - 1);
@@ -53,40 +50,39 @@ fn after_sigterm_a_server_ends_its_watches_and_answers_what_has_arrived() {
     let mut watcher = watch(&stock, first.header("etag"), 300).begin(&url);
     await_watchers(&url, 1);
 
-    process.terminate();
+    server.process.signal(Signal::TERM);
     assert_eq!(watcher.response().unwrap().problem(), "503 unavailable");
     idle.await_end();
     writer.write(end).unwrap();
     assert_eq!(writer.response().unwrap().ok(), json!({"Ok": {"Restocked": {"stock": 3}}}));
-    process.lines_until("server 1 has stopped");
-    assert_eq!(process.exit_code(), Some(0));
+    server.process.stdout.until("server 1 has stopped");
+    assert_eq!(server.process.finish().code, Some(0));
 
-    let process = Process::start(&mut server_command(&site, 1, ""));
-    let url = process.await_url("waits for clients");
-    await_condition(|| get("/ready").send(&url).status == 200);
+    server.restart();
+    server.await_ready();
     assert_eq!(query(&stock).send(&url).ok(), json!({"Stock": 3}));
 }
 
 #[test]
 fn the_address_for_monitoring_needs_no_token_and_has_no_api() {
-    let site = Site::new(1);
-    let config = fs::read_to_string(site.path("config.json")).unwrap();
-    let config = config.replace(r#""clients""#, r#""metrics": "127.0.0.1:0", "clients""#);
-    fs::write(site.path("config.json"), config).unwrap();
-    fs::write(site.path("tokens"), "secret").unwrap();
-    let process =
-        Process::start(server_command(&site, 1, "").arg("--tokens").arg(site.path("tokens")));
-    let url = process.await_url("the metrics are also at");
+    let site = Site::with_clients(1);
+    site.set_info("metrics", |_| json!("127.0.0.1:0"));
+    site.write("tokens", "secret");
+    let mut bookings = site.server_command(example("bookings"), 1, &["--tokens", "tokens"]);
+    let process = Process::spawn(&mut bookings);
+    let url = process.stdout.after("the metrics are also at ");
     assert_eq!(get("/metrics").send(&url).status, 200);
     assert_eq!(query(&json!({"Stock": {"item": "seat"}})).send(&url).status, 404);
 }
 
 #[test]
 fn a_failed_start_exits_with_1_and_wrong_use_with_2() {
-    let site = Site::new(1);
-    let unlisted = server_command(&site, 2, "").output().unwrap();
-    assert_eq!(unlisted.status.code(), Some(1));
-    assert!(String::from_utf8(unlisted.stderr).unwrap().contains("no server 2"));
-    let mixed = server_command(&site, 1, "").args(["--local", "3"]).output().unwrap();
-    assert_eq!(mixed.status.code(), Some(2));
+    let site = Site::with_clients(1);
+    let run = |pid, options| {
+        Process::spawn(&mut site.server_command(example("bookings"), pid, options)).finish()
+    };
+    let unlisted = run(2, &[]);
+    assert_eq!(unlisted.code, Some(1));
+    assert!(unlisted.stderr.concat().contains("no server 2"));
+    assert_eq!(run(1, &["--local", "3"]).code, Some(2));
 }

@@ -1,17 +1,16 @@
 //! A service with every quirk that the tests need, and servers for it in this process.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use clap::Parser;
+use harness::http::trust;
+use harness::{BOUND, Site, loopback_host};
 use raft_replica::Replica;
 use raft_service::{Entry, Error, Options, Server, Service, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
-use tempfile::TempDir;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Tally(BTreeMap<String, u64>);
@@ -109,63 +108,30 @@ pub fn add(name: &str, amount: u64) -> serde_json::Value {
     json!({"Add": {"name": name, "amount": amount}})
 }
 
-/// The configuration and the data directories of a cluster.
-pub struct Site(TempDir);
+/// Writes `NAME.pem` and `NAME.key`, and makes the test's own HTTP client trust the certificate.
+pub fn create_certificate(site: &Site, name: &str) {
+    let certified = rcgen::generate_simple_self_signed([loopback_host().to_string()]).unwrap();
+    site.write(&format!("{name}.key"), certified.signing_key.serialize_pem());
+    trust(&site.write(&format!("{name}.pem"), certified.cert.pem()));
+}
 
-impl Site {
-    pub fn new(servers: u32) -> Self {
-        Self::listening_at("127.0.0.1:0", servers)
+pub fn options(site: &Site, pid: u32) -> Options {
+    #[derive(Parser)]
+    struct Args {
+        #[command(flatten)]
+        options: Options,
     }
+    let config = format!("--config={}", site.config_file().display());
+    Args::parse_from(["tally", "--pid", &pid.to_string(), &config]).options
+}
 
-    pub fn listening_at(address: &str, servers: u32) -> Self {
-        let site = Self(tempfile::tempdir().unwrap());
-        let entry = |pid: u32| {
-            let folder = site.path(&pid.to_string());
-            let url = format!("ipc://{}.socket", folder.display());
-            let public_url = format!("http://server-{pid}.test");
-            let info = json!({"clients": address, "folder": folder, "public_url": public_url});
-            json!({"mypid": pid, "url": url, "info": info})
-        };
-        let entries: Vec<_> = (1..=servers).map(entry).collect();
-        let config = json!({"object": {"total": servers, "Servers": entries}});
-        fs::write(site.path("config.json"), config.to_string()).unwrap();
-        site
+/// Starts these servers in this process, and waits until they work.
+pub fn start<const N: usize>(site: &Site, pids: [u32; N]) -> [Running; N] {
+    let servers = pids.map(|pid| Running::start(&options(site, pid)));
+    for server in &servers {
+        server.await_ready();
     }
-
-    pub fn directory(&self) -> &Path {
-        self.0.path()
-    }
-
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
-    /// Writes `NAME.pem` and `NAME.key`.
-    pub fn create_certificate(&self, name: &str) {
-        let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        fs::write(self.path(&format!("{name}.pem")), certified.cert.pem()).unwrap();
-        fs::write(self.path(&format!("{name}.key")), certified.signing_key.serialize_pem())
-            .unwrap();
-    }
-
-    pub fn options(&self, pid: u32) -> Options {
-        #[derive(Parser)]
-        struct Args {
-            #[command(flatten)]
-            options: Options,
-        }
-        let config = format!("--config={}", self.path("config.json").display());
-        Args::parse_from(["tally", "--pid", &pid.to_string(), &config]).options
-    }
-
-    /// Starts the servers, and waits until they work.
-    pub fn start<const N: usize>(&self, pids: [u32; N]) -> [Running; N] {
-        let servers = pids.map(|pid| Running::start(&self.options(pid)));
-        for server in &servers {
-            server.await_ready();
-        }
-        servers
-    }
+    servers
 }
 
 /// A server in a thread of this process.
@@ -184,7 +150,7 @@ impl Running {
     }
 
     pub fn await_ready(&self) {
-        self.replica.wait_for(crate::BOUND, |_| Some(())).unwrap();
+        self.replica.wait_for(BOUND, |_| Some(())).unwrap();
     }
 
     /// Waits until the server ends by itself.

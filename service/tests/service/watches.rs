@@ -1,17 +1,18 @@
 //! Queries that wait for another answer.
 
+use harness::Site;
+use harness::http::{await_watchers, command, metric, query, watch};
 use serde_json::json;
 
 use crate::hostile::MEBIBYTE;
-use crate::http::{await_watchers, command, metric, query, watch};
-use crate::tally::{Site, add};
+use crate::tally::{add, start};
 
 const EVALUATIONS: &str = "raft_service_watch_evaluations_total";
 
 #[test]
 fn watchers_share_an_evaluation_and_ignore_other_changes() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let url = &server.url;
     let a = json!({"Get": "a"});
     let first = query(&a).send(url);
@@ -34,8 +35,8 @@ fn watchers_share_an_evaluation_and_ignore_other_changes() {
 
 #[test]
 fn a_watcher_that_changes_servers_never_goes_backwards() {
-    let site = Site::new(3);
-    let servers = site.start([1, 2, 3]);
+    let site = Site::with_clients(3);
+    let servers = start(&site, [1, 2, 3]);
     let all = json!("All");
     for (turn, writer) in servers.iter().cycle().take(6).enumerate() {
         command(&add(&turn.to_string(), 1)).send(&writer.url).ok();
@@ -51,8 +52,8 @@ fn a_watcher_that_changes_servers_never_goes_backwards() {
 
 #[test]
 fn an_outdated_watcher_gets_the_answer_even_if_it_does_not_wait() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let url = &server.url;
     let a = json!({"Get": "a"});
     let outdated = query(&a).send(url);
@@ -67,8 +68,8 @@ fn an_outdated_watcher_gets_the_answer_even_if_it_does_not_wait() {
 
 #[test]
 fn a_watcher_that_disconnects_is_forgotten() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let all = json!("All");
     let first = query(&all).send(&server.url);
     let watcher = watch(&all, first.header("etag"), 300).begin(&server.url);
@@ -79,8 +80,8 @@ fn a_watcher_that_disconnects_is_forgotten() {
 
 #[test]
 fn large_queries_of_watchers_leave_room_for_other_requests() {
-    let site = Site::new(1);
-    let [server] = site.start([1]);
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
     let url = &server.url;
     let small = json!({"Get": "a"});
     let first = query(&small).send(url);

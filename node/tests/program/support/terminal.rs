@@ -4,10 +4,11 @@ use std::io::Write;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 
+use harness::{Process, Site};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use pty_process::blocking::{self, Pty};
 
-use super::{Cluster, Process};
+use super::NODE;
 
 /// A program whose stdin is a terminal, and the keyboard of that terminal. Stdout and stderr are pipes.
 pub(crate) struct Terminal {
@@ -24,20 +25,27 @@ impl Terminal {
         tcsetattr(keyboard.as_fd(), SetArg::TCSANOW, &modes).unwrap();
         let command = blocking::Command::from(command);
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        Self { keyboard, node: Process::new(command.spawn(terminal).unwrap()) }
+        Self { keyboard, node: Process::adopt(command.spawn(terminal).unwrap()) }
+    }
+
+    /// Runs `node`. The terminal gives it a session, and thereby a process group, of its own.
+    pub(crate) fn node(site: &Site, arguments: &[&str]) -> Self {
+        let mut command = site.command(NODE);
+        command.args(arguments);
+        Self::run(command)
     }
 
     /// Starts server `pid` of the cluster, and waits until it reads the terminal.
-    pub(crate) fn server(cluster: &Cluster, pid: u32, arguments: &[&str]) -> Self {
+    pub(crate) fn server(site: &Site, pid: u32, arguments: &[&str]) -> Self {
         let own = ["--pid", &pid.to_string()];
-        let terminal = Self::run(cluster.command(&[&own, arguments].concat()));
+        let terminal = Self::node(site, &[&own, arguments].concat());
         terminal.node.stderr.until("a line typed goes to all");
         terminal
     }
 
     /// Starts servers 1 and 2, and waits until each has received the greeting of the other.
-    pub(crate) fn two_servers(cluster: &Cluster, arguments: &[&str]) -> [Self; 2] {
-        let terminals = [1, 2].map(|pid| Self::server(cluster, pid, arguments));
+    pub(crate) fn two_servers(site: &Site, arguments: &[&str]) -> [Self; 2] {
+        let terminals = [1, 2].map(|pid| Self::server(site, pid, arguments));
         terminals[0].node.stdout.until("peer 2 to all: hello there");
         terminals[1].node.stdout.until("peer 1 to all: hello there");
         terminals

@@ -1,16 +1,14 @@
 //! Starts real servers, and waits for them.
 
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Instant;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, tick};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use harness::{BOUND, Site, poll};
 use raft_replica::{
     Builder, Config, Entry, Event, Machine, Pid, Replica, StartError, StateMachine, Status,
 };
 use serde::{Deserialize, Serialize};
-
-/// Much longer than anything takes here.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds the first byte of each command.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,22 +26,22 @@ impl StateMachine for Sum {
 
 /// A cluster whose servers listen on sockets in a temporary directory.
 pub(crate) struct Cluster {
-    pub directory: tempfile::TempDir,
+    pub site: Site,
     pub config: Config,
 }
 
 impl Cluster {
     pub(crate) fn new(servers: u32) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        Self { config: config(directory.path(), 1..=servers), directory }
+        let site = Site::empty();
+        Self { config: config(&site, 1..=servers), site }
     }
 
     pub(crate) fn data(&self, pid: u32) -> PathBuf {
-        self.directory.path().join(pid.to_string())
+        self.site.data(pid)
     }
 
     pub(crate) fn builder<M: Machine>(&self, pid: u32) -> Builder<M> {
-        Replica::builder(&self.config, Pid::new(pid), self.data(pid)).timeout(TIMEOUT)
+        Replica::builder(&self.config, Pid::new(pid), self.data(pid)).timeout(BOUND)
     }
 
     pub(crate) fn start(&self, pid: u32) -> Result<Replica<Sum>, StartError> {
@@ -52,7 +50,7 @@ impl Cluster {
 
     pub(crate) fn start_with(&self, config: &Config, pid: u32) -> Result<Replica<Sum>, StartError> {
         let builder = Replica::builder(config, Pid::new(pid), self.data(pid));
-        builder.timeout(TIMEOUT).start(Sum::default())
+        builder.timeout(BOUND).start(Sum::default())
     }
 
     pub(crate) fn start_all(&self) -> Vec<Replica<Sum>> {
@@ -60,11 +58,10 @@ impl Cluster {
     }
 }
 
-pub(crate) fn config(directory: &Path, pids: impl IntoIterator<Item = u32>) -> Config {
+pub(crate) fn config(site: &Site, pids: impl IntoIterator<Item = u32>) -> Config {
     let mut builder = Config::builder();
     for pid in pids {
-        let url = format!("ipc://{}", directory.join(format!("{pid}.socket")).display());
-        builder = builder.server(Pid::new(pid), url);
+        builder = builder.server(Pid::new(pid), site.url(pid));
     }
     builder.build().unwrap()
 }
@@ -72,7 +69,7 @@ pub(crate) fn config(directory: &Path, pids: impl IntoIterator<Item = u32>) -> C
 /// Blocks until such an event arrives.
 #[track_caller]
 pub(crate) fn wait_for_event(events: &Receiver<Event>, is_awaited: impl Fn(&Event) -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + BOUND;
     while !is_awaited(&events.recv_deadline(deadline).unwrap()) {}
 }
 
@@ -82,9 +79,7 @@ pub(crate) fn wait_for_status(
     server: &Replica<impl Machine>,
     is_awaited: impl Fn(&Status) -> bool,
 ) {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut polls = tick(Duration::from_millis(10)).into_iter().take_while(|now| *now < deadline);
-    assert!(polls.any(|_| is_awaited(&server.status())), "{}", server.status());
+    poll("a status", || server.status(), is_awaited);
 }
 
 /// Blocks until the server is ready, so that its own disk has each committed entry. A response shows that only
@@ -97,7 +92,7 @@ pub(crate) fn wait_until_ready(server: &Replica<impl Machine>) {
 /// Blocks until the events of a server end, and checks the reason in its status.
 #[track_caller]
 pub(crate) fn wait_for_stop(server: &Replica<impl Machine>, reason: &str) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + BOUND;
     let events = server.events();
     let end = std::iter::repeat_with(|| events.recv_deadline(deadline)).find_map(Result::err);
     let status = server.status().to_string();

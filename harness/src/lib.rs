@@ -1,0 +1,42 @@
+//! Helpers for the tests that run real processes and servers.
+//!
+//! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
+//! - A [`Process`] is a child process whose output a test reads line by line.
+//! - A [`Server`] is a process of `raft-kv` or of a service, which can be killed and restarted.
+//! - [`http`] is a client for services that can also misbehave.
+//! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
+//!
+//! Most functions panic instead of returning an error, because that fails the test. Dropping a value removes its
+//! processes and files.
+//!
+//! ```no_run
+//! use harness::http::{command, query};
+//! use harness::{Site, example};
+//! use serde_json::json;
+//!
+//! let site = Site::with_clients(3);
+//! let [mut one, two, _three] = site.start_service(example("bookings"), [1, 2, 3], &[]);
+//! command(&json!({"Restock": {"item": "seat", "count": 2}})).send(&two.url).ok();
+//!
+//! one.restart();
+//! one.await_ready();
+//! let stock = query(&json!({"Stock": {"item": "seat"}})).send(&one.url);
+//! assert_eq!(stock.ok(), json!({"Stock": 2}));
+//! ```
+
+mod address;
+pub mod http;
+mod process;
+mod programs;
+mod server;
+mod site;
+mod wait;
+
+pub use rustix::process::Signal;
+
+pub use self::address::{free_address, loopback_host};
+pub use self::process::{Finished, Lines, Process, status_field};
+pub use self::programs::{command, example, in_shell};
+pub use self::server::Server;
+pub use self::site::{Site, configuration};
+pub use self::wait::{BOUND, poll, try_poll, wait_until, within_bound};

@@ -1,0 +1,194 @@
+//! Child processes and their output.
+
+use std::fmt::Debug;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, Command, ExitStatus};
+use std::time::Instant;
+use std::{fs, thread};
+
+use anyhow::{Context, Result};
+use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
+use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
+
+use crate::wait::{BOUND, poll};
+
+/// A child process. Dropping this kills it, and prints its unread output if the test has failed.
+///
+/// If the process leads a process group, all signals go to that group, as they do at a terminal.
+pub struct Process {
+    /// The standard output, which is empty unless it is piped.
+    pub stdout: Lines,
+    /// The standard error, which is empty unless it is piped.
+    pub stderr: Lines,
+    child: Child,
+    leads_group: bool,
+}
+
+/// The exit code of a process, and the lines that the test has not read before.
+#[derive(Debug)]
+pub struct Finished {
+    /// The exit code, or `None` if a signal has ended the process.
+    pub code: Option<i32>,
+    /// The rest of the standard output.
+    pub stdout: Vec<String>,
+    /// The rest of the standard error.
+    pub stderr: Vec<String>,
+}
+
+/// The unread lines of an output. A thread collects them, so the process never blocks.
+pub struct Lines(Receiver<String>);
+
+impl Process {
+    /// Starts a process, usually from a [`command`](crate::command).
+    #[track_caller]
+    pub fn spawn(command: &mut Command) -> Self {
+        match command.spawn() {
+            Ok(child) => Self::adopt(child),
+            Err(error) => panic!("cannot start {command:?}: {error}"),
+        }
+    }
+
+    /// Takes over a child, with the pipes that it still has.
+    pub fn adopt(mut child: Child) -> Self {
+        let pid = Pid::from_child(&child);
+        Self {
+            stdout: Lines::collect(child.stdout.take()),
+            stderr: Lines::collect(child.stderr.take()),
+            leads_group: getpgid(Some(pid)) == Ok(pid),
+            child,
+        }
+    }
+
+    /// Returns the id that the operating system gave the process.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Writes a line to the standard input, which must be piped.
+    pub fn write_line(&self, line: &str) {
+        let mut stdin = self.child.stdin.as_ref().expect("the standard input is piped");
+        writeln!(stdin, "{line}").unwrap();
+    }
+
+    /// Sends a signal, and does not wait for its effect.
+    pub fn signal(&self, signal: Signal) {
+        let send = if self.leads_group { kill_process_group } else { kill_process };
+        send(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    /// Kills the process unless it has ended already, and returns its exit status.
+    pub fn kill(&mut self) -> ExitStatus {
+        if self.leads_group {
+            // This fails if the whole group has ended.
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        }
+        self.child.kill().unwrap();
+        self.child.wait().unwrap()
+    }
+
+    /// Returns the exit status if the process has ended.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().unwrap()
+    }
+
+    /// Waits until the process has ended and closed its outputs.
+    #[track_caller]
+    pub fn finish(&mut self) -> Finished {
+        let status = poll("the end of a process", || self.exit_status(), Option::is_some);
+        let code = status.and_then(|status| status.code());
+        Finished { code, stdout: self.stdout.rest(), stderr: self.stderr.rest() }
+    }
+
+    /// Returns the most memory that the process has ever had resident. This needs Linux.
+    pub fn peak_mebibytes(&self) -> usize {
+        status_field(self.id(), "VmHWM").unwrap() / 1_024
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+        if thread::panicking() {
+            for line in self.stdout.0.try_iter().chain(self.stderr.0.try_iter()) {
+                eprintln!("process {}: {line}", self.id());
+            }
+        }
+    }
+}
+
+impl Finished {
+    /// Returns the standard error followed by the standard output.
+    pub fn text(&self) -> String {
+        [&self.stderr[..], &self.stdout[..]].concat().join("\n")
+    }
+}
+
+impl Lines {
+    fn collect(pipe: Option<impl Read + Send + 'static>) -> Self {
+        let (sender, lines) = unbounded();
+        if let Some(pipe) = pipe {
+            thread::spawn(move || {
+                for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
+                    if sender.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
+                        break;
+                    }
+                }
+            });
+        }
+        Self(lines)
+    }
+
+    /// Takes the lines up to and including the first one that contains this text.
+    #[track_caller]
+    pub fn until(&self, text: &str) -> Vec<String> {
+        self.until_all(&[text])
+    }
+
+    /// Takes lines until each of these texts has appeared, in any order.
+    #[track_caller]
+    pub fn until_all(&self, texts: &[impl AsRef<str> + Debug]) -> Vec<String> {
+        let mut lines = Vec::<String>::new();
+        let deadline = Instant::now() + BOUND;
+        while !texts.iter().all(|text| lines.iter().any(|line| line.contains(text.as_ref()))) {
+            match self.0.recv_deadline(deadline) {
+                Ok(line) => lines.push(line),
+                Err(error) => panic!("expected {texts:?}, but got {lines:#?}: {error}"),
+            }
+        }
+        lines
+    }
+
+    /// Skips to the first line that contains this text, and returns the rest of that line.
+    #[track_caller]
+    pub fn after(&self, text: &str) -> String {
+        let line = self.until(text).pop().unwrap();
+        let (_, rest) = line.split_once(text).unwrap();
+        rest.to_owned()
+    }
+
+    /// Takes the lines up to the end of the output.
+    #[track_caller]
+    fn rest(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let deadline = Instant::now() + BOUND;
+        loop {
+            match self.0.recv_deadline(deadline) {
+                Ok(line) => lines.push(line),
+                Err(RecvTimeoutError::Disconnected) => return lines,
+                Err(RecvTimeoutError::Timeout) => panic!("the output does not end: {lines:#?}"),
+            }
+        }
+    }
+}
+
+/// Returns a number from the status of a process, such as `Threads` or `VmRSS`. Sizes are in KiB.
+///
+/// # Errors
+///
+/// If the process has ended, or the system is not Linux.
+pub fn status_field(process_id: u32, name: &str) -> Result<usize> {
+    let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let value = value.with_context(|| format!("the kernel does not report {name}"))?;
+    Ok(value.trim_end_matches("kB").trim().parse()?)
+}

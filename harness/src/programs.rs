@@ -1,0 +1,41 @@
+//! Finds programs, and prepares their commands.
+
+use std::env;
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+/// Returns the path of an example of the workspace.
+///
+/// `cargo test` builds the examples, unless `--test` selects a target. In that case, first run
+/// `cargo build --profile test --workspace --examples`, or the test runs an outdated program.
+pub fn example(name: &str) -> PathBuf {
+    let program = env::current_exe().unwrap().with_file_name("../examples").join(name);
+    assert!(program.exists(), "the example {name} is not built: run `cargo test` without `--test`");
+    program
+}
+
+/// Returns a command with an empty stdin and piped outputs. It ignores the developer's settings for logs and colours.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_remove("RUST_LOG").env_remove("CLICOLOR_FORCE");
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+/// Returns a [`command`] that runs a line of shell, such as `ulimit -n 200`, and then becomes the original command.
+pub fn in_shell(setup: &str, original: &Command) -> Command {
+    let mut shell = command("sh");
+    shell.arg("-c").arg(format!("{setup}\nexec \"$0\" \"$@\""));
+    shell.arg(original.get_program()).args(original.get_args());
+    if let Some(directory) = original.get_current_dir() {
+        shell.current_dir(directory);
+    }
+    for (name, value) in original.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    shell
+}
