@@ -497,7 +497,7 @@ pub use replica::{
     Builder, Pending, ProposeError, ReadError, Replica, Report, StartError, TransferError, admin,
 };
 pub use request_id::{InvalidRequestId, RequestId};
-pub use runtime::SnapshotError;
+pub use runtime::{SnapshotError, large_stack_thread};
 pub use status::{
     Capability, CheckError, ClusterStatus, Fault, MemberStatus, PeerFault, PeerStatus, Plan,
     Problem, ReconfigureError, Role, ServerReport, ServerStatus, Status, Step, Waiting, Warning,

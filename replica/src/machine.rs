@@ -167,8 +167,9 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`.
 /// The server [skips it](crate::Warning::SnapshotUnchecked) if a second state may not fit in memory.
 ///
-/// `clone` and `drop` recurse without a limit. The server runs them on stacks of 256 MiB, or of 1/32 of a resource
-/// limit on its data or address space. An overflow aborts the process, so let `apply` limit the depth that clients cause.
+/// `clone` and `drop` recurse without a limit. The server runs them on [large stacks](crate::large_stack_thread), and your
+/// own threads that copy a deep part of the state need one too. An overflow aborts the process, so let `apply` limit the
+/// depth that clients cause.
 ///
 /// # Your own format
 ///

@@ -57,6 +57,7 @@ pub(crate) use self::network::Network;
 pub(crate) use self::shared::Shared;
 pub(crate) use self::slot::Claim;
 pub(crate) use self::stack::DropOnLargeStack;
+pub use self::stack::large_stack_thread;
 use self::stop::Failure;
 pub(crate) use self::wait_group::WaitGroup;
 use self::workers::{
@@ -112,16 +113,16 @@ impl Threads {
         let engine = EngineThread::new(engine, network, inputs, jobs);
 
         // A captured state passes through the engine, which drops it if the server stops.
-        threads.spawn_with(stack::large(), "engine", engine, EngineThread::run)?;
+        threads.spawn_with(large_stack_thread(), "engine", engine, EngineThread::run)?;
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs, &lanes, shared)
         })?;
         threads
             .spawn("upkeep", upkeep, move |upkeep, shared| keep_up(upkeep, &log_ended, shared))?;
-        threads.spawn_with(stack::large(), "apply", apply_jobs, move |jobs, shared| {
+        threads.spawn_with(large_stack_thread(), "apply", apply_jobs, move |jobs, shared| {
             apply_entries(&mut *apply, jobs, shared)
         })?;
-        threads.spawn_with(stack::large(), "snapshots", snapshot_jobs, move |jobs, shared| {
+        threads.spawn_with(large_stack_thread(), "snapshots", snapshot_jobs, move |jobs, shared| {
             handle_snapshots(&mut snapshots, jobs, shared);
             Ok(())
         })?;

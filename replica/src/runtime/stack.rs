@@ -9,15 +9,37 @@ use super::memory;
 /// A stack takes memory only as far as it is used.
 const MAX_STACK_BYTES: usize = 256 << 20;
 
-/// The default of the standard library.
-const MIN_STACK_BYTES: usize = 2 << 20;
+/// The usual size of the main thread's stack.
+const MIN_STACK_BYTES: usize = 8 << 20;
 
-/// Returns a builder for a thread with a large stack.
-pub(super) fn large() -> thread::Builder {
-    // A limit on the address space counts whole stacks, and must leave room for the state.
-    let share = memory::address_limit().map_or(u64::MAX, |limit| limit / 32);
-    let bytes = usize::try_from(share).unwrap_or(usize::MAX);
-    thread::Builder::new().stack_size(bytes.clamp(MIN_STACK_BYTES, MAX_STACK_BYTES))
+/// A resource limit counts whole stacks, used or not. A service has about a dozen large ones, which together take a fifth
+/// of the limit with this divisor.
+const LIMIT_DIVISOR: u64 = 64;
+
+/// Returns a builder for a thread whose stack is as large as those on which the server clones and drops the state.
+///
+/// Cloning, encoding or dropping a nested value recurses once for each level, and a stack overflow aborts the process.
+/// Use such a thread to [read](crate::Replica::read) a state whose depth depends on clients, such as a tree of folders.
+///
+/// The stack has 256 MiB, but takes memory only as far as it is used. If the process has a resource limit on its data or
+/// address space, such as `ulimit -v`, the stack has 1/64 of that limit, and at least 8 MiB. It counts in full towards the
+/// limit, so start only a few of these threads.
+///
+/// ```
+/// let reader = raft_replica::large_stack_thread().name("reader".into()).spawn(|| {
+///     // Read the state here, and drop all deep copies of it before you return.
+/// })?;
+/// reader.join().unwrap();
+/// # Ok::<(), std::io::Error>(())
+/// ```
+pub fn large_stack_thread() -> thread::Builder {
+    thread::Builder::new().stack_size(stack_bytes(memory::address_limit()))
+}
+
+fn stack_bytes(address_limit: Option<u64>) -> usize {
+    let Some(limit) = address_limit else { return MAX_STACK_BYTES };
+    let share = usize::try_from(limit / LIMIT_DIVISOR).unwrap_or(usize::MAX);
+    share.clamp(MIN_STACK_BYTES, MAX_STACK_BYTES)
 }
 
 /// Drops a value on a large stack, and waits for that.
@@ -35,7 +57,20 @@ impl<T: Send> Drop for DropOnLargeStack<T> {
         let value = self.0.take();
         thread::scope(|scope| {
             // If no thread can start, this one drops the closure, and the value with it.
-            let _ = large().spawn_scoped(scope, move || drop(value));
+            let _ = large_stack_thread().spawn_scoped(scope, move || drop(value));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dozen_stacks_leave_most_of_a_resource_limit_to_the_state() {
+        for limit in [256 << 20, 1 << 30, 8 << 30, 64 << 30] {
+            let stacks = 12 * stack_bytes(Some(limit)) as u64;
+            assert!(stacks < limit / 2, "{stacks} of {limit} bytes");
+        }
     }
 }

@@ -8,9 +8,6 @@ use std::{io, panic, thread};
 use async_task::{Runnable, Task};
 use crossbeam_channel::{Sender, unbounded};
 
-/// The user's types decode recursively, and their frames can be large. A stack takes memory only as far as it is used.
-const STACK_BYTES: usize = 16 << 20;
-
 /// The most characters of a logged panic. Its message may quote a request.
 const MAX_PANIC_CHARS: usize = 4_096;
 
@@ -36,7 +33,8 @@ impl Pool {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         for _ in 0..cores.clamp(2, 4) {
             let runnables = runnables.clone();
-            let builder = thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
+            // A query may clone, encode and drop a value that is as deep as the state.
+            let builder = raft_replica::large_stack_thread().name(name.to_owned());
             builder.spawn(move || {
                 IS_IN_POOL.set(true);
                 for runnable in runnables {
@@ -92,6 +90,21 @@ mod tests {
     use tempfile::NamedTempFile;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_task_can_clone_encode_and_drop_a_deep_value() {
+        #[derive(Clone, serde::Serialize)]
+        struct Folder(Vec<Folder>);
+
+        const LEVELS: usize = 100_000;
+        let query = async {
+            let state = (0..LEVELS).fold(Folder(Vec::new()), |child, _| Folder(vec![child]));
+            let answer = state.clone();
+            rmp_serde::to_vec(&answer).unwrap()
+        };
+        let encoded = Pool::start("test").unwrap().spawn(query).await;
+        assert_eq!(encoded.len(), LEVELS + 1);
+    }
 
     #[tokio::test]
     async fn only_the_panics_of_requests_go_to_the_log() {
