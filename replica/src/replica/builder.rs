@@ -256,7 +256,7 @@ struct Unstarted<M: Machine> {
 /// This is not generic, so that applications do not compile the storage again.
 fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
     let directory = Directory::open(path)?;
-    directory.check_owner()?;
+    directory.check_owner(rustix::process::geteuid().as_raw())?;
     let opened = storage::open(directory.clone(), owner)?;
     Ok((directory, opened))
 }

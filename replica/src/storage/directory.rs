@@ -14,10 +14,9 @@ use std::{fs, thread};
 
 use rustix::fs::{
     AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, fallocate, flock, fstatvfs, openat,
-    renameat, unlinkat,
+    renameat, statat, unlinkat,
 };
 use rustix::io::{Errno, retry_on_intr};
-use rustix::process::geteuid;
 
 use super::error::{OpenError, if_found, with_path};
 use super::files::{DiskSpace, File, Files};
@@ -25,6 +24,9 @@ use super::files::{DiskSpace, File, Files};
 /// A process that was just killed still holds its lock for a moment, and `flock` has no timeout.
 const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 const LOCK_ATTEMPTS: u32 = 20;
+
+/// The user id of root.
+const ROOT: u32 = 0;
 
 /// A data directory. It is locked until the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -54,14 +56,29 @@ impl Directory {
         Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
     }
 
-    /// Fails unless this process runs as the owner. Another owner could replace the files, whatever the mode says.
+    /// Fails if the directory belongs to an untrusted user, who could replace its files whatever their modes are.
     ///
-    /// The owner decides who else may write. Kubernetes, for example, gives that right to the `fsGroup` of a volume.
-    pub(crate) fn check_owner(&self) -> Result<(), OpenError> {
+    /// The server trusts its own user and root. The owner decides who else may write: Kubernetes, for example, gives that
+    /// right to the `fsGroup` of a volume. But root also owns places such as `/tmp`, where anyone could have prepared a log
+    /// or a link. In a directory of root, the entries must therefore belong to trusted users too.
+    pub(crate) fn check_owner(&self, user: u32) -> Result<(), OpenError> {
+        let check = |path: PathBuf, owner: u32| {
+            if owner == user || owner == ROOT {
+                return Ok(());
+            }
+            Err(OpenError::OtherOwner { path, owner, user })
+        };
         let owner = with_path(&self.path, self.handle.metadata())?.uid();
-        let user = geteuid().as_raw();
-        if owner != user {
-            return Err(OpenError::OtherOwner { owner, user });
+        check(self.path.to_path_buf(), owner)?;
+        if owner != ROOT {
+            return Ok(());
+        }
+        for name in self.list()? {
+            let path = self.path(&name);
+            let status = statat(&self.handle, &name, AtFlags::SYMLINK_NOFOLLOW);
+            if let Some(status) = if_found(with_path(&path, status))? {
+                check(path, status.st_uid)?;
+            }
         }
         Ok(())
     }

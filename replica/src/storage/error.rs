@@ -17,11 +17,10 @@ pub(crate) enum OpenError {
     #[error("another process uses the data directory {0}")]
     InUse(PathBuf),
     #[error(
-        "it belongs to user {owner}, who could change its files, and the server runs as user {user}. Run the server \
-         as the owner, or give it the directory with `chown -R {user}`. If this is the root of a volume, name a \
-         directory below it, which the server creates"
+        "{path} belongs to user {owner}, who could change the server's data, but the server runs as user {user}. Run \
+         the server as that owner, give it the data directory with `chown -R {user}`, or choose another directory"
     )]
-    OtherOwner { owner: u32, user: u32 },
+    OtherOwner { path: PathBuf, owner: u32, user: u32 },
     #[error("{path} belongs to server {found}, not to server {expected}")]
     OtherServer { path: PathBuf, found: Pid, expected: Pid },
     #[error(

@@ -1,8 +1,10 @@
 //! The files of a data directory.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
+
+use rustix::process::geteuid;
 
 use super::{CLUSTER, entries, entry_with, owner, voted};
 use crate::storage::{Directory, OpenError, Opened, WriteError, inspect, open};
@@ -37,6 +39,49 @@ fn only_the_owner_has_access() {
     assert_eq!(mode(&path), 0o700);
     let modes = fs::read_dir(&path).unwrap().map(|file| mode(&file.unwrap().path()));
     assert_eq!(modes.collect::<Vec<_>>(), [0o600; 4]);
+}
+
+/// Two users that do not run the tests.
+const SERVER: u32 = 12_345;
+const STRANGER: u32 = 12_346;
+
+fn check_owner(path: &Path) -> Result<(), OpenError> {
+    Directory::open_read_only(path)?.check_owner(SERVER)
+}
+
+#[test]
+fn a_directory_may_belong_to_root_but_not_to_another_user() {
+    check_owner(Path::new("/usr")).unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    if geteuid().is_root() {
+        lchown(&directory, Some(STRANGER), None).unwrap();
+    }
+    let error = check_owner(directory.path()).unwrap_err();
+    assert!(error.to_string().contains("chown -R 12345"), "{error}");
+}
+
+#[test]
+fn the_root_of_a_volume_is_refused_only_if_another_user_has_put_something_there() {
+    if !geteuid().is_root() {
+        eprintln!("skipped: only root can create the files of other users");
+        return;
+    }
+    for mode in [0o2775, 0o777] {
+        let volume = tempfile::tempdir().unwrap();
+        let volume = volume.path();
+        fs::set_permissions(volume, fs::Permissions::from_mode(mode)).unwrap();
+        fs::create_dir(volume.join("lost+found")).unwrap();
+        assert!(!start(volume).recovered.is_join_only);
+        lchown(volume.join("identity"), Some(SERVER), None).unwrap();
+        check_owner(volume).unwrap();
+
+        let link = volume.join("admin.sock");
+        symlink("/usr", &link).unwrap();
+        lchown(&link, Some(STRANGER), None).unwrap();
+        let error = check_owner(volume).unwrap_err();
+        assert!(error.to_string().contains("admin.sock belongs to user 12346"), "{error}");
+    }
 }
 
 #[test]
