@@ -1,25 +1,49 @@
 //! The keys, with their values, expiry times and versions.
 
+use std::collections::HashSet;
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
-use serde::{Deserialize, Serialize};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Absent keys share this many versions.
 const BUCKETS: u64 = 1 << 16;
 
+/// A copy of a shorter value takes less memory than the rest of its entry, so sharing it is not worth a lookup.
+const MIN_SHARED_BYTES: usize = 64;
+
+/// The values by the hash of their key, and the key.
+type Values = OrdMap<(u64, Bytes), Value>;
+
 /// The collections are persistent, so a clone takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredKeyspace")]
 pub struct Keyspace {
     /// The order is that of the keys' hashes. So a hash serves as the cursor of a scan, on any server.
-    values: OrdMap<(u64, Bytes), Value>,
+    values: Values,
+    #[serde(skip)]
     expiring: OrdSet<(Timestamp, Bytes)>,
     /// Counts the insertions.
     revision: u64,
     /// The last revision that has created a key in each bucket. This shows in bounded memory that a watched key
     /// may have been created and deleted again.
+    created: OrdMap<u64, u64>,
+}
+
+/// A keyspace as a snapshot contains it.
+///
+/// Loading a snapshot must not take more memory than the server used when it wrote it, or no server could restart. The
+/// loaded keyspace therefore shares memory wherever the original may have: between the values that `COPY` has duplicated,
+/// and between the two occurrences of a key that expires.
+#[derive(Deserialize)]
+struct StoredKeyspace {
+    #[serde(deserialize_with = "share_equal_values")]
+    values: Values,
+    revision: u64,
     created: OrdMap<u64, u64>,
 }
 
@@ -125,6 +149,49 @@ impl Keyspace {
             self.expiring.remove(&(time, key.clone()));
         }
     }
+}
+
+impl From<StoredKeyspace> for Keyspace {
+    fn from(StoredKeyspace { values, revision, created }: StoredKeyspace) -> Self {
+        let mut expiring = OrdSet::new();
+        for ((_, key), value) in &values {
+            if let Some(time) = value.expires {
+                expiring.insert((time, key.clone()));
+            }
+        }
+        Self { values, expiring, revision, created }
+    }
+}
+
+/// Decodes the values, and drops each duplicate before it reads the next value.
+fn share_equal_values<'de, D: Deserializer<'de>>(from: D) -> Result<Values, D::Error> {
+    struct Sharing;
+
+    impl<'de> Visitor<'de> for Sharing {
+        type Value = Values;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a map of keys and values")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Values, A::Error> {
+            let mut values = Values::new();
+            let mut distinct = HashSet::<Bytes>::new();
+            while let Some((key, mut value)) = entries.next_entry::<_, Value>()? {
+                if value.data.len() >= MIN_SHARED_BYTES {
+                    if let Some(equal) = distinct.get(&value.data) {
+                        value.data = equal.clone();
+                    } else {
+                        distinct.insert(value.data.clone());
+                    }
+                }
+                values.insert(key, value);
+            }
+            Ok(values)
+        }
+    }
+
+    from.deserialize_map(Sharing)
 }
 
 impl Timestamp {

@@ -267,10 +267,12 @@ impl Store {
         }
         // Snapshots and replies share the old value, so this must copy all of it.
         allowance.pay(length)?;
-        let mut new = vec![0; length];
+        // `vec![0; length]` would get untouched pages, which take no memory until a server loads them from a snapshot.
+        let mut new = Vec::with_capacity(length);
         if let Some(old) = self.data(&key) {
-            new[..old.len()].copy_from_slice(old);
+            new.extend_from_slice(old);
         }
+        new.resize(length, 0);
         new[offset..end].copy_from_slice(data);
         self.update(key, new.into());
         Ok(length)
@@ -296,7 +298,7 @@ impl Store {
     /// Returns whether the source exists.
     fn copy(&mut self, transfer: Transfer, allowance: &mut Allowance) -> Result<bool, Error> {
         let Some(value) = self.keys.get(&transfer.from) else { return Ok(false) };
-        // The two keys share the memory, but a snapshot has the value twice.
+        // The two keys share the memory, also after a restart, but a snapshot has the value twice.
         allowance.pay(value.data.len())?;
         self.keys.insert(transfer.to, value.data.clone(), value.expires);
         Ok(true)

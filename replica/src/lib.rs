@@ -266,7 +266,8 @@
 //!
 //! A [`StateMachine`] must fit in memory, and twice while a snapshot is written or loaded. For a snapshot, the server clones the
 //! state, and another thread encodes the clone. Commands wait only for the clone. That thread then drops the clone, and
-//! decodes the file as a [check](State#failed-snapshots). If the second state may not fit, it skips the check with a warning.
+//! decodes the file as a [check](State#failed-snapshots). If memory runs low, it abandons the check with a warning.
+//! Mind that values which [share memory](State#shared-values) are decoded as separate copies.
 //!
 //! If that pause is too long, use collections whose clones share their memory, such as `imbl::OrdMap`. Keep large values in
 //! [`Bytes`]. For a file format of your own, implement [`State`] instead of deriving `Serialize`.

@@ -165,11 +165,26 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// by a command. Once the log is full, that must be a command that [frees space](StateMachine::frees_space).
 ///
 /// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`.
-/// The server [skips it](crate::Warning::SnapshotUnchecked) if a second state may not fit in memory.
+/// The server watches the free memory while it decodes, and [abandons the check](crate::Warning::SnapshotUnchecked) before
+/// that runs out. To finish, the check needs memory for a second state, and about the size of the process to spare.
 ///
 /// `clone` and `drop` recurse without a limit. The server runs them on [large stacks](crate::large_stack_thread), and your
 /// own threads that copy a deep part of the state need one too. An overflow aborts the process, so let `apply` limit the
 /// depth that clients cause.
+///
+/// # Shared values
+///
+/// Serde does not preserve sharing. If a hundred keys hold clones of one `Arc` or [`Bytes`](crate::Bytes) of 8 MiB, the
+/// running server needs 8 MiB for them. But the snapshot contains the value a hundred times, and a server that loads it
+/// needs 800 MiB. If that does not fit, the cluster keeps working with the warning above, but **no server can restart**.
+///
+/// If commands can copy values, do one of the following:
+///
+/// - Let `apply` limit the size of the state, and count each copy in full.
+/// - Store each value once, in a map by id, and refer to it by that id.
+/// - Share equal values again while you decode them, with `#[serde(deserialize_with)]`.
+///
+/// Sharing between the state and its clone, as in the collections of `imbl`, is harmless.
 ///
 /// # Your own format
 ///

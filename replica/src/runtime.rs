@@ -122,10 +122,15 @@ impl Threads {
         threads.spawn_with(large_stack_thread(), "apply", apply_jobs, move |jobs, shared| {
             apply_entries(&mut *apply, jobs, shared)
         })?;
-        threads.spawn_with(large_stack_thread(), "snapshots", snapshot_jobs, move |jobs, shared| {
-            handle_snapshots(&mut snapshots, jobs, shared);
-            Ok(())
-        })?;
+        threads.spawn_with(
+            large_stack_thread(),
+            "snapshots",
+            snapshot_jobs,
+            move |jobs, shared| {
+                handle_snapshots(&mut snapshots, jobs, shared);
+                Ok(())
+            },
+        )?;
         threads.spawn("reader", read_jobs, move |jobs, shared| {
             read_files(&mut reader, jobs, shared);
             Ok(())

@@ -251,3 +251,38 @@ fn random_operation(random: &mut Rng) -> Operation {
     };
     operation(&request)
 }
+
+#[test]
+fn a_loaded_store_shares_the_memory_that_the_original_shared() {
+    let original = check(&[
+        ("SETRANGE first 999 x", ":1000"),
+        ("COPY first copy", ":1"),
+        ("SETRANGE other 999 y", ":1000"),
+        ("EXPIRE copy 10", ":1"),
+    ]);
+    let snapshot = rmp_serde::to_vec_named(&original).unwrap();
+    let mut loaded = Store::default();
+    raft_replica::State::restore(&mut loaded, &mut snapshot.as_slice()).unwrap();
+
+    assert_eq!(loaded, original);
+    let address = |key: &'static str| loaded.data(&key.into()).unwrap().as_ptr();
+    assert_eq!(address("copy"), address("first"));
+}
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[test]
+fn the_gap_before_a_distant_offset_takes_its_memory_at_once() {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    let mut store = Store::default();
+    let command = Command::Single(operation("SETRANGE sparse 8000000 x"));
+    store.apply(Proposal::Large(command), &at(0));
+    let gap = &store.data(&"sparse".into()).unwrap()[4_000_000..];
+
+    // The file has eight bytes for each page. Their two highest bits say whether it is in memory or swapped out.
+    let page = gap.as_ptr().addr() / 4_096;
+    let mut flags = [0; 8];
+    File::open("/proc/self/pagemap").unwrap().read_exact_at(&mut flags, 8 * page as u64).unwrap();
+    assert_ne!(u64::from_ne_bytes(flags) >> 62, 0);
+}

@@ -38,8 +38,8 @@ impl Snapshot {
     /// Adds a check that the written file must pass before it replaces the log. The reader is buffered.
     ///
     /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
-    /// closure that writes was dropped. The server assumes that it builds a second state, and
-    /// [skips it](crate::Warning::SnapshotUnchecked) if that may not fit in memory.
+    /// closure that writes was dropped. The server assumes that it builds a second state while it reads. If memory
+    /// runs low, the reader fails, and the server keeps the snapshot [unchecked](crate::Warning::SnapshotUnchecked).
     ///
     /// ```
     /// use raft_replica::Snapshot;

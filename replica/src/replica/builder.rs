@@ -15,8 +15,9 @@ use crate::machine::{Host, Machine};
 use crate::membership::{Key, servers_of};
 use crate::replica::error::StartError;
 use crate::replica::{Replica, admin};
+use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, Parts};
-use crate::runtime::{DropOnLargeStack, Network, Threads, memory};
+use crate::runtime::{DropOnLargeStack, Network, Threads};
 use crate::storage::{self, Directory, OpenError, Opened, Owner};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
@@ -78,7 +79,7 @@ impl<M: Machine> Builder<M> {
             idle: Idle::default(),
             is_join_only: false,
             settings: Settings::for_machine(M::Host::KIND),
-            snapshot_check: CheckPolicy::IfItFits(memory::has_room_to_decode),
+            snapshot_check: CheckPolicy::IfItFits(Memory::measure),
             timeout: Duration::from_secs(10),
             machine: PhantomData,
         }

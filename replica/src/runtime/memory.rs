@@ -1,10 +1,19 @@
-//! Reads the limits of the memory from `/proc` and `/sys`. A limit that cannot be read does not count.
+//! Keeps the check of a snapshot from exhausting the memory.
+//!
+//! The limits come from `/proc` and `/sys`. A limit that cannot be read does not count.
 
 use std::fs;
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// How many times larger than its file a decoded state can be. A tree of small `BTreeMap`s comes close to it.
+/// How many times larger than its encoding a decoded value can be. A tree of small `BTreeMap`s comes close to it.
 const MAX_EXPANSION: u64 = 100;
+
+/// The memory that a check leaves to the commands that arrive while it runs.
+const MARGIN_BYTES: u64 = 32 << 20;
+
+/// A check measures the memory again after at most this much of its file, since other threads and processes allocate too.
+const MAX_STEP_BYTES: u64 = 4 << 20;
 
 /// The limits of a process in `/proc/self/limits`, each with its usage in `/proc/self/status`.
 const RESOURCE_LIMITS: [(&str, &str); 2] =
@@ -38,26 +47,78 @@ const CGROUPS: [Cgroups; 2] = [
     },
 ];
 
-/// Returns whether the memory has room to decode a snapshot of this size.
-pub(crate) fn has_room_to_decode(file_bytes: u64) -> bool {
-    has_room(Path::new("/"), file_bytes)
+/// A measurement of the memory. A size that is unknown is `u64::MAX`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Memory {
+    /// How much this process uses, including swap.
+    pub used_bytes: u64,
+    /// How much more it may allocate.
+    pub free_bytes: u64,
+}
+
+impl Memory {
+    pub(crate) fn measure() -> Self {
+        let root = Path::new("/");
+        let status = root.join("proc/self/status");
+        let resident = kibibytes(&status, "VmRSS:").unwrap_or(u64::MAX);
+        let swapped = kibibytes(&status, "VmSwap:").unwrap_or(0);
+        Self {
+            used_bytes: resident.saturating_add(swapped),
+            free_bytes: free_bytes(root).unwrap_or(u64::MAX),
+        }
+    }
+}
+
+/// Passes a snapshot to a decoder, and fails before that decoder can exhaust the memory.
+///
+/// The size of the process does not predict that of the decoded state. For example, a thousand clones of one `Arc` take
+/// almost no memory, but decode as a thousand values. This reader therefore measures the free memory as it goes, and hands
+/// out only as many bytes as are sure to fit once they are decoded.
+pub(super) struct MeteredReader<R> {
+    file: R,
+    measure: fn() -> Memory,
+    /// How much memory must stay free.
+    headroom_bytes: u64,
+    /// How much of the file may be read before the next measurement.
+    allowance_bytes: u64,
+    has_run_out: bool,
+}
+
+impl<R> MeteredReader<R> {
+    pub(super) fn new(file: R, file_bytes: u64, measure: fn() -> Memory) -> Self {
+        // A single byte can cause a large allocation, such as when a `HashMap` doubles its table. But the process already
+        // holds each collection at least once, so no such allocation is much larger than the process.
+        let process_bytes = measure().used_bytes.saturating_add(MARGIN_BYTES);
+        let headroom_bytes = file_bytes.saturating_mul(MAX_EXPANSION).min(process_bytes);
+        Self { file, measure, headroom_bytes, allowance_bytes: 0, has_run_out: false }
+    }
+
+    /// Returns whether a read has failed for lack of memory.
+    pub(super) fn has_run_out(&self) -> bool {
+        self.has_run_out
+    }
+}
+
+impl<R: Read> Read for MeteredReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.allowance_bytes == 0 {
+            let spare_bytes = (self.measure)().free_bytes.saturating_sub(self.headroom_bytes);
+            self.allowance_bytes = (spare_bytes / MAX_EXPANSION).min(MAX_STEP_BYTES);
+        }
+        if self.allowance_bytes == 0 {
+            self.has_run_out = true;
+            return Err(ErrorKind::OutOfMemory.into());
+        }
+        let length = self.file.by_ref().take(self.allowance_bytes).read(buffer)?;
+        self.allowance_bytes -= length as u64;
+        Ok(length)
+    }
 }
 
 /// Returns the lowest limit of this process that counts the stacks of its threads, in bytes.
 pub(super) fn address_limit() -> Option<u64> {
     let limits = Path::new("/proc/self/limits");
     RESOURCE_LIMITS.iter().filter_map(|(limit, _)| number(limits, limit)).min()
-}
-
-fn has_room(root: &Path, file_bytes: u64) -> bool {
-    // The process has the state, so a second one is no larger than the process.
-    let status = root.join("proc/self/status");
-    let swapped = kibibytes(&status, "VmSwap:").unwrap_or(0);
-    let process = kibibytes(&status, "VmRSS:").map_or(u64::MAX, |resident| resident + swapped);
-    let state = file_bytes.saturating_mul(MAX_EXPANSION).min(process);
-    // Commands keep arriving during the check.
-    let needed = state.saturating_add(state / 4);
-    free_bytes(root).is_none_or(|free| needed <= free)
 }
 
 /// Returns how many more bytes the machine, the cgroups and the limits of the process allow.
@@ -113,6 +174,8 @@ fn number(file: &Path, key: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use tempfile::TempDir;
 
     use super::*;
@@ -160,15 +223,51 @@ mod tests {
         assert_eq!(free_bytes(root.path()), Some(904));
     }
 
+    const MIB: u64 = 1 << 20;
+    const PROCESS_BYTES: u64 = 10 * MIB;
+    const LIMIT_BYTES: u64 = 400 * MIB;
+
+    thread_local! {
+        /// The memory that the decoder of this thread has allocated.
+        static DECODED_BYTES: Cell<u64> = const { Cell::new(0) };
+    }
+
+    fn measure_decoder() -> Memory {
+        let used_bytes = PROCESS_BYTES + DECODED_BYTES.get();
+        Memory { used_bytes, free_bytes: LIMIT_BYTES.saturating_sub(used_bytes) }
+    }
+
+    /// Decodes a file whose values grow by a factor. Returns whether the whole file was read.
+    fn decode(file_bytes: u64, expansion: u64) -> bool {
+        DECODED_BYTES.set(0);
+        let file = io::repeat(0).take(file_bytes);
+        let mut reader = MeteredReader::new(file, file_bytes, measure_decoder);
+        let mut buffer = vec![0; 8 << 20];
+        while let Ok(length @ 1..) = reader.read(&mut buffer) {
+            DECODED_BYTES.set(DECODED_BYTES.get() + length as u64 * expansion);
+            assert!(measure_decoder().free_bytes >= PROCESS_BYTES, "no table could grow now");
+        }
+        !reader.has_run_out()
+    }
+
     #[test]
-    fn the_need_is_bounded_by_the_file_and_by_the_process() {
-        let machine = ("proc/meminfo", "MemAvailable: 1000 kB\n");
-        let large = root_with(&[machine, ("proc/self/status", "VmRSS: 900 kB\n")]);
-        assert!(has_room(large.path(), 8_000));
-        assert!(!has_room(large.path(), 9_000));
-        let small = root_with(&[machine, ("proc/self/status", "VmRSS: 700 kB\n")]);
-        assert!(has_room(small.path(), 500_000));
-        let unknown = root_with(&[]);
-        assert!(has_room(unknown.path(), u64::MAX));
+    fn decoding_stops_before_shared_values_exhaust_the_memory() {
+        assert!(!decode(480 * MIB, 1));
+        assert!(!decode(5 * MIB, MAX_EXPANSION));
+    }
+
+    #[test]
+    fn a_state_that_fits_is_decoded_even_if_it_is_larger_than_the_process() {
+        assert!(decode(300 * MIB, 1));
+        assert!(decode(3 * MIB, MAX_EXPANSION));
+    }
+
+    #[test]
+    fn a_large_process_with_little_free_memory_decodes_only_a_small_file() {
+        let measure = || Memory { used_bytes: 900 * MIB, free_bytes: 100 * MIB };
+        let read =
+            |file_bytes| MeteredReader::new(io::repeat(0), file_bytes, measure).read(&mut [0]);
+        assert!(read(MIB / 2).is_ok());
+        assert!(read(2 * MIB).is_err());
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
+use super::memory::{Memory, MeteredReader};
 use crate::engine::output::{
     ApplyJob, LogJob, LogWrite, ReadJob, Receipt, Report, SnapshotJob, SnapshotReport,
     WrittenSnapshot,
@@ -321,8 +322,8 @@ impl<F: Files> ReadWorker<F> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CheckPolicy {
     Never,
-    /// The function gets the size of the file, and returns whether the memory has room to decode it.
-    IfItFits(fn(u64) -> bool),
+    /// The check is abandoned when this function measures too little free memory.
+    IfItFits(fn() -> Memory),
 }
 
 /// Writes, verifies and receives the files of snapshots.
@@ -377,9 +378,11 @@ impl<F: Files> SnapshotWorker<F> {
         let mut is_unchecked = false;
         let id = writer.file.finish_with_check(|content, file_bytes| {
             let Some(check) = state.check else { return Ok(()) };
-            let CheckPolicy::IfItFits(fits) = self.check else { return Ok(()) };
-            is_unchecked = !fits(file_bytes);
-            if is_unchecked { Ok(()) } else { read_back(check, content, has_stopped) }
+            let CheckPolicy::IfItFits(measure) = self.check else { return Ok(()) };
+            let mut content = MeteredReader::new(content, file_bytes, measure);
+            let result = read_back(check, &mut content, has_stopped);
+            is_unchecked = content.has_run_out();
+            if is_unchecked { Ok(()) } else { result }
         })?;
         Ok(WrittenSnapshot { id, changed: state.changed, is_unchecked, has_old_reader: false })
     }

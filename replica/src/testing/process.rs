@@ -20,6 +20,7 @@ use crate::machine::{Host, Machine, MachineError, Outcomes};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
 use crate::runtime::commands::{BATCH_BYTES, Commands};
+use crate::runtime::memory::Memory;
 use crate::runtime::reads::Reads;
 use crate::runtime::signal::Signal;
 use crate::runtime::workers::{CheckPolicy, Parts, run_upkeep};
@@ -137,7 +138,7 @@ impl Process {
         let (engine, signal) = Signal::new();
         let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
         // The memory of the real machine must not affect a simulation.
-        let check = CheckPolicy::IfItFits(|_| true);
+        let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
         let (parts, machine) = Parts::new(setup, storage::open(files, &owner)?, machine, check)?;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::engine::Question;
 use crate::machine::{Entry, StateMachine};
+use crate::runtime::memory::Memory;
 use crate::runtime::workers::CheckPolicy;
 use crate::status::{CheckError, Warning};
 
@@ -218,7 +219,8 @@ fn a_value_that_the_encoding_changes_is_a_warning_while_it_lasts() {
 #[test]
 fn the_check_is_skipped_with_a_warning_if_memory_is_short() {
     let mut cluster = registries_after(Change::AddSkippedField);
-    let policies = [(ONE, CheckPolicy::IfItFits(|_| false)), (TWO, CheckPolicy::Never)];
+    let exhausted = || Memory { used_bytes: 1 << 30, free_bytes: 0 };
+    let policies = [(ONE, CheckPolicy::IfItFits(exhausted)), (TWO, CheckPolicy::Never)];
     for (pid, policy) in policies {
         cluster.server(pid).process.as_mut().unwrap().parts.snapshots.check = policy;
     }
