@@ -89,12 +89,12 @@ spec:
             timeoutSeconds: 5
           # This must not depend on a leader: restarts do not repair a lost majority.
           livenessProbe:
-            httpGet: {path: /metrics, port: metrics}
+            httpGet: {path: /live, port: metrics}
             timeoutSeconds: 5
             failureThreshold: 6
           # A server verifies its whole data directory before it answers.
           startupProbe:
-            httpGet: {path: /metrics, port: metrics}
+            httpGet: {path: /live, port: metrics}
             periodSeconds: 2
             failureThreshold: 300
           resources:

@@ -23,7 +23,7 @@ use crate::worker::Worker;
 
 pub const SERVERS: usize = 3;
 
-/// A scrape sends a question to each member, so a loop of them pauses.
+/// A loop of scrapes pauses, so that it leaves the CPU to the servers.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The servers are [workers](crate::worker) whose role calls `raft_service::run`. Each has an index, from 0.

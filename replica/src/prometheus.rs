@@ -29,23 +29,22 @@ use raft_cluster::prometheus::prometheus_client::metrics::MetricType;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
-use crate::engine::Question;
 use crate::machine::Machine;
 use crate::replica::Replica;
 use crate::runtime::Shared;
 use crate::status::{Role, Status, Warning};
 
-/// How long a scrape waits for members that are silent or behind.
-const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a scrape waits for the engine thread. That thread can hang, for example in a subscriber of `tracing`.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
-/// the returned [`Endpoint`] is dropped.
+/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness probes, and responds at once.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
 /// # Errors
 ///
-/// If the address is invalid or in use, or if the thread cannot be started.
+/// If the address is invalid or in use, or if a thread cannot be started.
 pub fn serve<M: Machine>(
     address: impl ToSocketAddrs,
     replica: &Replica<M>,
@@ -58,11 +57,13 @@ pub fn serve<M: Machine>(
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two
 /// would export the same series.
 ///
-/// Each scrape asks the other members for their state. It blocks for up to 2 s while one of them is silent or behind.
+/// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per
+/// second from now on, and exports the failure tolerance that it has last found.
 pub fn register<M: Machine>(registry: &mut Registry, replica: &Replica<M>) {
     let monitor = replica.monitor.clone();
     let directory = replica.directory.clone();
     let shared = Arc::clone(&replica.shared);
+    shared.failure_tolerance.start_measuring();
     for (name, help, times) in [
         ("sync", "Time to write a batch of the log to the disk", &shared.sync_times),
         ("response", "Time from a proposal to its response", &shared.response_times),
@@ -81,12 +82,12 @@ struct Collector {
 
 type Samples = Vec<(Vec<(&'static str, String)>, f64)>;
 
+/// The name, the description and the samples of a gauge.
+type Gauge = (&'static str, &'static str, Samples);
+
 impl collector::Collector for Collector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let answer = self.shared.control.inquire(Question::Status, INQUIRY_TIMEOUT);
-        let tolerance = answer.and_then(|answer| answer.status.failure_tolerance).unwrap_or(0);
-        let status = self.shared.status();
-        for (name, help, samples) in gauges(&status, tolerance, disk_usage(&self.directory)) {
+        for (name, help, samples) in self.collect() {
             let name = format!("raft_replica_{name}");
             let mut metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
             for (labels, value) in samples {
@@ -97,12 +98,21 @@ impl collector::Collector for Collector {
     }
 }
 
-/// Returns the name, the description and the samples of each gauge.
-fn gauges(
-    status: &Status,
-    tolerance: usize,
-    disk: Samples,
-) -> [(&'static str, &'static str, Samples); 14] {
+impl Collector {
+    fn collect(&self) -> Vec<Gauge> {
+        let Some(status) = self.shared.status_within(STATUS_TIMEOUT) else {
+            // The server cannot serve, and nothing else is known about it.
+            return vec![problem(1.0)];
+        };
+        let tolerance = match status.role {
+            Role::Stopped => 0,
+            _ => self.shared.failure_tolerance.get(),
+        };
+        gauges(&status, tolerance, disk_usage(&self.directory))
+    }
+}
+
+fn gauges(status: &Status, tolerance: usize, disk: Samples) -> Vec<Gauge> {
     let one = |value: u64| vec![(Vec::new(), value as f64)];
     let role =
         |role: Role| (vec![("role", role.to_string())], f64::from(u8::from(status.role == role)));
@@ -113,7 +123,7 @@ fn gauges(
     let warnings = kinds.into_iter().map(|kind| (vec![("kind", kind.to_owned())], 1.0));
     let free = status.free_bytes.map_or_else(Vec::new, one);
     let leader = status.leader.map_or(-1.0, |pid| f64::from(pid.as_u32()));
-    [
+    vec![
         ("role", "1 for the role of the server, 0 for the others.", ROLES.map(role).into()),
         ("leader", "The pid of the leader, or -1.", vec![(Vec::new(), leader)]),
         ("failure_tolerance", "How many more voters may fail.", one(tolerance as u64)),
@@ -123,12 +133,16 @@ fn gauges(
         ("snapshot_index", "The last entry that the snapshot has.", one(status.snapshot)),
         ("peer_durable_index", "The last entry on the disk of a peer.", durable.collect()),
         ("pending_commands", "Commands that are not committed.", one(status.pending as u64)),
-        ("problem", "1 if the server cannot serve.", one(status.problem.is_some().into())),
+        problem(status.problem.is_some().into()),
         ("warning", "1 for each kind of warning that the server has.", warnings.collect()),
         ("diverged", "1 for a server that responds differently.", diverged.collect()),
         ("disk_bytes", "Size of the files in the data directory.", disk),
         ("disk_free_bytes", "Free space on the disk of the data directory.", free),
     ]
+}
+
+fn problem(value: f64) -> Gauge {
+    ("problem", "1 if the server cannot serve.", vec![(Vec::new(), value)])
 }
 
 const ROLES: [Role; 6] =

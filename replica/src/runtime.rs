@@ -5,6 +5,7 @@
 //! - when a batch of commands or reads leaves, and when too many commands wait (`commands`, `reads`).
 //! - when waiting callers wake up (`changes`).
 //! - which writes share a sync, and whether the memory has room to check a snapshot (`workers`, `memory`).
+//! - when to measure the failure tolerance for the metrics (`survey`).
 //! - that the server stops when any thread ends.
 //!
 //! | thread | does |
@@ -34,6 +35,7 @@ pub(crate) mod signal;
 mod slot;
 mod stack;
 mod stop;
+mod survey;
 #[cfg(feature = "tracing")]
 mod trace;
 mod transport_faults;

@@ -1,15 +1,17 @@
-//! A small HTTP server for `/metrics`.
+//! A small HTTP server for `/metrics` and `/live`.
 //!
 //! One thread serves all connections, and never blocks on one of them. Their number, and the size and the
 //! duration of each request are limited. So slow and idle clients cost little, and delay no other client.
+//! A second thread collects the metrics, and all scrapes that are waiting share its result.
 
 mod connection;
 mod response;
+mod worker;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -20,6 +22,8 @@ use rustix::io::retry_on_intr;
 use socket2::SockRef;
 
 use self::connection::Connection;
+use self::response::Response;
+use self::worker::Worker;
 use super::Collector;
 use crate::open_files;
 use crate::server::Monitor;
@@ -40,14 +44,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A thread of its own answers the requests, also after the server has ended. With port 0 the system
 /// picks a free port, which [`Endpoint::address`] returns.
 ///
-/// Slow and idle clients do not delay a scrape. A connection lasts ten seconds at most. If more than 64 are
-/// open, the endpoint closes the oldest one of the address that has the most.
+/// The path `/live` is for liveness probes. It responds with 200 at once, without collecting any metrics.
+///
+/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A connection
+/// lasts ten seconds at most. If more than 64 are open, the endpoint closes the oldest one of the address
+/// that has the most.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
 /// # Errors
 ///
-/// If the address is invalid or in use, or if the thread cannot be started.
+/// If the address is invalid or in use, or if a thread cannot be started.
 ///
 /// ```
 /// use raft_cluster::{Config, Pid, Server, prometheus};
@@ -68,7 +75,7 @@ pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoi
 ///
 /// # Errors
 ///
-/// If the address is invalid or in use, or if the thread cannot be started.
+/// If the address is invalid or in use, or if a thread cannot be started.
 pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Result<Endpoint> {
     let listener = TcpListener::bind(address)?;
     // A client may have gone between `poll` and `accept`, which must not block then.
@@ -77,12 +84,13 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     let address = listener.local_addr()?;
     let (stop, stopped) = UnixStream::pair()?;
     let max_connections = (open_files::limit() / 16).clamp(1, MAX_CONNECTIONS);
-    let service = Service { stopped, listener, registry, connections: Vec::new(), max_connections };
+    let worker = Worker::start(registry)?;
+    let service = Service { stopped, listener, connections: Vec::new(), max_connections, worker };
     let thread = thread::Builder::new().name("metrics".into()).spawn(move || service.run())?;
     Ok(Endpoint { address, stop: Some(stop), thread: Some(thread) })
 }
 
-/// Serves `/metrics` for as long as it exists. [`serve`] returns it.
+/// Serves `/metrics` and `/live` for as long as it exists. [`serve`] returns it.
 ///
 /// Dropping it closes the port and all connections.
 #[derive(Debug)]
@@ -116,16 +124,18 @@ struct Service {
     /// The thread ends when the other end is closed.
     stopped: UnixStream,
     listener: TcpListener,
-    registry: Registry,
     /// The oldest comes first.
     connections: Vec<Connection>,
     max_connections: usize,
+    /// Dropped last, so that a slow collection does not keep the port open.
+    worker: Worker,
 }
 
 /// The sockets that were ready after a wait.
 struct Ready {
     is_stopped: bool,
     has_new_connection: bool,
+    has_metrics: bool,
     /// Whether each connection is ready, in their order.
     connections: Vec<bool>,
 }
@@ -135,7 +145,14 @@ impl Service {
         loop {
             let served = match self.wait() {
                 Ok(ready) if ready.is_stopped => return,
-                Ok(ready) => self.serve(ready),
+                Ok(ready) => {
+                    if ready.has_metrics {
+                        // After the panic of a collector, the closed port fails scrapes and probes alike.
+                        let Some(response) = self.worker.take_response() else { return };
+                        self.share(&response);
+                    }
+                    self.serve(ready)
+                }
                 Err(error) => Err(error),
             };
             if let Err(error) = served {
@@ -150,6 +167,7 @@ impl Service {
         let mut sockets = vec![
             PollFd::new(&self.stopped, PollFlags::IN),
             PollFd::new(&self.listener, PollFlags::IN),
+            self.worker.poll_item(),
         ];
         sockets.extend(self.connections.iter().map(Connection::poll_item));
         let mut timeout = None;
@@ -162,8 +180,16 @@ impl Service {
         Ok(Ready {
             is_stopped: is_ready(&sockets[0]),
             has_new_connection: is_ready(&sockets[1]),
-            connections: sockets[2..].iter().map(is_ready).collect(),
+            has_metrics: is_ready(&sockets[2]),
+            connections: sockets[3..].iter().map(is_ready).collect(),
         })
+    }
+
+    /// Passes the result of a collection to all scrapes that are waiting.
+    fn share(&mut self, response: &Response) {
+        for connection in &mut self.connections {
+            connection.handle_metrics(response);
+        }
     }
 
     /// Serves the ready connections, and then accepts only one. So a connection has many chances to be
@@ -173,11 +199,14 @@ impl Service {
         let connections = std::mem::take(&mut self.connections);
         for (mut connection, is_ready) in connections.into_iter().zip(ready.connections) {
             if is_ready {
-                connection.advance(&self.registry);
+                connection.advance();
             }
             if !connection.is_over(now) {
                 self.connections.push(connection);
             }
+        }
+        if self.connections.iter().any(Connection::awaits_metrics) {
+            self.worker.collect();
         }
         if ready.has_new_connection {
             self.accept(now)?;
@@ -193,28 +222,36 @@ impl Service {
         };
         self.connections.push(Connection::new(socket, address.ip(), now)?);
         if self.connections.len() > self.max_connections {
-            let addresses: Vec<IpAddr> = self.connections.iter().map(Connection::address).collect();
-            self.connections.remove(surplus(&addresses));
+            // Waiting scrapes count separately. Otherwise a flood of them could displace a probe from the
+            // same address, and a flood of idle connections could displace a scrape.
+            let group =
+                |connection: &Connection| (connection.address(), connection.awaits_metrics());
+            let groups: Vec<_> = self.connections.iter().map(group).collect();
+            self.connections.remove(surplus(&groups));
         }
         Ok(())
     }
 }
 
-/// Returns the first position of the most frequent address.
-fn surplus(addresses: &[IpAddr]) -> usize {
-    let mut counts = BTreeMap::<IpAddr, usize>::new();
-    for address in addresses {
-        *counts.entry(*address).or_default() += 1;
+/// Returns the first position of the most frequent group.
+fn surplus<Group: Ord>(groups: &[Group]) -> usize {
+    let mut counts = BTreeMap::<&Group, usize>::new();
+    for group in groups {
+        *counts.entry(group).or_default() += 1;
     }
-    let rank = |position: &usize| Reverse(counts[&addresses[*position]]);
-    (0..addresses.len()).min_by_key(rank).unwrap_or(0)
+    let rank = |position: &usize| Reverse(counts[&groups[*position]]);
+    (0..groups.len()).min_by_key(rank).unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fmt;
     use std::io::{Read, Write};
-    use std::net::TcpStream;
+    use std::net::{IpAddr, TcpStream};
 
+    use crossbeam_channel::{Receiver, Sender, unbounded};
+    use prometheus_client::collector;
+    use prometheus_client::encoding::DescriptorEncoder;
     use prometheus_client::metrics::counter::Counter;
 
     use super::connection::MAX_REQUEST;
@@ -230,12 +267,64 @@ mod tests {
         serve("127.0.0.1:0", server.monitor()).unwrap()
     }
 
-    fn respond(address: SocketAddr, request: &str) -> String {
+    fn send(address: SocketAddr, request: &str) -> TcpStream {
         let mut connection = TcpStream::connect(address).unwrap();
         connection.write_all(request.as_bytes()).unwrap();
-        let mut response = String::new();
-        connection.read_to_string(&mut response).unwrap();
-        response
+        connection
+    }
+
+    fn respond(address: SocketAddr, request: &str) -> String {
+        io::read_to_string(send(address, request)).unwrap()
+    }
+
+    /// A collector that blocks until it receives a permit. It fails once the sender is dropped.
+    #[derive(Debug)]
+    struct Gate(Receiver<()>);
+
+    impl collector::Collector for Gate {
+        fn encode(&self, _: DescriptorEncoder) -> fmt::Result {
+            self.0.recv().map_err(|_| fmt::Error)
+        }
+    }
+
+    /// Starts an endpoint that needs a permit for each collection.
+    fn gated_endpoint() -> (Endpoint, Sender<()>) {
+        let (permits, gate) = unbounded();
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(Gate(gate)));
+        (serve_registry("127.0.0.1:0", registry).unwrap(), permits)
+    }
+
+    #[test]
+    fn concurrent_scrapes_share_one_collection() {
+        let (endpoint, permits) = gated_endpoint();
+        let scrape = |_| send(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
+        let scrapes: Vec<_> = (0..10).map(scrape).collect();
+        // Connections are served in order, so this response shows that all scrapes are waiting.
+        respond(endpoint.address(), "GET /live HTTP/1.1\r\n\r\n");
+        permits.send(()).unwrap();
+        drop(permits);
+        for scrape in scrapes {
+            assert!(io::read_to_string(scrape).unwrap().starts_with("HTTP/1.1 200 OK"));
+        }
+        let later = respond(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
+        assert!(later.starts_with("HTTP/1.1 500"), "a later scrape collects again: {later}");
+    }
+
+    #[test]
+    fn a_probe_is_served_during_a_flood_of_scrapes_whose_collection_hangs() {
+        let (endpoint, _permits) = gated_endpoint();
+        let mut slow_probe = send(endpoint.address(), "GET /li");
+        let scrape = |_| send(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
+        let _flood: Vec<_> = (0..MAX_CONNECTIONS * 2).map(scrape).collect();
+        let response = respond(endpoint.address(), "HEAD /live HTTP/1.1\r\n\r\n");
+        assert!(
+            response.starts_with("HTTP/1.1 200 OK") && response.ends_with("\r\n\r\n"),
+            "{response}"
+        );
+
+        slow_probe.write_all(b"ve HTTP/1.1\r\n\r\n").unwrap();
+        assert!(io::read_to_string(slow_probe).unwrap().starts_with("HTTP/1.1 200 OK"));
     }
 
     #[test]

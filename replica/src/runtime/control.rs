@@ -57,6 +57,15 @@ impl Control {
         self.request(Request::Status)
     }
 
+    /// Also returns `None` if the engine thread does not reply in time.
+    #[cfg(feature = "prometheus")]
+    pub(super) fn status_within(&self, timeout: Duration) -> Option<Status> {
+        let deadline = std::time::Instant::now() + timeout;
+        let (reply, response) = bounded(1);
+        self.requests.send_deadline(Request::Status(reply), deadline).ok()?;
+        response.recv_deadline(deadline).ok()
+    }
+
     pub(crate) fn call(&self, call: Call, timeout: Duration) -> Option<Result<(), CallError>> {
         self.request(|reply| Request::Call(call, timeout, reply))
     }
@@ -104,5 +113,16 @@ impl Control {
         deliver(&self.requests, request(reply));
         // The channel disconnects if the engine ends without a reply.
         response.recv().ok()
+    }
+}
+
+#[cfg(all(test, feature = "prometheus"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_request_times_out_if_the_engine_thread_hangs() {
+        let (control, _unread_requests) = Control::new();
+        assert!(control.status_within(Duration::from_millis(1)).is_none());
     }
 }

@@ -12,11 +12,12 @@ use super::shared::{Inputs, Shared};
 use super::signal::deliver;
 use super::slot::Completion;
 use super::stop::Failure;
+use super::survey::Survey;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, LogJob, ReadJob, SnapshotJob};
-use crate::engine::{Engine, GateChange, Link, Refusal, Stop, TransportFault};
+use crate::engine::{Engine, GateChange, Link, Question, Refusal, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::PeerFault;
 
@@ -32,6 +33,7 @@ pub(super) struct EngineThread {
     inputs: Inputs,
     jobs: Jobs,
     replies: Replies,
+    survey: Survey,
     transport_faults: TransportFaults,
     monitored_at: Instant,
     #[cfg(feature = "tracing")]
@@ -61,6 +63,7 @@ impl EngineThread {
             inputs,
             jobs,
             replies: Replies::default(),
+            survey: Survey::new(Instant::now()),
             transport_faults: TransportFaults::default(),
             monitored_at: Instant::now(),
             #[cfg(feature = "tracing")]
@@ -80,6 +83,8 @@ impl EngineThread {
                 self.engine.propose(batch);
             }
             shared.reads.poll(elapsed, || self.engine.read());
+            let inquire = |timeout| self.engine.inquire(Question::Status, timeout);
+            self.survey.poll(&shared.failure_tolerance, now, inquire);
             self.take_inputs(first);
             self.pass_output(shared)?;
             self.monitor(now);
@@ -160,6 +165,10 @@ impl EngineThread {
         // A caller that gets its reply finds the events that have led to it.
         for event in &output.events {
             shared.events.publish(event.clone());
+        }
+        for (id, answer) in &output.answers {
+            let voters = answer.status.failure_tolerance;
+            self.survey.handle_answer(&shared.failure_tolerance, *id, voters);
         }
         self.replies.handle_output(&mut output);
         for job in output.log {

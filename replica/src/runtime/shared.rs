@@ -16,6 +16,7 @@ use super::reads::Reads;
 use super::signal::{Signal, deliver};
 use super::slot::Completion;
 use super::stop::{Failure, StopFlag};
+use super::survey::FailureTolerance;
 use crate::backup::{BackupError, BackupInfo, Source};
 use crate::engine::output::{Report, SnapshotReport};
 use crate::engine::{Call, Settings};
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub stopped: StopFlag,
     pub sync_times: Histogram,
     pub response_times: Histogram,
+    pub failure_tolerance: FailureTolerance,
     pub settings: Settings,
     pid: Pid,
     engine: Signal,
@@ -67,6 +69,7 @@ impl Shared {
             stopped: StopFlag::default(),
             sync_times: Histogram::new(),
             response_times: Histogram::new(),
+            failure_tolerance: FailureTolerance::default(),
             settings,
             pid,
             engine,
@@ -77,7 +80,21 @@ impl Shared {
     }
 
     pub(crate) fn status(&self) -> Status {
-        match self.control.status() {
+        self.unless_stopped(self.control.status())
+    }
+
+    /// Returns the status, or `None` if the engine thread does not reply in time.
+    #[cfg(feature = "prometheus")]
+    pub(crate) fn status_within(&self, timeout: Duration) -> Option<Status> {
+        let status = self.control.status_within(timeout);
+        if status.is_none() && !self.stopped.is_set() {
+            return None;
+        }
+        Some(self.unless_stopped(status))
+    }
+
+    fn unless_stopped(&self, status: Option<Status>) -> Status {
+        match status {
             Some(status) if !self.stopped.is_set() => status,
             _ => Status { problem: Some(self.stopped.problem()), ..Status::new(Role::Stopped) },
         }

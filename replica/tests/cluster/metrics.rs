@@ -52,13 +52,15 @@ fn the_metrics_tell_leader_0_from_no_leader_and_have_the_failure_tolerance() {
     prometheus::register(&mut registry, &server);
     let exports = |line| export(&registry).contains(line);
     assert!(exports("raft_replica_leader -1") && exports("raft_replica_failure_tolerance 0"));
-    let _others = [1, 2].map(|pid| cluster.start_with(&config, pid).unwrap());
+    let others = [1, 2].map(|pid| cluster.start_with(&config, pid).unwrap());
     wait_for_status(&server, |_| exports("raft_replica_failure_tolerance 1"));
     // An election may follow the transfer.
     wait_for_status(&server, |_| {
         server.transfer_leadership(Pid::new(0)).unwrap();
         exports("raft_replica_leader 0")
     });
+    drop(others);
+    wait_for_status(&server, |_| exports("raft_replica_failure_tolerance 0"));
 }
 
 fn export(registry: &prometheus_client::registry::Registry) -> String {

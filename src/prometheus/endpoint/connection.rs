@@ -4,10 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use prometheus_client::registry::Registry;
+use bytes::{Buf, Bytes};
 use rustix::event::{PollFd, PollFlags};
 
-use super::response::Response;
+use super::response::{Method, Response};
 
 /// How long a connection may last. By default, Prometheus waits as long for a scrape.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +26,8 @@ pub(super) struct Connection {
 
 enum Stage {
     Reading { request: Vec<u8> },
-    Writing { response: Vec<u8>, written: usize },
+    AwaitingMetrics(Method),
+    Writing { unsent: Bytes },
     Over,
 }
 
@@ -45,6 +46,11 @@ impl Connection {
         self.deadline
     }
 
+    /// Returns whether this is a scrape that needs the result of a collection.
+    pub(super) fn awaits_metrics(&self) -> bool {
+        matches!(self.stage, Stage::AwaitingMetrics(_))
+    }
+
     pub(super) fn is_over(&self, now: Instant) -> bool {
         matches!(self.stage, Stage::Over) || now >= self.deadline
     }
@@ -53,15 +59,29 @@ impl Connection {
     pub(super) fn poll_item(&self) -> PollFd<'_> {
         let events = match self.stage {
             Stage::Reading { .. } => PollFlags::IN,
+            // `poll` reports a broken connection even without any flags.
+            Stage::AwaitingMetrics(_) => PollFlags::empty(),
             Stage::Writing { .. } | Stage::Over => PollFlags::OUT,
         };
         PollFd::new(&self.socket, events)
     }
 
-    /// Reads and writes what the socket allows now.
-    pub(super) fn advance(&mut self, registry: &Registry) {
+    /// Responds with the result of a collection, if the connection waits for one.
+    pub(super) fn handle_metrics(&mut self, response: &Response) {
+        if let Stage::AwaitingMetrics(method) = self.stage {
+            self.stage = Stage::responding(response, method);
+            self.advance();
+        }
+    }
+
+    /// Reads and writes what the socket allows now. Call this when its event has occurred.
+    pub(super) fn advance(&mut self) {
         use io::ErrorKind::{Interrupted, WouldBlock};
-        match self.read(registry).and_then(|()| self.write()) {
+        if self.awaits_metrics() {
+            self.stage = Stage::Over;
+            return;
+        }
+        match self.read().and_then(|()| self.write()) {
             Ok(()) => {}
             Err(error) if matches!(error.kind(), Interrupted | WouldBlock) => {}
             // The client sees an error itself.
@@ -69,7 +89,7 @@ impl Connection {
         }
     }
 
-    fn read(&mut self, registry: &Registry) -> io::Result<()> {
+    fn read(&mut self) -> io::Result<()> {
         let Stage::Reading { request } = &mut self.stage else { return Ok(()) };
         let mut buffer = [0; MAX_REQUEST];
         let room = MAX_REQUEST - request.len();
@@ -78,24 +98,50 @@ impl Connection {
 
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
-        let response = match parsed.parse(request) {
-            Ok(httparse::Status::Complete(_)) => Response::to(&parsed, registry),
+        self.stage = match parsed.parse(request) {
+            Ok(httparse::Status::Complete(_)) => Stage::after(&parsed),
             Ok(httparse::Status::Partial) if request.len() == MAX_REQUEST => {
-                Response::status("431 Request Header Fields Too Large")
+                Stage::rejecting("431 Request Header Fields Too Large")
             }
             Ok(httparse::Status::Partial) if received > 0 => return Ok(()),
-            _ => Response::status("400 Bad Request"),
+            _ => Stage::rejecting("400 Bad Request"),
         };
-        self.stage = Stage::Writing { response: response.to_string().into_bytes(), written: 0 };
         Ok(())
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let Stage::Writing { response, written } = &mut self.stage else { return Ok(()) };
-        *written += self.socket.write(&response[*written..])?;
-        if *written == response.len() {
+        let Stage::Writing { unsent } = &mut self.stage else { return Ok(()) };
+        let written = self.socket.write(unsent)?;
+        unsent.advance(written);
+        if unsent.is_empty() {
             self.stage = Stage::Over;
         }
         Ok(())
+    }
+}
+
+impl Stage {
+    /// Returns the stage that follows a complete request.
+    fn after(request: &httparse::Request<'_, '_>) -> Self {
+        let method = match request.method {
+            Some("GET") => Method::Get,
+            Some("HEAD") => Method::Head,
+            _ => return Self::rejecting("405 Method Not Allowed"),
+        };
+        let path = request.path.and_then(|target| target.split('?').next());
+        match path {
+            Some("/metrics") => Self::AwaitingMetrics(method),
+            Some("/live") => Self::responding(&Response::status("200 OK"), method),
+            _ => Self::responding(&Response::status("404 Not Found"), method),
+        }
+    }
+
+    fn responding(response: &Response, method: Method) -> Self {
+        Self::Writing { unsent: response.bytes(method) }
+    }
+
+    /// Responds to a request that is malformed, or has another method.
+    fn rejecting(status: &str) -> Self {
+        Self::responding(&Response::status(status), Method::Get)
     }
 }
