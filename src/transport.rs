@@ -17,11 +17,13 @@ pub(crate) mod memory;
 mod net;
 #[cfg(feature = "tls")]
 pub(crate) mod sockets;
+mod timeouts;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod zmq;
 
 pub(crate) use connector::Connector;
+pub(crate) use timeouts::{ACCEPT_TIMEOUT, Timeouts};
 
 use std::io;
 use std::net::IpAddr;
@@ -57,7 +59,7 @@ pub(crate) trait Dialer: Send + Sync {
 pub(crate) trait Outlet: Send {
     /// Closes the connection, if there is one, and starts to make another. [`poll`](Self::poll)
     /// returns the result.
-    fn connect(&mut self);
+    fn connect(&mut self, timeouts: Timeouts);
 
     /// Returns the next change of the connection.
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent>;

@@ -8,7 +8,7 @@ use crate::key::Keyring;
 use crate::link::Limits;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
-use crate::transport::{ConnectionEvent, Outlet};
+use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
 /// The shortest time between two attempts to connect. Each failure doubles it.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
@@ -42,6 +42,9 @@ pub(crate) struct Connector {
     /// How many connections in a row the peer has not confirmed at all. Each doubles the timeout:
     /// the link may just be slow, and then a new connection only sends the same frames again.
     silent: u32,
+    /// The time limits of the next attempt. Each unanswered attempt doubles them, until the peer
+    /// confirms a connection.
+    timeouts: Timeouts,
     /// Whether the other side has closed the last connection. Only then do refusals indicate a crash.
     was_closed: bool,
     /// When the peer began to refuse connections, if it had closed one before.
@@ -78,6 +81,7 @@ impl Connector {
             reconnect_grace: limits.reconnect_grace,
             failures: 0,
             silent: 0,
+            timeouts: Timeouts::SHORTEST,
             was_closed: false,
             refuses_since: None,
             random: seed,
@@ -96,13 +100,13 @@ impl Connector {
         now: Duration,
     ) -> Option<ConnectionEvent> {
         match self.state {
-            State::Waiting { until, .. } if now >= until => self.connect(now),
+            State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
             // A peer that has just connected to this server can be reached, too. The last attempt may
-            // still wait for DNS.
+            // still wait for DNS. The peer may also have moved, so its old address gets little time.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
-                self.connect(now);
+                self.connect(Timeouts::SHORTEST, now);
             }
             State::Waiting { .. } => return None,
             State::Trying { .. } => {}
@@ -110,6 +114,7 @@ impl Connector {
                 if confirmed_at > since {
                     self.failures = 0;
                     self.silent = 0;
+                    self.timeouts = Timeouts::SHORTEST;
                 }
                 if now >= self.silent_at(since, confirmed_at) {
                     if confirmed_at <= since {
@@ -149,11 +154,11 @@ impl Connector {
         Some(event)
     }
 
-    fn connect(&mut self, now: Duration) {
+    fn connect(&mut self, timeouts: Timeouts, now: Duration) {
         if self.was_closed {
             self.refuses_since.get_or_insert(now);
         }
-        self.outlet.connect();
+        self.outlet.connect(timeouts);
         self.state = State::Trying { since: now };
     }
 
@@ -164,6 +169,9 @@ impl Connector {
         since: Duration,
         now: Duration,
     ) -> ConnectionEvent {
+        if cause == ConnectionFailure::Unanswered {
+            self.timeouts = self.timeouts.doubled();
+        }
         // Other failures say nothing about the peer, so the time starts again.
         if self.refuses_since.is_some() && !cause.is_refusal() {
             self.refuses_since = Some(now);
@@ -233,6 +241,7 @@ impl Connector {
     fn reset(&mut self, now: Duration) {
         self.failures = 0;
         self.silent = 0;
+        self.timeouts = Timeouts::SHORTEST;
         self.was_closed = false;
         self.refuses_since = None;
         self.state = State::Waiting { tried: now, until: now };

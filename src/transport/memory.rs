@@ -17,7 +17,7 @@ use crossbeam_channel::{Receiver, Select, Sender, bounded, unbounded};
 
 use crate::link::frame::Frame;
 use crate::link::wire;
-use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Waker};
+use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
 
 /// What a server passes to the network for one peer.
 #[derive(Clone, Debug)]
@@ -94,7 +94,8 @@ impl Owner {
 }
 
 impl Outlet for MemoryOutlet {
-    fn connect(&mut self) {
+    /// Ignores the time limits, because connections within a process take no time.
+    fn connect(&mut self, _timeouts: Timeouts) {
         // The events of the last connection no longer matter.
         while self.events.try_recv().is_ok() {}
         // A network that has ended delivers nothing anyway.

@@ -13,7 +13,7 @@ mod path_lock;
 pub(super) use attempt::Attempt;
 #[cfg(feature = "tls")]
 pub(super) use attempt::endpoints;
-pub(super) use connection::{Candidate, Connection, HANDSHAKE_TIMEOUT, OpenError, Opener};
+pub(super) use connection::{Candidate, Connection, OpenError, Opener};
 pub(super) use fork::ClosedInChildren;
 pub(super) use held::{Counted, Held};
 pub(super) use outlet::NetOutlet;

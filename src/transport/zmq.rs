@@ -90,7 +90,7 @@ mod tests {
 
     use super::*;
     use crate::stats::ConnectionFailure;
-    use crate::transport::ConnectionEvent;
+    use crate::transport::{ConnectionEvent, Timeouts};
 
     /// The longest wait for an event.
     const BOUND: Duration = Duration::from_secs(60);
@@ -100,7 +100,7 @@ mod tests {
         let (notify, notified) = bounded(1);
         let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: 1_000 };
         let mut outlet = dialer.outlet(Pid::new(2), url, None);
-        outlet.connect();
+        outlet.connect(Timeouts::SHORTEST);
         (outlet, notified)
     }
 

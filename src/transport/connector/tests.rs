@@ -1,6 +1,8 @@
 //! A connector alone, in virtual time.
 
-use crossbeam_channel::bounded;
+use std::ops::Range;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::*;
 use crate::fixtures::at;
@@ -286,4 +288,111 @@ fn a_new_url_takes_a_new_connection() {
     assert!(!bench.connector.is_connected());
     assert_eq!(bench.connector.poll(at(0), bench.now), Some(ConnectionEvent::Made));
     assert!(matches!(departures.try_recv(), Ok(Sent::Connect)));
+}
+
+/// An outlet to a peer at the far end of a slow network.
+struct Distant {
+    /// How long the two steps of an attempt take.
+    needs: Timeouts,
+    /// The limits of an attempt that begins at the next poll.
+    requested: Option<Timeouts>,
+    /// When the current attempt ends, and how.
+    outcome: Option<(Duration, ConnectionEvent)>,
+    attempts: Sender<Timeouts>,
+}
+
+impl Distant {
+    /// Returns a connector whose handshakes take this many round trips, and the limits of its attempts.
+    fn connector(round_trip: Duration, handshake_trips: u32) -> (Connector, Receiver<Timeouts>) {
+        let needs = Timeouts { connect: round_trip, handshake: round_trip * handshake_trips };
+        let (sender, attempts) = unbounded();
+        let outlet = Self { needs, requested: None, outcome: None, attempts: sender };
+        (Connector::new(Box::new(outlet), &LIMITS, 7, at(0)), attempts)
+    }
+
+    /// Returns how long an attempt with these limits takes, and its result.
+    fn attempt(&self, limits: Timeouts) -> (Duration, ConnectionEvent) {
+        let unanswered = ConnectionEvent::Failed(ConnectionFailure::Unanswered);
+        if self.needs.connect > limits.connect {
+            (limits.connect, unanswered)
+        } else if self.needs.handshake > limits.handshake {
+            (self.needs.connect + limits.handshake, unanswered)
+        } else {
+            (self.needs.connect + self.needs.handshake, ConnectionEvent::Made)
+        }
+    }
+}
+
+impl Outlet for Distant {
+    fn connect(&mut self, timeouts: Timeouts) {
+        self.requested = Some(timeouts);
+        self.attempts.send(timeouts).unwrap();
+    }
+
+    fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {
+        if let Some(limits) = self.requested.take() {
+            let (duration, event) = self.attempt(limits);
+            self.outcome = Some((now + duration, event));
+        }
+        let (_, event) = self.outcome.take_if(|(end, _)| now >= *end)?;
+        Some(event)
+    }
+
+    fn send(&mut self, _frame: Frame) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn close(self: Box<Self>, _linger: Duration) {}
+}
+
+/// Polls a connector in steps of 100 ms. Returns when it has made a connection.
+fn connected_at(
+    connector: &mut Connector,
+    confirmed_at: Duration,
+    millis: Range<u64>,
+) -> Option<Duration> {
+    for now in millis.step_by(100).map(at) {
+        while let Some(event) = connector.poll(confirmed_at, now) {
+            if event == ConnectionEvent::Made {
+                return Some(now);
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn attempts_get_longer_until_they_reach_a_distant_peer() {
+    const TLS: u32 = 2;
+    const LIBZMQ: u32 = 3;
+    for (round_trip, handshake_trips, expected) in [
+        (700, TLS, 2_100),
+        (1_300, TLS, 1_000 + 3_900),
+        (1_400, LIBZMQ, 1_000 + 5_600),
+        (2_500, TLS, 1_000 + 2_000 + 7_500),
+        (2_500, LIBZMQ, 1_000 + 2_000 + 10_000),
+    ] {
+        let (mut connector, _attempts) = Distant::connector(at(round_trip), handshake_trips);
+        let connected = connected_at(&mut connector, at(0), 0..60_000);
+        assert_eq!(connected, Some(at(expected)), "a round trip of {round_trip} ms");
+    }
+}
+
+#[test]
+fn a_peer_that_is_heard_again_gets_one_short_attempt_in_case_it_has_moved() {
+    let (mut connector, attempts) = Distant::connector(at(3_600_000), 2);
+    assert_eq!(connected_at(&mut connector, at(0), 0..10_000), None);
+    assert_eq!(connected_at(&mut connector, at(10_000), 10_000..12_000), None);
+    let seconds: Vec<_> = attempts.try_iter().map(|limits| limits.connect.as_secs()).collect();
+    assert_eq!(seconds, [1, 2, 4, 4, 1, 4]);
+}
+
+#[test]
+fn attempts_are_short_again_after_a_confirmed_connection() {
+    let (mut connector, attempts) = Distant::connector(at(1_300), 2);
+    assert_eq!(connected_at(&mut connector, at(0), 0..5_000), Some(at(4_900)));
+    // The peer confirms the connection once, and then falls silent.
+    assert!(connected_at(&mut connector, at(5_000), 5_000..60_000).is_some());
+    let seconds: Vec<_> = attempts.try_iter().map(|limits| limits.connect.as_secs()).collect();
+    assert_eq!(seconds, [1, 2, 1, 2]);
 }

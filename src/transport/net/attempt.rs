@@ -18,10 +18,7 @@ use crate::id::Pid;
 use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
 use crate::trace::{Scope, log};
-
-/// The longest time to reach an address. After a partition, the system's own retries are many seconds
-/// apart.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::transport::Timeouts;
 
 /// How many addresses of one name are used at most. No server has more.
 const MAX_ADDRESSES: usize = 64;
@@ -54,13 +51,13 @@ impl Attempt {
     }
 
     /// Starts the attempt on a new thread. If the thread cannot start, the channel is disconnected.
-    pub(super) fn start(self, notify: Sender<()>) -> Receiver<Outcome> {
+    pub(super) fn start(self, timeouts: Timeouts, notify: Sender<()>) -> Receiver<Outcome> {
         let (result, receiver) = bounded(1);
         let scope = Scope::current();
         let thread = thread::Builder::new().name(format!("connect-{}", self.peer));
         let run = move || {
             // The server may have ended, or have started another attempt.
-            let _ = result.send(scope.within(|| self.run()));
+            let _ = result.send(scope.within(|| self.run(timeouts)));
             let _ = notify.try_send(());
         };
         let _ = thread.spawn(run);
@@ -68,13 +65,13 @@ impl Attempt {
     }
 
     /// Tries each candidate in turn. A refusal counts more than other failures.
-    fn run(&self) -> Outcome {
+    fn run(&self, timeouts: Timeouts) -> Outcome {
         let mut failure = ConnectionFailure::Name;
         // DNS may be slow, and the peer is probably still where it was.
         let others = iter::once_with(|| self.resolve()).flatten();
         let others = others.filter(|candidate| Some(candidate) != self.last.as_ref());
         for candidate in self.last.iter().cloned().chain(others) {
-            match self.open(&candidate) {
+            match self.open(&candidate, timeouts) {
                 Ok(connection) => return Ok((connection, candidate)),
                 Err(error) => {
                     self.log_failure(&candidate.url, &error.source);
@@ -110,9 +107,13 @@ impl Attempt {
     }
 
     /// Connects, and blocks until the handshake is complete.
-    fn open(&self, candidate: &Candidate) -> Result<Box<dyn Connection>, OpenError> {
-        let socket = connect(&candidate.address)?;
-        self.opener.open(socket, candidate, self.keys.as_ref())
+    fn open(
+        &self,
+        candidate: &Candidate,
+        timeouts: Timeouts,
+    ) -> Result<Box<dyn Connection>, OpenError> {
+        let socket = connect(&candidate.address, timeouts.connect)?;
+        self.opener.open(socket, candidate, self.keys.as_ref(), timeouts.handshake)
     }
 }
 
@@ -142,12 +143,12 @@ fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Returns a blocking socket that is connected to another one at this address.
-fn connect(address: &SockAddr) -> io::Result<Socket> {
+fn connect(address: &SockAddr, timeout: Duration) -> io::Result<Socket> {
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
     // At an unused port of this machine, the socket can connect to itself. With this option, a server
     // can still listen there.
     socket.set_reuse_address(true)?;
-    socket.connect_timeout(address, CONNECT_TIMEOUT)?;
+    socket.connect_timeout(address, timeout)?;
     if socket.local_addr()? == *address {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }

@@ -10,20 +10,18 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 
-/// The longest time for a handshake. It is shorter than the time after which the peer gives up.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
-
 /// Opens the connections to one peer. Its methods run on the thread of an attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
     /// Notes all addresses that the url of the peer has now.
     fn handle_resolved(&self, _candidates: &[Candidate]) {}
 
-    /// Completes a handshake. `socket` is blocking, and connected to `candidate`.
+    /// Completes a handshake within `timeout`. `socket` is blocking, and connected to `candidate`.
     fn open(
         &self,
         socket: Socket,
         candidate: &Candidate,
         keys: Option<&Arc<Keyring>>,
+        timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError>;
 }
 

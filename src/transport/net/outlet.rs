@@ -12,7 +12,7 @@ use super::connection::Connection;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
-use crate::transport::{ConnectionEvent, Outlet};
+use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
 /// How long Linux takes to find out that large packets get lost, and to send smaller ones. It starts
 /// after its timeout for retransmissions, which doubles each time.
@@ -35,9 +35,9 @@ impl NetOutlet {
 }
 
 impl Outlet for NetOutlet {
-    fn connect(&mut self) {
+    fn connect(&mut self, timeouts: Timeouts) {
         self.connection = None;
-        self.result = Some(self.attempt.clone().start(self.notify.clone()));
+        self.result = Some(self.attempt.clone().start(timeouts, self.notify.clone()));
     }
 
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {

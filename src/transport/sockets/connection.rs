@@ -14,9 +14,7 @@ use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
-use crate::transport::net::{
-    Candidate, Connection, Counted, HANDSHAKE_TIMEOUT, Held, OpenError, Opener,
-};
+use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
 use crate::transport::tls::{Client, PeerAddresses};
 
 /// Opens the TLS connections to one peer.
@@ -38,13 +36,14 @@ impl Opener for TlsOpener {
         socket: Socket,
         candidate: &Candidate,
         keys: Option<&Arc<Keyring>>,
+        timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
         let keys = keys.ok_or_else(|| io::Error::other("the server has no keys"))?;
         if !candidate.address.is_unix() {
             stream::set_tcp_options(&socket)?;
         }
         let mut client = Client::new(keys, self.peer)?;
-        match handshake(&socket, &mut client) {
+        match handshake(&socket, &mut client, timeout) {
             Err(source) if client.is_denial(&source) => {
                 return Err(OpenError { cause: ConnectionFailure::OwnKeyRejected, source });
             }
@@ -61,9 +60,9 @@ impl Opener for TlsOpener {
 }
 
 /// Blocks until each side has accepted the key of the other one.
-fn handshake(socket: &Socket, client: &mut Client) -> io::Result<()> {
-    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
-    socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
+fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Result<()> {
+    let deadline = Instant::now() + timeout;
+    socket.set_write_timeout(Some(timeout))?;
     let mut buffer = [0; 4_096];
     while !client.is_confirmed() {
         send_output(socket, client)?;

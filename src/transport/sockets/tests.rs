@@ -11,7 +11,7 @@ use super::*;
 use crate::fixtures::{OWN, PEER, header, single};
 use crate::key::SecretKey;
 use crate::link::frame::Frame;
-use crate::transport::{ConnectionEvent, Inlet};
+use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ impl Pair {
         let mut receiver = listen(&url(PEER), &keys, Limits::TEST).unwrap();
 
         let mut outlet = sender.dialer.outlet(PEER, &url(PEER), Some(&keys));
-        outlet.connect();
+        outlet.connect(Timeouts::SHORTEST);
         while sender.notified.try_recv().is_err() {
             receiver.inlet.wait(Some(Duration::from_millis(1))).unwrap();
         }

@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// The longest time for a handshake, including the waits for its turns.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::transport::ACCEPT_TIMEOUT;
 
 /// A pool may use its share of this time at once, after a rest.
 const BURST: Duration = Duration::from_millis(500);
@@ -68,7 +67,7 @@ impl<Id: Copy + Ord> Admission<Id> {
     /// Adds a connection. The caller then removes the [surplus](Self::surplus).
     pub(super) fn insert(&mut self, id: Id, source: Source, now: Instant) {
         self.sources.insert(id, source);
-        let place = Place { id, deadline: now + HANDSHAKE_TIMEOUT, is_readable: false };
+        let place = Place { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
         self.pool(source.origin).insert(source.address, place);
     }
 

@@ -13,12 +13,12 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, ServerConnection};
 
 use super::acceptor::CONNECTIONS_PER_PEER;
-use super::admission::HANDSHAKE_TIMEOUT;
 use super::*;
 use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::link::wire::HEADER_LEN;
+use crate::transport::ACCEPT_TIMEOUT;
 
 const SERVER: Pid = Pid::new(1);
 const CLIENT: Pid = Pid::new(2);
@@ -265,7 +265,7 @@ fn a_connection_outlives_a_new_server_key_and_new_traffic_keys() {
 fn only_incomplete_handshakes_time_out() {
     let mut bench = Bench::new();
     bench.connect(0);
-    let deadline = bench.now + HANDSHAKE_TIMEOUT;
+    let deadline = bench.now + ACCEPT_TIMEOUT;
     bench.acceptor.handle_connected(1, None, bench.now);
     bench.begin(2, bench.client_config());
     assert_eq!(bench.acceptor.poll_timeout(), Some(deadline));

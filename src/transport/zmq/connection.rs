@@ -11,7 +11,7 @@ use super::socket::{set_common, whole_millis};
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::wire;
-use crate::transport::net::{Candidate, Connection, HANDSHAKE_TIMEOUT, Held, OpenError, Opener};
+use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 
 /// How often to check whether a connection is lost, since libzmq reports it only when it is asked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,10 +42,11 @@ impl Opener for ZmqOpener {
         probe: Socket,
         candidate: &Candidate,
         _keys: Option<&Arc<Keyring>>,
+        timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
         drop(probe);
         let held = Held::new(self.max_held);
-        let connection = ZmqConnection::open(&self.context, &candidate.url, held)?;
+        let connection = ZmqConnection::open(&self.context, &candidate.url, held, timeout)?;
         Ok(Box::new(connection))
     }
 }
@@ -60,7 +61,7 @@ struct ZmqConnection {
 
 impl ZmqConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
-    fn open(context: &zmq::Context, url: &str, held: Held) -> io::Result<Self> {
+    fn open(context: &zmq::Context, url: &str, held: Held, timeout: Duration) -> io::Result<Self> {
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, url)?;
         socket.set_sndhwm(SEND_HWM)?;
@@ -77,7 +78,7 @@ impl ZmqConnection {
             return Ok(Self { socket, held, check_at: Duration::ZERO });
         }
         let descriptor = zmq::PollItem::from_fd(socket.get_fd()?, zmq::POLLIN);
-        match zmq::poll(&mut [descriptor], whole_millis(HANDSHAKE_TIMEOUT))? {
+        match zmq::poll(&mut [descriptor], whole_millis(timeout))? {
             0 => Err(io::ErrorKind::TimedOut.into()),
             _ if is_writable(&socket)? => Ok(Self { socket, held, check_at: Duration::ZERO }),
             _ => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use crate::transport::ACCEPT_TIMEOUT;
 use crate::transport::net::keepalive;
 
 /// The longest time for the handshake of a connection, in milliseconds.
-const HANDSHAKE_MS: i32 = 5_000;
+const HANDSHAKE_MS: i32 = ACCEPT_TIMEOUT.as_millis() as i32;
 
 /// Sets the options that the sockets of both directions share.
 pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
