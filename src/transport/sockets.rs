@@ -78,6 +78,7 @@ impl Dialer for TlsDialer {
         self.addresses.set_url(peer, url);
         let opener = TlsOpener {
             peer,
+            url: url.to_owned(),
             watcher: Arc::clone(&self.watcher),
             addresses: self.addresses.clone(),
             max_held: self.max_held,

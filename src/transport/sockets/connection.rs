@@ -20,6 +20,8 @@ use crate::transport::tls::{Client, PeerAddresses};
 /// Opens the TLS connections to one peer.
 pub(super) struct TlsOpener {
     pub(super) peer: Pid,
+    /// The url from the configuration, which may have a host name.
+    pub(super) url: String,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
     /// How many encrypted bytes may wait for room in the socket. A single frame may exceed this limit.
@@ -42,7 +44,7 @@ impl Opener for TlsOpener {
         if !candidate.address.is_unix() {
             stream::set_tcp_options(&socket)?;
         }
-        let mut client = Client::new(keys, self.peer)?;
+        let mut client = Client::new(keys, self.peer, &self.url)?;
         match handshake(&socket, &mut client, timeout) {
             Err(source) if client.is_denial(&source) => {
                 return Err(OpenError { cause: ConnectionFailure::OwnKeyRejected, source });

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice, Write};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, Error};
 
 use super::{CONFIRMATION, config, decrypt, framing, proven_key, take_output};
@@ -21,11 +22,10 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Starts a handshake. [`take_output`](Self::take_output) returns its first bytes.
-    pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid) -> io::Result<Self> {
+    /// Starts a handshake with the peer at this url. [`take_output`](Self::take_output) returns its first bytes.
+    pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid, url: &str) -> io::Result<Self> {
         let config = config::client(keys, peer).map_err(io::Error::other)?;
-        // Only the key identifies the peer. rustls needs a name, but does not send an address.
-        let name = Ipv4Addr::UNSPECIFIED.into();
+        let name = server_name(url);
         let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
         // The buffer holds one frame at a time.
         tls.set_buffer_limit(None);
@@ -78,5 +78,16 @@ impl Client {
             }
         }
         self.take_output()
+    }
+}
+
+/// Returns the name for the extension SNI, by which a proxy can route the connection. It has no part in
+/// authentication: only the key identifies the peer.
+fn server_name(url: &str) -> ServerName<'static> {
+    let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
+    match authority.map(|(host, _port)| ServerName::try_from(host)) {
+        Some(Ok(name)) => name.to_owned(),
+        // rustls always needs a name, but it does not send an IP address.
+        Some(Err(_)) | None => Ipv4Addr::UNSPECIFIED.into(),
     }
 }

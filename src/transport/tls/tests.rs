@@ -22,6 +22,7 @@ use crate::transport::ACCEPT_TIMEOUT;
 
 const SERVER: Pid = Pid::new(1);
 const CLIENT: Pid = Pid::new(2);
+const URL: &str = "tcp://server.example:4001";
 const MAX_BODY: usize = 40_000;
 const SPARE_PLACES: usize = 16;
 
@@ -153,7 +154,7 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
     let mut bench = Bench::new();
     let unlisted = keyring(&new_key(), SERVER, &bench.server_key);
     for (id, keys, is_listed) in [(0, bench.client_keys(), true), (1, unlisted, false)] {
-        let mut client = Client::new(&keys, SERVER).unwrap();
+        let mut client = Client::new(&keys, SERVER, URL).unwrap();
         bench.acceptor.handle_connected(id, None, bench.now);
         let reply = bench.send(id, &client.take_output().unwrap());
         client.handle_bytes(&reply).unwrap();
@@ -168,6 +169,25 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
 }
 
 #[test]
+fn a_client_sends_a_server_name_if_the_url_has_a_host_name() {
+    let keys = Bench::new().client_keys();
+    for (url, expected) in [
+        ("tcp://db-1.example.com:4001", Some("db-1.example.com")),
+        ("tcp://db-1.example.com.:4001", Some("db-1.example.com")),
+        ("tcp://db_1:4001", Some("db_1")),
+        ("tcp://10.0.0.1:4001", None),
+        ("tcp://[fe80::1%eth0]:4001", None),
+        ("ipc:///run/db:1", None),
+    ] {
+        let hello = Client::new(&keys, SERVER, url).unwrap().take_output().unwrap();
+        let mut proxy = rustls::server::Acceptor::default();
+        proxy.read_tls(&mut &hello[..]).unwrap();
+        let accepted = proxy.accept().unwrap().unwrap();
+        assert_eq!(accepted.client_hello().server_name(), expected, "{url}");
+    }
+}
+
+#[test]
 fn an_unauthenticated_alert_blames_no_key() {
     const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
     let mut bench = Bench::new();
@@ -175,12 +195,12 @@ fn an_unauthenticated_alert_blames_no_key() {
     bench.send(0, &ACCESS_DENIED);
     assert_eq!(bench.reasons, [Rejection::Handshake]);
 
-    let mut client = Client::new(&bench.client_keys(), SERVER).unwrap();
+    let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
     assert!(!client.is_denial(&error));
 
     // An attacker on the path inserts the alert after the server has proved its identity.
-    let mut client = Client::new(&bench.client_keys(), SERVER).unwrap();
+    let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
     bench.acceptor.handle_connected(1, None, bench.now);
     let reply = bench.send(1, &client.take_output().unwrap());
     client.handle_bytes(&reply).unwrap();
@@ -208,7 +228,7 @@ fn a_server_needs_the_secret_key_of_the_expected_peer() {
         let mut config = config::server(&keys).unwrap();
         config.cert_resolver = Arc::new(AlwaysResolvesServerRawPublicKeys::new(presented));
         let mut server = ServerConnection::new(Arc::new(config)).unwrap();
-        let mut client = Client::new(&bench.client_keys(), expected).unwrap();
+        let mut client = Client::new(&bench.client_keys(), expected, URL).unwrap();
         decrypt(&mut server, &client.take_output().unwrap(), |_| Ok(())).unwrap();
         client.handle_bytes(&take_output(&mut server).unwrap()).is_ok()
     };
