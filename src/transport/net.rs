@@ -3,6 +3,7 @@
 mod attempt;
 pub(super) mod bind;
 mod connection;
+#[cfg(any(target_os = "linux", feature = "tls"))]
 #[cfg_attr(not(target_os = "linux"), path = "net/fork/elsewhere.rs")]
 mod fork;
 mod held;
@@ -14,6 +15,7 @@ pub(super) use attempt::Attempt;
 #[cfg(feature = "tls")]
 pub(super) use attempt::endpoints;
 pub(super) use connection::{Candidate, Connection, OpenError, Opener};
+#[cfg(any(target_os = "linux", feature = "tls"))]
 pub(super) use fork::ClosedInChildren;
 pub(super) use held::{Counted, Held};
 pub(super) use outlet::NetOutlet;

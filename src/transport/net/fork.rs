@@ -1,99 +1,163 @@
-//! Closes the sockets of a server in forked children.
+//! Releases the sockets of a server in forked children.
 //!
 //! A child inherits all sockets. If it kept them, the port would stay in use after the server has died.
+//!
+//! libzmq accepts connections on a thread of its own, so the child recognizes the sockets by their
+//! local address. While a server listens, the kernel lets no other TCP socket bind to that address. The child
+//! replaces each socket instead of closing it, so its descriptor stays valid for whichever value owns it.
 
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
-use std::os::fd::{BorrowedFd, RawFd};
-use std::sync::Once;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::sync::{Mutex, Once, PoisonError};
 
 use rustix::fs::{Mode, OFlags, RawDir, open};
-use rustix::net::{SocketType, getsockname, sockopt};
+use rustix::net::{getsockname, ipproto, sockopt};
 
-/// How many servers of this process listen on each port.
-static PORTS: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
+/// The addresses at which the servers of this process listen.
+static LISTENERS: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// While this exists, forked children close a listener and the connections that it has accepted.
+/// While this exists, forked children release a listener and the connections that it has accepted.
+///
+/// Drop it before the listener is closed, because the application may then use the address.
 pub(crate) struct ClosedInChildren {
-    /// The port of the listener. It has none at a path.
-    port: Option<u16>,
+    /// `None` for a Unix socket.
+    address: Option<SocketAddr>,
 }
 
 impl ClosedInChildren {
-    pub(crate) fn new(endpoint: &str) -> Self {
+    /// Registers a socket that is already listening.
+    pub(crate) fn new(listener: impl AsFd) -> Self {
         install_handler();
-        let authority = endpoint.strip_prefix("tcp://");
-        let port = authority.and_then(|authority| authority.rsplit(':').next()?.parse().ok());
-        if let Some(port) = port {
-            servers_at(port).fetch_add(1, Ordering::Relaxed);
+        let address = tcp_address(listener.as_fd());
+        if let Some(address) = address {
+            LISTENERS.lock().unwrap_or_else(PoisonError::into_inner).push(address);
         }
-        Self { port }
+        Self { address }
     }
 }
 
 impl Drop for ClosedInChildren {
     fn drop(&mut self) {
-        if let Some(port) = self.port {
-            servers_at(port).fetch_sub(1, Ordering::Relaxed);
-        }
+        let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        listeners.retain(|address| Some(*address) != self.address);
     }
-}
-
-fn servers_at(port: u16) -> &'static AtomicU8 {
-    &PORTS[usize::from(port)]
 }
 
 #[allow(unsafe_code, reason = "only C has an interface for this")]
 fn install_handler() {
     static ONCE: Once = Once::new();
-    // SAFETY: the handler is a function of this program. Between `fork` and `exec`, it may only make
-    // system calls, and it does nothing else: it neither allocates memory nor takes a lock.
+    // SAFETY: the handler is a function of this program. Between `fork` and `exec`, it must not wait for
+    // another thread, and it does not: it allocates no memory, and it only tries to take its lock.
     ONCE.call_once(|| unsafe {
-        libc::pthread_atfork(None, None, Some(close_sockets));
+        libc::pthread_atfork(None, None, Some(release_sockets));
     });
 }
 
 #[allow(unsafe_code, reason = "threads of the parent own the sockets")]
-extern "C" fn close_sockets() {
+extern "C" fn release_sockets() {
+    // If a server was starting or ending at the instant of the fork, the child keeps all sockets.
+    let Ok(listeners) = LISTENERS.try_lock() else { return };
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let Ok(folder) = open(c"/proc/self/fd", flags, Mode::empty()) else { return };
     let mut buffer = [MaybeUninit::uninit(); 4096];
-    let mut entries = RawDir::new(folder, &mut buffer);
+    let mut entries = RawDir::new(&folder, &mut buffer);
     while let Some(Ok(entry)) = entries.next() {
         let Ok(name) = entry.file_name().to_str() else { continue };
         let Ok(number) = name.parse::<RawFd>() else { continue };
         // SAFETY: the descriptor is open, and the child has no other thread that could close it.
-        let port = tcp_port(unsafe { BorrowedFd::borrow_raw(number) });
-        if port.is_some_and(|port| servers_at(port).load(Ordering::Relaxed) > 0) {
-            // SAFETY: a socket with the port of a server belongs to libzmq's threads or to the input
-            // thread. They exist in the parent only.
-            unsafe { rustix::io::close(number) };
+        let Some(local) = tcp_address(unsafe { BorrowedFd::borrow_raw(number) }) else { continue };
+        if listeners.iter().any(|listener| covers(*listener, local)) {
+            // SAFETY: the descriptor stays open, so its number cannot pass to another owner. It now refers
+            // to a directory, on which every operation for sockets fails.
+            unsafe { libc::dup3(folder.as_raw_fd(), number, libc::O_CLOEXEC) };
         }
     }
 }
 
-fn tcp_port(descriptor: BorrowedFd<'_>) -> Option<u16> {
-    if sockopt::socket_type(descriptor).ok()? != SocketType::STREAM {
+/// Returns the local address of a TCP socket. An IPv4 address has its own form, even on an IPv6 socket.
+fn tcp_address(descriptor: BorrowedFd<'_>) -> Option<SocketAddr> {
+    if sockopt::socket_protocol(descriptor) != Ok(Some(ipproto::TCP)) {
         return None;
     }
-    let address = getsockname(descriptor).ok()?;
-    SocketAddr::try_from(address).ok().map(|address| address.port())
+    let mut address = SocketAddr::try_from(getsockname(descriptor).ok()?).ok()?;
+    address.set_ip(address.ip().to_canonical());
+    Some(address)
+}
+
+/// Returns whether a listener accepts the connections to this local address.
+fn covers(listener: SocketAddr, local: SocketAddr) -> bool {
+    let has_same_port = listener.port() == local.port();
+    match listener.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => has_same_port && local.is_ipv4(),
+        // Both transports also accept IPv4 on such a socket.
+        IpAddr::V6(ip) if ip.is_unspecified() => has_same_port,
+        _ => listener == local,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
-    use std::os::fd::AsFd;
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+
+    use rustix::io::Errno;
 
     use super::*;
 
+    /// Returns whether a forked child still has this socket. The child exits before it runs a program.
+    #[allow(unsafe_code, reason = "only `pre_exec` runs code in a forked child")]
+    fn is_kept_in_child(socket: impl AsFd) -> bool {
+        let socket = socket.as_fd().try_clone_to_owned().unwrap();
+        // The error carries the result to the parent.
+        let check = move || Err(getsockname(&socket).err().unwrap_or(Errno::ISCONN).into());
+        let mut command = Command::new("true");
+        // SAFETY: the closure only makes a system call.
+        let error = unsafe { command.pre_exec(check) }.status().unwrap_err();
+        match Errno::from_io_error(&error) {
+            Some(Errno::ISCONN) => true,
+            Some(Errno::NOTSOCK) => false,
+            _ => panic!("the descriptor is no longer valid: {error}"),
+        }
+    }
+
+    /// A child keeps all sockets if it is forked while another test starts a server, so this tries again.
+    fn is_released_in_child(socket: impl AsFd) -> bool {
+        (0..10).any(|_| !is_kept_in_child(&socket))
+    }
+
     #[test]
-    fn only_tcp_sockets_have_a_port() {
-        let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(tcp_port(tcp.as_fd()), Some(tcp.local_addr().unwrap().port()));
-        assert_eq!(tcp_port(udp.as_fd()), None);
-        assert_eq!(tcp_port(File::open("/").unwrap().as_fd()), None);
+    fn a_child_releases_the_sockets_of_a_server_and_keeps_others_with_the_same_port() {
+        let listener = TcpListener::bind("127.0.0.77:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let registration = ClosedInChildren::new(&listener);
+        let client = TcpStream::connect(address).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        let other_address = TcpListener::bind(("127.0.0.78", address.port())).unwrap();
+        let other_protocol = UdpSocket::bind(address).unwrap();
+
+        assert!(is_released_in_child(&listener));
+        assert!(is_released_in_child(&accepted));
+        assert!(is_kept_in_child(&client));
+        assert!(is_kept_in_child(&other_address));
+        assert!(is_kept_in_child(&other_protocol));
+        drop(registration);
+        assert!(is_kept_in_child(&listener));
+    }
+
+    #[test]
+    fn a_wildcard_covers_the_addresses_of_its_port() {
+        for (listener, local, expected) in [
+            ("0.0.0.0:4001", "10.0.0.1:4001", true),
+            ("0.0.0.0:4001", "10.0.0.1:4002", false),
+            ("0.0.0.0:4001", "[fd00::1]:4001", false),
+            ("[::]:4001", "[fd00::1]:4001", true),
+            ("[::]:4001", "10.0.0.1:4001", true),
+            ("[::]:4001", "[fd00::1]:4002", false),
+        ] {
+            let is_covered = covers(listener.parse().unwrap(), local.parse().unwrap());
+            assert_eq!(is_covered, expected, "{listener} and {local}");
+        }
     }
 }

@@ -18,9 +18,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A non-blocking socket that listens at a port or at a path.
 pub(super) struct Listener {
+    /// Dropped before the socket.
+    _closed_in_children: ClosedInChildren,
     socket: Socket,
     state: State,
-    _closed_in_children: ClosedInChildren,
     /// Dropped last, so that the path is locked while the socket listens there.
     _lock: Option<PathLock>,
 }
@@ -47,7 +48,6 @@ impl Listener {
     ///
     /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
     pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
-        let closed_in_children = ClosedInChildren::new(endpoint);
         let lock = PathLock::take(endpoint)?;
         let socket = match endpoint.strip_prefix("ipc://") {
             Some(path) => bind_path(path)?,
@@ -55,6 +55,7 @@ impl Listener {
         };
         socket.set_nonblocking(true)?;
         socket.listen(bind::LISTEN_BACKLOG)?;
+        let closed_in_children = ClosedInChildren::new(&socket);
         let state = State::Drained;
         Ok(Self { socket, state, _closed_in_children: closed_in_children, _lock: lock })
     }

@@ -1,22 +1,24 @@
-//! Corrects how libzmq handles its file descriptors on Linux.
+//! Rejects new connections while the process has no file descriptors left.
 //!
-//! - Programs that the process starts inherit the epoll instances of libzmq.
-//! - When the process has no descriptors left, libzmq tries to accept the same connection again and
-//!   again, without a pause.
+//! libzmq would try to accept the same connection again and again, without a pause.
 
-use std::fs::{self, File};
+use std::convert::Infallible;
+use std::fs::File;
 use std::io;
-use std::os::fd::{BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::bounded;
 use libc::{SYS_close_range, c_uint};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_setfl};
-use rustix::io::{Errno, FdFlags, fcntl_getfd, fcntl_setfd};
+use rustix::io::Errno;
 use rustix::net::{SocketFlags, accept_with};
 
+use super::monitor::Monitor;
 use crate::trace::log;
+use crate::transport::net::ClosedInChildren;
 
 /// How often to check whether the process has descriptors left.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,18 +26,30 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long connections are rejected after a check that found none. The next check may be late.
 const REJECT_FOR: Duration = Duration::from_secs(2);
 
-/// Looks after the descriptors of one listener.
+/// Looks after the descriptor of one listener. Drop it before the socket is unbound.
 pub(super) struct Descriptors {
+    _closed_in_children: ClosedInChildren,
+    /// A duplicate of libzmq's descriptor, which stays valid whatever libzmq does with its own.
+    listener: OwnedFd,
     next_check: Instant,
     /// Whether there were no descriptors left at the last check.
     is_exhausted: bool,
 }
 
 impl Descriptors {
-    /// Call this after the socket was created.
-    pub(super) fn new() -> Self {
-        hide_epoll_from_programs();
-        Self { next_check: Instant::now(), is_exhausted: false }
+    /// Duplicates the descriptor of a socket that has just been bound. `monitor` follows that socket.
+    #[allow(unsafe_code, reason = "libzmq returns only the number of its descriptor")]
+    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut Monitor) -> io::Result<Self> {
+        let number = monitor.await_listening()?;
+        // SAFETY: libzmq keeps the descriptor open until the socket is unbound or closed. Neither can
+        // happen during this call, because it borrows the socket, and `zmq::Socket` is not `Sync`.
+        let listener = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
+        Ok(Self {
+            _closed_in_children: ClosedInChildren::new(&listener),
+            listener,
+            next_check: Instant::now(),
+            is_exhausted: false,
+        })
     }
 
     /// Returns when to call [`check`](Self::check) again at the latest.
@@ -44,9 +58,8 @@ impl Descriptors {
     }
 
     /// Rejects new connections if the process has no descriptors left.
-    pub(super) fn check(&mut self, listener: Option<RawFd>) {
+    pub(super) fn check(&mut self) {
         let now = Instant::now();
-        let Some(listener) = listener else { return };
         if now < self.next_check {
             return;
         }
@@ -59,49 +72,52 @@ impl Descriptors {
                 log!(warn, "server", "no file descriptors are left: new connections are closed");
             }
             // Without the thread, libzmq goes on trying, which takes a processor but does no harm.
-            let _ = thread::Builder::new().name("rejecting".into()).spawn(move || reject(listener));
+            let _ = start_rejecting(&self.listener);
         }
     }
 }
 
-/// Closes the epoll instances of this process in all programs that it starts. Other libraries do
-/// that themselves, so this changes only those of libzmq.
-fn hide_epoll_from_programs() {
-    for entry in fs::read_dir("/proc/self/fd").into_iter().flatten().flatten() {
-        let target = fs::read_link(entry.path()).unwrap_or_default();
-        if target.as_os_str() != "anon_inode:[eventpoll]" {
-            continue;
-        }
-        if let Some(number) = number(entry.file_name().as_encoded_bytes()) {
-            let flags = fcntl_getfd(borrow(number)).unwrap_or(FdFlags::empty());
-            let _ = fcntl_setfd(borrow(number), flags | FdFlags::CLOEXEC);
-        }
-    }
-}
-
-/// Accepts and closes all new connections for some time.
+/// Starts a thread that accepts and closes all new connections for some time.
 ///
-/// `accept` needs a free descriptor, and any thread could take the only one. So the current thread
-/// gets a table of its own.
-fn reject(listener: RawFd) -> io::Result<()> {
-    keep_only(listener)?;
-    let listener = borrow(listener);
+/// `accept` needs a free descriptor, and any thread could take the only one. The new thread therefore gets a
+/// descriptor table of its own. This function returns only when it has one.
+#[allow(unsafe_code, reason = "the descriptor passes to another table")]
+fn start_rejecting(listener: &OwnedFd) -> io::Result<()> {
+    let number = listener.as_raw_fd();
+    let (unsharing, unshared) = bounded::<Infallible>(0);
+    thread::Builder::new().name("rejecting".into()).spawn(move || {
+        // SAFETY: this thread is new, and owns no descriptors. The listener is still open, because the
+        // function that borrows it waits for `unsharing` to be dropped.
+        let listener = unsafe { keep_only(number) }?;
+        drop(unsharing);
+        reject(&listener)
+    })?;
+    let Err(_disconnected) = unshared.recv();
+    Ok(())
+}
+
+fn reject(listener: &OwnedFd) -> io::Result<()> {
     // If libzmq accepts a connection first, `accept` must not wait for the next one.
     fcntl_setfl(listener, OFlags::NONBLOCK)?;
     let deadline = Instant::now() + REJECT_FOR;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let left = Timespec::try_from(left).map_err(io::Error::other)?;
-        if poll(&mut [PollFd::from_borrowed_fd(listener, PollFlags::IN)], Some(&left))? == 0 {
+        if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&left))? == 0 {
             return Ok(());
         }
         while accept_with(listener, SocketFlags::CLOEXEC).is_ok() {}
     }
 }
 
-/// Gives this thread a table of its own, and closes all other descriptors in it.
+/// Gives this thread a table of its own, and returns the only descriptor that remains in it.
+///
+/// # Safety
+///
+/// The descriptor must be open during the call. Afterwards, the thread must neither use descriptors of the
+/// shared table, nor pass its own ones to another thread.
 #[allow(unsafe_code, reason = "no crate has this system call")]
-fn keep_only(descriptor: RawFd) -> io::Result<()> {
+unsafe fn keep_only(descriptor: RawFd) -> io::Result<OwnedFd> {
     /// Copies the table before anything is closed.
     const UNSHARE: c_uint = 1 << 1;
     let close_range = |first: c_uint, last: c_uint| {
@@ -113,42 +129,31 @@ fn keep_only(descriptor: RawFd) -> io::Result<()> {
     if kept > 0 {
         close_range(0, kept - 1)?;
     }
-    close_range(kept + 1, c_uint::MAX)
-}
-
-/// Parses the name of an entry in `/proc/self/fd`.
-fn number(name: &[u8]) -> Option<RawFd> {
-    std::str::from_utf8(name).ok()?.parse().ok()
-}
-
-/// Borrows a descriptor of libzmq.
-#[allow(unsafe_code, reason = "libzmq returns only the numbers of its descriptors")]
-fn borrow<'a>(number: RawFd) -> BorrowedFd<'a> {
-    // SAFETY: the number is not -1. If libzmq has closed the descriptor, the system calls above
-    // return an error. None of them reads or writes memory.
-    unsafe { BorrowedFd::borrow_raw(number) }
+    close_range(kept + 1, c_uint::MAX)?;
+    // SAFETY: the descriptor was open when the table was copied, and nothing else owns the copy.
+    Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::io::Read;
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
     #[test]
-    fn programs_inherit_no_epoll_instances() {
-        let _socket = zmq::Context::new().socket(zmq::DEALER).unwrap();
-        let inherited = || {
-            let list = Command::new("ls").args(["-l", "/proc/self/fd"]).output().unwrap();
-            String::from_utf8(list.stdout).unwrap().contains("eventpoll")
-        };
-        // Other tests may create some at any time.
-        for _ in 0..1_000 {
-            hide_epoll_from_programs();
-            if !inherited() {
-                return;
-            }
-        }
-        panic!("programs inherit an epoll instance");
+    fn the_rejecting_thread_keeps_its_listener_when_the_number_passes_to_another_socket() {
+        let servers = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut to_server = TcpStream::connect(servers.local_addr().unwrap()).unwrap();
+        let applications = TcpListener::bind("127.0.0.1:0").unwrap();
+        let _to_application = TcpStream::connect(applications.local_addr().unwrap()).unwrap();
+
+        let mut descriptor = OwnedFd::from(servers);
+        start_rejecting(&descriptor).unwrap();
+        rustix::io::dup3(&applications, &mut descriptor, rustix::io::DupFlags::CLOEXEC).unwrap();
+
+        // A connection that its listener has never accepted would be reset instead.
+        assert_eq!(to_server.read(&mut [0]).unwrap(), 0);
+        applications.accept().unwrap();
     }
 }

@@ -12,7 +12,7 @@ use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::event::Rejection;
 use crate::transport::Rejected;
-use crate::transport::net::{ClosedInChildren, PathLock, bind};
+use crate::transport::net::{PathLock, bind};
 
 /// The longest time that a socket takes to release its address.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,9 +26,9 @@ pub(super) struct Listener {
     _context: Arc<zmq::Context>,
     socket: zmq::Socket,
     monitor: Monitor,
-    descriptors: Descriptors,
+    /// `None` unless the socket is bound.
+    descriptors: Option<Descriptors>,
     waker: ZmqWaker,
-    _closed_in_children: ClosedInChildren,
     /// Dropped last, so that the path is locked while the socket listens there.
     _lock: Option<PathLock>,
 }
@@ -52,19 +52,19 @@ impl Listener {
         socket.set_backlog(bind::LISTEN_BACKLOG)?;
         set_options(&socket)?;
         let monitor = Monitor::start(&context, &socket)?;
-        let descriptors = Descriptors::new();
-        let closed_in_children = ClosedInChildren::new(&endpoint);
         let lock = PathLock::take(&endpoint)?;
         bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
-        Ok(Self {
+        // From here on, an error must unbind the socket and stop its monitor, as `drop` does.
+        let mut listener = Self {
             _context: context,
             socket,
             monitor,
-            descriptors,
+            descriptors: None,
             waker: waker.clone(),
-            _closed_in_children: closed_in_children,
             _lock: lock,
-        })
+        };
+        listener.descriptors = Some(Descriptors::new(&listener.socket, &mut listener.monitor)?);
+        Ok(listener)
     }
 
     pub(super) fn socket(&self) -> &zmq::Socket {
@@ -82,13 +82,16 @@ impl Listener {
     /// Waits on the file descriptors of the sockets, which takes one system call instead of five. A
     /// descriptor shows new messages only after its socket has returned `None`.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        self.descriptors.check(self.monitor.descriptor());
+        if let Some(descriptors) = &mut self.descriptors {
+            descriptors.check();
+        }
         let mut items = [
             self.waker.poll_item(),
             self.monitor.poll_item()?,
             zmq::PollItem::from_fd(self.socket.get_fd()?, zmq::POLLIN),
         ];
-        let timeout = [timeout, self.descriptors.max_wait()].into_iter().flatten().min();
+        let next_check = self.descriptors.as_ref().and_then(Descriptors::max_wait);
+        let timeout = [timeout, next_check].into_iter().flatten().min();
         poll(&mut items, timeout)?;
         let [waker, monitor, _socket] = items;
         if waker.is_readable() {
@@ -106,6 +109,8 @@ impl Listener {
 
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
+        // The duplicate of the descriptor would keep the address in use.
+        self.descriptors = None;
         // libzmq has changed the name of the endpoint.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
         self.socket.unbind(&name)?;

@@ -16,13 +16,15 @@ const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
     | SocketEvent::LISTENING as i32
     | SocketEvent::CLOSED as i32;
 
+/// The longest wait for the event of a successful `bind`, which libzmq sends before that call returns.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Follows the events of one socket.
 pub(super) struct Monitor {
     events: zmq::Socket,
     /// Whether there may be an event. Otherwise reading costs no system call. The file descriptor
     /// of `events` is edge-triggered: it shows new events only after a read has found none.
     is_ready: bool,
-    descriptor: Option<RawFd>,
 }
 
 impl Monitor {
@@ -33,7 +35,7 @@ impl Monitor {
         events.set_linger(0)?;
         events.set_rcvhwm(0)?;
         events.connect(ENDPOINT)?;
-        Ok(Self { events, is_ready: true, descriptor: None })
+        Ok(Self { events, is_ready: true })
     }
 
     /// Stops the monitor. Call this before the socket is closed. Otherwise libzmq's I/O thread blocks
@@ -45,25 +47,18 @@ impl Monitor {
 
     /// Reads events up to the next failed handshake of libzmq. Returns whether there was one.
     pub(super) fn poll_failed_handshake(&mut self) -> bool {
-        self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL)
+        self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL).is_some()
+    }
+
+    /// Returns the number of the descriptor on which the socket has just begun to listen.
+    pub(super) fn await_listening(&mut self) -> io::Result<RawFd> {
+        self.await_event(SocketEvent::LISTENING, LISTEN_TIMEOUT)
     }
 
     /// Waits until the socket no longer listens, but at most for `timeout`.
     pub(super) fn await_closed(&mut self, timeout: Duration) -> io::Result<()> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            self.rearm();
-            let left = deadline.saturating_duration_since(Instant::now());
-            if self.skip_to(SocketEvent::CLOSED) || left.is_zero() {
-                return Ok(());
-            }
-            poll(&mut [self.poll_item()?], Some(left))?;
-        }
-    }
-
-    /// Returns the descriptor on which the socket listens.
-    pub(super) fn descriptor(&self) -> Option<RawFd> {
-        self.descriptor
+        self.await_event(SocketEvent::CLOSED, timeout)?;
+        Ok(())
     }
 
     pub(super) fn poll_item(&self) -> io::Result<zmq::PollItem<'static>> {
@@ -74,17 +69,34 @@ impl Monitor {
         self.is_ready = true;
     }
 
-    fn skip_to(&mut self, wanted: SocketEvent) -> bool {
-        while let Some(event) = self.next_event() {
+    /// Blocks until an event of this kind arrives, and returns its value.
+    fn await_event(&mut self, wanted: SocketEvent, timeout: Duration) -> io::Result<i32> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            self.rearm();
+            let left = deadline.saturating_duration_since(Instant::now());
+            if let Some(value) = self.skip_to(wanted) {
+                return Ok(value);
+            }
+            if left.is_zero() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            poll(&mut [self.poll_item()?], Some(left))?;
+        }
+    }
+
+    /// Reads events up to the next one of this kind, and returns its value.
+    fn skip_to(&mut self, wanted: SocketEvent) -> Option<i32> {
+        loop {
+            let (event, value) = self.next_event()?;
             if event == wanted {
-                return true;
+                return Some(value);
             }
         }
-        false
     }
 
     /// Decodes the next event: two bytes for its kind, and four for its value.
-    fn next_event(&mut self) -> Option<SocketEvent> {
+    fn next_event(&mut self) -> Option<(SocketEvent, i32)> {
         if !self.is_ready {
             return None;
         }
@@ -95,13 +107,6 @@ impl Monitor {
         let _endpoint = next_part(&self.events).ok()?;
         let (kind, value) = message.split_first_chunk()?;
         let event = SocketEvent::from_raw(u16::from_ne_bytes(*kind));
-        match event {
-            SocketEvent::LISTENING => {
-                self.descriptor = value.first_chunk().copied().map(RawFd::from_ne_bytes);
-            }
-            SocketEvent::CLOSED => self.descriptor = None,
-            _ => {}
-        }
-        Some(event)
+        Some((event, i32::from_ne_bytes(*value.first_chunk()?)))
     }
 }

@@ -1,18 +1,21 @@
-//! Does nothing. Only Linux needs the corrections, or has the system calls for them.
+//! Does nothing. Only Linux has the system calls for this.
 
-use std::os::fd::RawFd;
+use std::io;
 use std::time::Duration;
+
+use super::monitor::Monitor;
 
 pub(super) struct Descriptors;
 
 impl Descriptors {
-    pub(super) fn new() -> Self {
-        Self
+    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut Monitor) -> io::Result<Self> {
+        monitor.await_listening()?;
+        Ok(Self)
     }
 
     pub(super) fn max_wait(&self) -> Option<Duration> {
         None
     }
 
-    pub(super) fn check(&mut self, _listener: Option<RawFd>) {}
+    pub(super) fn check(&mut self) {}
 }
