@@ -176,6 +176,13 @@ impl Site {
     }
 }
 
+/// Uses an existing directory, for example one on a real disk.
+impl From<TempDir> for Site {
+    fn from(directory: TempDir) -> Self {
+        Self(directory)
+    }
+}
+
 /// Returns the text of a configuration with these pids and urls.
 pub fn configuration(urls: &[(u32, String)]) -> String {
     let servers: Vec<_> = urls.iter().map(|(pid, url)| json!({"mypid": pid, "url": url})).collect();

@@ -1,30 +1,12 @@
 //! Runs other programs.
 
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command};
+use std::process::{self, Command};
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
+use harness::status_field;
 use nix::sched::{CloneFlags, unshare};
-
-/// A child process. Dropping this kills it.
-pub struct Process {
-    pub child: Child,
-}
-
-impl Process {
-    pub fn spawn(command: &mut Command) -> Result<Self> {
-        let child = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
-        Ok(Self { child })
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().expect("a child can be killed");
-        self.child.wait().expect("a killed child ends");
-    }
-}
 
 /// Runs a command that must succeed, and returns its output.
 pub fn run(command: &mut Command) -> Result<String> {
@@ -65,14 +47,6 @@ fn build(targets: &str) -> Result<PathBuf> {
 /// Returns the peak resident memory of this process.
 pub fn peak_memory_bytes() -> Result<usize> {
     Ok(status_field(process::id(), "VmHWM")? << 10)
-}
-
-/// Returns a number from the status of a process, such as `Threads`. Sizes are in KiB.
-pub fn status_field(process_id: u32, name: &str) -> Result<usize> {
-    let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
-    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let value = value.with_context(|| format!("the kernel does not report {name}"))?;
-    Ok(value.trim_end_matches("kB").trim().parse()?)
 }
 
 /// Restricts further mounts to this thread and its children. They vanish with the last of these.

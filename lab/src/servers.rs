@@ -1,11 +1,10 @@
 //! Addresses, configurations and keys of servers.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::{env, process};
+use std::env;
 
 use anyhow::Result;
+use harness::free_address;
 use raft_cluster::{Builder, Config, Mailbox, Pid, SecretKey, Server, ServerEntry};
 use serde::{Deserialize, Serialize};
 
@@ -82,16 +81,4 @@ pub fn secret_key(pid: Pid) -> SecretKey {
     let base64 = format!("MC4CAQAwBQYDK2VwBCIEIA{:042}", pid.as_u32());
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{base64}\n-----END PRIVATE KEY-----\n");
     pem.parse().expect("any 32 bytes are a key")
-}
-
-/// Returns an address that stays free, because each process uses a loopback address of its own.
-pub fn free_address() -> SocketAddr {
-    static NEXT_PORT: AtomicU16 = AtomicU16::new(1024);
-    let [_, high, middle, low] = process::id().to_be_bytes();
-    let host = [127, 64 | high, middle, low];
-    // Another program may hold a port on all addresses.
-    (0..100)
-        .map(|_| SocketAddr::from((host, NEXT_PORT.fetch_add(1, Ordering::Relaxed))))
-        .find(|address| TcpListener::bind(address).is_ok())
-        .expect("a loopback port is free")
 }

@@ -2,23 +2,20 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::{Site, configuration, free_address, try_poll};
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use ureq::Agent;
 
 use crate::disk::durable_directory;
 use crate::http;
 use crate::network::{Machine, Namespace};
-use crate::servers::free_address;
-use crate::waits::try_poll;
 use crate::worker::Worker;
 
 pub const SERVERS: usize = 3;
@@ -32,7 +29,7 @@ pub struct Cluster {
     role: Value,
     agent: Agent,
     /// Dropped after the servers.
-    directory: TempDir,
+    site: Site,
 }
 
 struct Server {
@@ -65,13 +62,15 @@ impl Cluster {
     }
 
     fn start(role: &impl Serialize, servers: Vec<Server>) -> Result<Self> {
-        let mut cluster = Self {
-            servers,
-            role: serde_json::to_value(role)?,
-            agent: http::agent(),
-            directory: durable_directory()?,
-        };
-        fs::write(cluster.config_path(), cluster.config().to_string())?;
+        let site = Site::from(durable_directory()?);
+        let urls: Vec<_> = (1..).zip(servers.iter().map(|it| it.peer_url.clone())).collect();
+        site.configure(&configuration(&urls));
+        let address = |pid| servers[pid as usize - 1].address;
+        site.set_info("clients", |pid| json!(address(pid)));
+        site.set_info("public_url", |pid| json!(format!("http://{}", address(pid))));
+        site.set_info("folder", |pid| json!(site.data(pid)));
+        let mut cluster =
+            Self { servers, role: serde_json::to_value(role)?, agent: http::agent(), site };
         for at in 0..SERVERS {
             cluster.start_server(at)?;
         }
@@ -97,7 +96,7 @@ impl Cluster {
 
     pub fn start_server(&mut self, at: usize) -> Result<()> {
         let pid = (at + 1).to_string();
-        let config = self.config_path().display().to_string();
+        let config = self.site.config_file().display().to_string();
         let arguments = ["--pid", &pid, "--config", &config, "--insecure"];
         let spawn = || Worker::spawn_with(&self.role, &arguments, Stdio::null());
         let worker = match &self.servers[at].namespace {
@@ -121,7 +120,7 @@ impl Cluster {
 
     /// Deletes the data of a server that is down.
     pub fn wipe(&self, at: usize) -> Result<()> {
-        Ok(fs::remove_dir_all(self.folder(at))?)
+        Ok(fs::remove_dir_all(self.site.data(at as u32 + 1))?)
     }
 
     /// Waits until all servers are ready, follow one leader, and can lose a voter. Returns the leader's index.
@@ -160,26 +159,5 @@ impl Cluster {
 
     fn take_worker(&mut self, at: usize) -> Result<Worker> {
         self.servers[at].worker.take().context("the server is down")
-    }
-
-    fn config(&self) -> Value {
-        let entry = |at: usize| {
-            let info = json!({
-                "clients": self.address(at),
-                "folder": self.folder(at),
-                "public_url": self.url(at),
-            });
-            json!({ "mypid": at + 1, "url": self.servers[at].peer_url, "info": info })
-        };
-        let entries: Vec<_> = (0..SERVERS).map(entry).collect();
-        json!({ "object": { "total": SERVERS, "Servers": entries } })
-    }
-
-    fn config_path(&self) -> PathBuf {
-        self.directory.path().join("config.json")
-    }
-
-    fn folder(&self, at: usize) -> PathBuf {
-        self.directory.path().join(format!("server-{}", at + 1))
     }
 }

@@ -9,11 +9,12 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{self, Command, Stdio};
+use std::process::{self, ChildStdout, Command, Stdio};
 use std::thread::{self, JoinHandle};
 use std::{env, panic};
 
 use anyhow::{Context, Result, ensure};
+use harness::{BOUND, Process, try_poll};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -21,15 +22,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use socket2::SockRef;
 
-use crate::process::Process;
-use crate::waits::{BOUND, try_poll};
-
 const ROLE: &str = "LAB_WORKER_ROLE";
 
 /// The parent's handle of a worker. Dropping it kills the worker and handles its last notifications.
 pub struct Worker {
     process: Process,
     socket: BufReader<UnixStream>,
+    notifications: Option<ChildStdout>,
     subscriber: Option<JoinHandle<()>>,
 }
 
@@ -43,20 +42,18 @@ impl Worker {
     pub fn spawn_with(role: &impl Serialize, arguments: &[&str], output: Stdio) -> Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_read_timeout(Some(2 * BOUND))?;
-        let process = Process::spawn(
-            Command::new("/proc/self/exe")
-                .args(arguments)
-                .env(ROLE, serde_json::to_string(role)?)
-                .stdin(OwnedFd::from(remote))
-                .stdout(output),
-        )?;
-        Ok(Self { process, socket: BufReader::new(socket), subscriber: None })
+        let mut command = Command::new("/proc/self/exe");
+        command.args(arguments).env(ROLE, serde_json::to_string(role)?);
+        command.stdin(OwnedFd::from(remote)).stdout(output);
+        let mut child = command.spawn().context("cannot start a worker")?;
+        let notifications = child.stdout.take();
+        let process = Process::adopt(child);
+        Ok(Self { process, socket: BufReader::new(socket), notifications, subscriber: None })
     }
 
     /// Calls `handle` in another thread for each value that the worker passes to [`notify`].
     pub fn subscribe<T: DeserializeOwned>(&mut self, handle: impl Fn(T) + Send + 'static) {
-        let output =
-            BufReader::new(self.process.child.stdout.take().expect("there is one subscriber"));
+        let output = BufReader::new(self.notifications.take().expect("there is one subscriber"));
         self.subscriber = Some(thread::spawn(move || {
             for notification in serde_json::Deserializer::from_reader(output).into_iter() {
                 match notification {
@@ -84,7 +81,7 @@ impl Worker {
     }
 
     pub fn process_id(&self) -> u32 {
-        self.process.child.id()
+        self.process.id()
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
@@ -93,16 +90,16 @@ impl Worker {
 
     /// Kills the worker. Fails if it has already ended, so that a kill cannot hide a failure.
     pub fn kill(&mut self) -> Result<()> {
-        self.process.child.kill()?;
-        let status = self.process.child.wait()?;
+        let status = self.process.kill();
         ensure!(status.signal() == Some(Signal::SIGKILL as i32), "a worker ended with {status}");
         Ok(())
     }
 
     /// Waits until the worker ends successfully.
     pub fn join(mut self) -> Result<()> {
-        try_poll("a worker to end", || Ok(self.process.child.try_wait()?), Option::is_some)?;
-        let status = self.process.child.wait()?;
+        let status =
+            try_poll("a worker to end", || Ok(self.process.exit_status()), Option::is_some)?;
+        let status = status.context("the worker still runs")?;
         ensure!(status.success(), "a worker ended with {status}");
         Ok(())
     }
@@ -111,7 +108,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         if let Some(subscriber) = self.subscriber.take() {
-            self.process.child.kill().expect("a child can be killed");
+            self.process.kill();
             subscriber.join().expect("the subscriber does not panic");
         }
     }

@@ -9,10 +9,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use lab::BOUND;
-use lab::process::Process;
-use lab::servers::{ONE, Servers, THREE, TWO, free_address, secret_key};
-use lab::waits::{await_all_up, poll};
+use harness::{BOUND, Process, free_address, poll};
+use lab::servers::{ONE, Servers, THREE, TWO, secret_key};
+use lab::waits::await_all_up;
 use raft_cluster::{Config, SecretKey};
 
 /// Runs OpenSSL in a directory, and returns its output.
@@ -38,8 +37,7 @@ fn is_confirmed(url: &str, key: &SecretKey) -> bool {
             .current_dir(&directory)
             .stdin(Stdio::piped())
             .stdout(OwnedFd::from(output)),
-    )
-    .unwrap();
+    );
     let mut first = [0];
     let read = received.read(&mut first).unwrap();
     first[..read] == *b"+"

@@ -4,18 +4,13 @@
 //! The test builds `raft-kv`, unless `PROGRAMS` is a directory that has it.
 
 use std::collections::BTreeSet;
+use std::env;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::{Command, Stdio};
-use std::{env, fs};
 
 use fastrand::Rng;
-use lab::BOUND;
-use lab::process::{Process, programs};
-use lab::servers::free_address;
-use lab::waits::poll;
-use serde_json::json;
+use harness::{BOUND, Process, Server, Site, free_address, poll};
+use lab::process::programs;
 
 const STEPS: usize = 10_000;
 
@@ -87,11 +82,13 @@ fn replies_equal_those_of_redis() {
     println!("SEED={seed}");
     let random = &mut Rng::with_seed(seed);
     let program = programs().unwrap().join("raft-kv");
-    let directory = tempfile::tempdir().unwrap();
-    let addresses = [(); 4].map(|()| free_address());
-    let _redis = start_redis(directory.path(), addresses[0]);
-    let _servers = start_cluster(&program, directory.path(), &addresses[1..]);
-    let mut clients = [1, 2, 3].map(|pid| [pid, 0].map(|at| Client::connect(addresses[at])));
+    let site = Site::with_clients(3);
+    let redis_address = free_address();
+    let _redis = start_redis(&site, redis_address);
+    let servers = [1, 2, 3].map(|pid| Server::start(site.server_command(&program, pid, &[])));
+    let mut clients = servers
+        .each_ref()
+        .map(|server| [server.url.parse().unwrap(), redis_address].map(Client::connect));
     for client in &mut clients[0] {
         client.send(&[expand("HELLO 3", random)]);
     }
@@ -220,24 +217,8 @@ impl Client {
     }
 }
 
-fn start_redis(directory: &Path, address: SocketAddr) -> Process {
-    let mut command = Command::new("redis-server");
+fn start_redis(site: &Site, address: SocketAddr) -> Process {
+    let mut command = site.command("redis-server");
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-    start(command.args(["--save", "", "--protected-mode", "no"]), directory)
-}
-
-fn start_cluster(program: &Path, directory: &Path, addresses: &[SocketAddr]) -> [Process; 3] {
-    let servers = [1, 2, 3].map(|pid| {
-        let info = json!({"clients": addresses[pid - 1], "folder": format!("data-{pid}")});
-        json!({"mypid": pid, "url": format!("ipc://{}/{pid}", directory.display()), "info": info})
-    });
-    let config = json!({"object": {"total": 3, "Servers": servers}});
-    fs::write(directory.join("config.json"), config.to_string()).unwrap();
-    ["1", "2", "3"].map(|pid| {
-        start(Command::new(program).args(["--pid", pid, "--config", "config.json"]), directory)
-    })
-}
-
-fn start(command: &mut Command, directory: &Path) -> Process {
-    Process::spawn(command.current_dir(directory).stdout(Stdio::null())).unwrap()
+    Process::spawn(command.args(["--save", "", "--protected-mode", "no"]))
 }

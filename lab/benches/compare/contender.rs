@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use lab::servers::{Servers, free_address};
+use harness::free_address;
+use lab::servers::Servers;
 use lab::waits::await_all_up;
 use parking_lot::Mutex;
 use raft_cluster::{Bytes, Envelope, Idle, Mailbox, Pid, Recipient, Server};

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::try_poll;
 use lab::disk::durable_directory;
 use lab::network::Machine;
 use lab::servers::Servers;
-use lab::waits::try_poll;
 use lab::worker::Worker;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;

@@ -3,12 +3,11 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use harness::{Process, free_address, try_poll};
 use lab::disk::durable_directory;
 use lab::http;
-use lab::process::{Process, run};
-use lab::servers::free_address;
+use lab::process::run;
 use lab::service::SERVERS;
-use lab::waits::try_poll;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -44,7 +43,7 @@ impl Etcd {
             // These save it the time for logs, and most of the time for garbage collection.
             command.args(["--logger", "zap", "--log-level", "fatal"]);
             command.env("GOGC", "800");
-            processes.push(Process::spawn(&mut command)?);
+            processes.push(Process::spawn(&mut command));
         }
         Ok(Self { version, urls, _processes: processes, _directory: directory })
     }

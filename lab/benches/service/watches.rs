@@ -6,10 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use lab::process::status_field;
+use harness::{status_field, try_poll};
 use lab::service::Cluster;
 use lab::table::{Sample, Table};
-use lab::waits::try_poll;
 
 use crate::store::{Query, Role};
 use crate::watchers::Watchers;

@@ -10,7 +10,8 @@ use std::{iter, thread};
 
 use anyhow::Result;
 use fastrand::Rng;
-use lab::servers::{Servers, free_address};
+use harness::free_address;
+use lab::servers::Servers;
 use raft_cluster::Pid;
 use socket2::SockRef;
 

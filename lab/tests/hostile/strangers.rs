@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use lab::BOUND;
-use lab::servers::{ONE, Servers, THREE, free_address};
+use harness::{BOUND, free_address};
+use lab::servers::{ONE, Servers, THREE};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::victim::{Request, Victim, assert_echoes, connect, options};

@@ -6,10 +6,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::Result;
-use lab::BOUND;
+use harness::{BOUND, try_poll};
 use lab::process::peak_memory_bytes;
 use lab::servers::{ONE, Servers, THREE, TWO};
-use lab::waits::{receive, try_poll};
+use lab::waits::receive;
 use lab::worker::{self, Worker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;

@@ -5,11 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::Result;
-use lab::BOUND;
+use harness::{BOUND, try_poll};
 use lab::hosts::Hosts;
 use lab::network::Namespace;
 use lab::servers::{ONE, TWO};
-use lab::waits::{await_all_up, await_peers, try_poll};
+use lab::waits::{await_all_up, await_peers};
 use socket2::{Domain, Socket, Type};
 
 use crate::{Running, exchange, servers_at};

@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Result;
-use lab::BOUND;
+use harness::{BOUND, free_address, poll, try_poll};
 use lab::network::Namespace;
-use lab::servers::{ONE, THREE, TWO, free_address};
-use lab::waits::{poll, receive, try_poll};
+use lab::servers::{ONE, THREE, TWO};
+use lab::waits::receive;
 use raft_cluster::Envelope;
 use socket2::SockRef;
 

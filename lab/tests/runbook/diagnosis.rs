@@ -1,6 +1,6 @@
 //! Breaks clusters, and checks that `raftctl status` alone names the cause.
 
-use lab::waits::poll;
+use harness::poll;
 
 use crate::load::{Load, fill};
 use crate::site::Site;

@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use std::{mem, thread};
 
-use lab::BOUND;
-use lab::waits::poll;
+use harness::{BOUND, poll};
 
 use crate::site::PASSWORD;
 

@@ -1,6 +1,6 @@
 //! Causes the warnings that have a procedure in the runbook.
 
-use lab::waits::poll;
+use harness::poll;
 
 use crate::site::Site;
 

@@ -149,7 +149,7 @@ fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
     assert_eq!(config.info(ONE), Some(&json!(7)));
     assert_eq!(site.read("old.json"), old);
 
-    site.write("new.json", &site.stdout("-d 1 config"));
+    site.write("new.json", site.stdout("-d 1 config"));
     site.expect("-d 1 member remove 2 --config new.json", 0, "does not list server 2");
     assert_eq!(Config::load(site.path("new.json")).unwrap(), site.config());
 }

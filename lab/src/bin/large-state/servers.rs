@@ -10,9 +10,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::{Process, free_address, status_field};
 use lab::http;
-use lab::process::{Process, status_field};
-use lab::servers::free_address;
 use serde_json::{Value, json};
 
 use crate::cgroup::Cgroup;
@@ -84,8 +83,8 @@ impl Server {
         command.args(["--pid", &self.pid.to_string(), "--config"]).arg(config);
         let log = File::create(&self.log)?;
         command.env("RUST_LOG", "info").stdout(log.try_clone()?).stderr(log);
-        let process = Process::spawn(&mut command)?;
-        let process_id = process.child.id();
+        let process = Process::spawn(&mut command);
+        let process_id = process.id();
         let peak = Arc::clone(&self.peak_memory);
         thread::spawn(move || sample_memory(process_id, &peak));
         self.process = Some(process);
@@ -153,7 +152,7 @@ impl Server {
 
     pub fn traffic(&self) -> Result<Traffic> {
         let process = self.process.as_ref().context("the server is down")?;
-        let counters = fs::read_to_string(format!("/proc/{}/io", process.child.id()))?;
+        let counters = fs::read_to_string(format!("/proc/{}/io", process.id()))?;
         let counter = |name: &str| -> Result<u64> {
             let value = counters.lines().find_map(|line| line.strip_prefix(name));
             Ok(value.context("the kernel does not count I/O")?.trim().parse()?)
@@ -181,7 +180,7 @@ impl Server {
 
     fn ensure_running(&mut self) -> Result<()> {
         let process = self.process.as_mut().context("the server is down")?;
-        if let Some(status) = process.child.try_wait()? {
+        if let Some(status) = process.exit_status() {
             bail!("server {} has ended with {status}", self.pid);
         }
         Ok(())

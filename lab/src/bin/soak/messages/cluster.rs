@@ -5,10 +5,10 @@ use std::mem;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use harness::try_poll;
 use lab::hosts::Hosts;
 use lab::network::{self, Machine};
 use lab::servers::Servers;
-use lab::waits::try_poll;
 use lab::worker::Worker;
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;

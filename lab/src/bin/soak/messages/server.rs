@@ -5,9 +5,10 @@ use std::{array, thread};
 
 use anyhow::{Context, Result, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, select, tick};
+use harness::poll;
 use lab::process::peak_memory_bytes;
 use lab::servers::Servers;
-use lab::waits::{await_peers, poll};
+use lab::waits::await_peers;
 use lab::worker;
 use parking_lot::Mutex;
 use raft_cluster::{Envelope, Event, PeerState, Pid, Rejection, Server};

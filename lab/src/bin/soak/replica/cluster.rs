@@ -8,11 +8,11 @@ use std::{fs, mem};
 
 use anyhow::{Context, Result, ensure};
 use clap::value_parser;
+use harness::try_poll;
 use lab::disk::Disk;
 use lab::network::{self, Machine};
 use lab::process::isolate_mounts;
 use lab::servers::Servers;
-use lab::waits::try_poll;
 use lab::worker::Worker;
 use parking_lot::Mutex;
 

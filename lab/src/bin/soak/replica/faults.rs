@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::ValueEnum;
 use fastrand::Rng;
+use harness::try_poll;
 use lab::network::Impairment;
-use lab::waits::try_poll;
 use nix::sys::signal::Signal;
 
 use super::cluster::Cluster;

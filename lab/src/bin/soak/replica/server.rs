@@ -7,10 +7,9 @@ use std::{mem, thread};
 
 use anyhow::{Context, Result};
 use crossbeam_channel::{Receiver, Sender, bounded};
-use lab::BOUND;
+use harness::{BOUND, poll};
 use lab::process::peak_memory_bytes;
 use lab::servers::Servers;
-use lab::waits::poll;
 use lab::worker::{self, notify, respond};
 use parking_lot::Mutex;
 use raft_replica::{
