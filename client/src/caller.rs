@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::addresses::{AddressCache, Endpoint};
 use crate::backoff::Backoff;
 use crate::clock::ClockReading;
 use crate::encoding::{decode, encode};
@@ -14,11 +15,9 @@ use crate::error::{Error, Failure};
 use crate::id::RequestId;
 use crate::proposal::{Proposal, ProposeError};
 use crate::routing::Routing;
-use crate::transport::{Reply, Request, Success, Transport};
-
-/// The time for the first attempt. It doubles whenever it runs out, so a slow request succeeds in the end.
-const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(16);
+use crate::timeouts::{self, CallTimer, ResponseTimes};
+use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Transport};
+use crate::url::Url;
 
 /// The longest pause after all servers have failed. It adds to the time of a failover.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
@@ -26,17 +25,18 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// For how long a server holds a long poll.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// After the wait, a server may need 5 s to confirm that its copy is current.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(16);
-
-/// The state that the clones of a client share. No lock is held during an attempt.
+/// The state that the clones of a client share. Only `clock_request` is held during an attempt.
 pub(crate) struct Caller<T> {
     transport: T,
-    /// Not empty. No url ends with a slash.
-    urls: Vec<String>,
+    /// Not empty.
+    urls: Vec<Url>,
     timeout: Duration,
+    addresses: AddressCache,
     routing: Mutex<Routing>,
+    response_times: Mutex<ResponseTimes>,
     clock: Mutex<Option<ClockReading>>,
+    /// Held by the call that asks for the cluster's time.
+    clock_request: Mutex<()>,
 }
 
 /// The monotonic time at which a call gives up.
@@ -44,13 +44,21 @@ pub(crate) struct Caller<T> {
 struct Deadline(Duration);
 
 impl<T: Transport> Caller<T> {
-    pub(crate) fn new(transport: T, urls: Vec<String>, timeout: Duration) -> Self {
-        let routing = Mutex::new(Routing::new(urls.len()));
-        Self { transport, urls, timeout, routing, clock: Mutex::new(None) }
+    pub(crate) fn new(transport: T, urls: Vec<Url>, timeout: Duration) -> Self {
+        Self {
+            transport,
+            addresses: AddressCache::new(&urls),
+            urls,
+            timeout,
+            routing: Mutex::default(),
+            response_times: Mutex::default(),
+            clock: Mutex::new(None),
+            clock_request: Mutex::new(()),
+        }
     }
 
-    pub(crate) fn urls(&self) -> &[String] {
-        &self.urls
+    pub(crate) fn urls(&self) -> Vec<&str> {
+        self.urls.iter().map(Url::as_str).collect()
     }
 
     pub(crate) fn sleep(&self, duration: Duration) {
@@ -88,8 +96,12 @@ impl<T: Transport> Caller<T> {
     /// Waits at one server until the answer has another digest, or the wait ends. Makes only one attempt.
     pub(crate) fn long_poll(&self, body: &[u8], unless: &str) -> Reply {
         let request = Request::LongPoll { body, unless, wait: LONG_POLL_WAIT };
-        let server = self.routing.lock().preferred();
-        self.attempt(server, &request, LONG_POLL_TIMEOUT)
+        let timeouts = timeouts::for_long_poll(&request, LONG_POLL_WAIT, self.timeout);
+        let endpoints = self.addresses.endpoints(&self.transport);
+        let Some(endpoint) = self.routing.lock().choose(&endpoints, &[]) else {
+            return Reply::NotSent("no address is known".to_owned());
+        };
+        self.attempt(endpoint, &endpoints, &request, timeouts).reply
     }
 
     fn send_command<R: DeserializeOwned>(
@@ -105,11 +117,17 @@ impl<T: Transport> Caller<T> {
     }
 
     fn new_id_by(&self, deadline: Deadline) -> Result<RequestId, Error> {
-        let reading = *self.clock.lock();
-        let estimate = reading.and_then(|reading| reading.estimate(self.transport.now()));
-        if let Some(cluster_time) = estimate {
-            return Ok(RequestId::at(cluster_time));
+        if let Some(id) = self.id_from_clock() {
+            return Ok(id);
         }
+        // Each request costs a log entry, so concurrent calls share one. A call that has waited for half of its time
+        // asks by itself, so that it can report why the servers fail.
+        let patience = self.time_until(deadline).unwrap_or(Duration::ZERO) / 2;
+        let _turn = self.clock_request.try_lock_for(patience);
+        if let Some(id) = self.id_from_clock() {
+            return Ok(id);
+        }
+
         let success = self.retry(&Request::NewId, deadline, |_| {})?;
         let received = self.transport.now();
         let id: RequestId =
@@ -118,71 +136,96 @@ impl<T: Transport> Caller<T> {
         Ok(id)
     }
 
-    /// Tries the servers in turn, until there is a result or the deadline has passed. `observe` sees every reply.
+    fn id_from_clock(&self) -> Option<RequestId> {
+        let reading = (*self.clock.lock())?;
+        reading.estimate(self.transport.now()).map(RequestId::at)
+    }
+
+    /// Tries all endpoints in rounds, until there is a result or the deadline has passed. `observe` sees every reply.
     fn retry(
         &self,
         request: &Request<'_>,
         deadline: Deadline,
         mut observe: impl FnMut(&Reply),
     ) -> Result<Success, Error> {
-        let first_server = self.routing.lock().preferred();
-        let mut server = first_server;
-        let mut attempt_timeout = FIRST_ATTEMPT_TIMEOUT;
+        let mut timer = CallTimer::new(request);
         let mut backoff = Backoff::up_to(MAX_PAUSE);
-        let mut failures = BTreeMap::new();
+        let mut tried = Vec::new();
+        let mut reasons = BTreeMap::new();
 
         while let Some(time_left) = self.time_until(deadline) {
-            let started = self.now();
-            let reply = self.attempt(server, request, attempt_timeout.min(time_left));
-            observe(&reply);
-            let reason = match reply {
+            let endpoints = self.addresses.endpoints(&self.transport);
+            let Some(endpoint) = self.routing.lock().choose(&endpoints, &tried) else {
+                self.addresses.handle_outage(&self.transport);
+                // A new address may end the outage, so the pause ends with a lookup.
+                self.transport.await_lookup(backoff.next_pause().min(time_left));
+                timer.finish_round();
+                tried.clear();
+                continue;
+            };
+            tried.push(endpoint);
+
+            let timeouts = timer.timeouts(&mut self.response_times.lock(), self.now(), time_left);
+            let attempt = self.attempt(endpoint, &endpoints, request, timeouts);
+            timer.record(&mut self.response_times.lock(), self.now(), timeouts, &attempt);
+            observe(&attempt.reply);
+            let reason = match attempt.reply {
                 Reply::Success(success) => return Ok(success),
                 Reply::Problem(problem) if problem.is_transient() => problem.to_string(),
                 Reply::Problem(problem) => return Err(Error::Service(problem)),
                 Reply::NotSent(reason) | Reply::Lost(reason) => reason,
             };
-            let failure = Failure { url: self.urls[server].clone(), reason };
-            let Some(time_left) = self.time_until(deadline) else {
-                // The deadline has cut this attempt short, so an earlier one explains more.
-                failures.entry(server).or_insert(failure);
-                break;
-            };
-            failures.insert(server, failure);
-
-            // The timers of the operating system can fire a little early.
-            if self.now() - started > attempt_timeout / 2 {
-                attempt_timeout = MAX_ATTEMPT_TIMEOUT.min(attempt_timeout * 2);
-            }
-            server = (server + 1) % self.urls.len();
-            if server == first_server {
-                self.sleep(backoff.next_pause().min(time_left));
+            // If the deadline has cut this attempt short, an earlier one explains more.
+            if self.time_until(deadline).is_some() || !reasons.contains_key(&endpoint) {
+                reasons.insert(endpoint, reason);
             }
         }
-        Err(Error::TimedOut { failures: failures.into_values().collect() })
+        Err(self.timed_out(reasons))
     }
 
-    /// Sends a request to one server, and learns from the reply for later calls.
-    fn attempt(&self, server: usize, request: &Request<'_>, timeout: Duration) -> Reply {
-        let reply = self.transport.send(&self.urls[server], request, timeout);
+    /// Sends a request to one of the endpoints, and learns from the reply where to send the next one.
+    fn attempt(
+        &self,
+        endpoint: Endpoint,
+        endpoints: &[Endpoint],
+        request: &Request<'_>,
+        timeouts: Timeouts,
+    ) -> Attempt {
+        let url = &self.urls[endpoint.url];
+        let attempt = self.transport.send(url, endpoint.address, request, timeouts);
         let now = self.now();
-        match &reply {
+        match &attempt.reply {
             Reply::Success(success) => {
-                let leader = success.leader.as_deref().and_then(|url| self.server_at(url));
-                self.routing.lock().handle_success(server, leader, now);
+                let leader = success.leader.as_deref().and_then(|url| self.index_of(url));
+                self.routing.lock().handle_success(endpoint, leader, endpoints, now);
             }
             Reply::Problem(problem) if problem.rejects_time_of_id() => *self.clock.lock() = None,
             Reply::Problem(problem) if !problem.is_transient() => {}
             Reply::Problem(_) | Reply::NotSent(_) | Reply::Lost(_) => {
-                self.routing.lock().handle_failure(server, now);
+                self.routing.lock().handle_failure(endpoint, endpoints, now);
+                self.addresses.handle_failure(endpoint.url);
             }
         }
-        reply
+        attempt
+    }
+
+    fn timed_out(&self, reasons: BTreeMap<Endpoint, String>) -> Error {
+        let mut failures = self.addresses.failures();
+        for (endpoint, reason) in reasons {
+            let url = &self.urls[endpoint.url];
+            let reason = match url.literal_address() {
+                Some(_) => reason,
+                None => format!("{reason} (at {})", endpoint.address),
+            };
+            failures.push(Failure { url: url.as_str().to_owned(), reason });
+        }
+        Error::TimedOut { failures }
     }
 
     /// Finds a url among those of the client. It never uses another one, since each request contains the token.
-    fn server_at(&self, url: &str) -> Option<usize> {
+    fn index_of(&self, url: &str) -> Option<usize> {
         let url = url.trim_end_matches('/');
-        self.urls.iter().position(|known| known == url)
+        self.urls.iter().position(|known| known.as_str() == url)
     }
 
     fn deadline(&self) -> Deadline {

@@ -11,8 +11,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::http::{HeaderValue, Uri};
-use ureq::tls::{Certificate, RootCerts};
+use ureq::http::HeaderValue;
+use ureq::tls::Certificate;
 
 use crate::caller::Caller;
 use crate::encoding::{decode, encode};
@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::http::Http;
 use crate::id::RequestId;
 use crate::proposal::ProposeError;
+use crate::url::Url;
 use crate::watcher::Watcher;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,7 +63,8 @@ pub enum BuildError {
     /// The list of urls is empty.
     #[error("the client needs the url of at least one server")]
     NoUrls,
-    /// This url does not begin with `http://` or `https://` and a host, or it has a user, a query or a fragment.
+    /// This url does not begin with `http://` or `https://` and a host, or it has an invalid port, a user, a
+    /// query, a fragment, or more than 2,048 bytes.
     #[error("the url {0:?} must have the form http://HOST:PORT or https://HOST:PORT")]
     InvalidUrl(String),
     /// The token is empty, or it has a character other than visible ASCII.
@@ -71,6 +73,11 @@ pub enum BuildError {
     /// A root certificate is not an X.509 certificate in PEM.
     #[error("a root certificate is not an X.509 certificate in PEM")]
     InvalidCertificate(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// A url begins with `https://`, but neither the system nor [`Builder::root_certificate`] provides a root certificate.
+    #[error(
+        "the system has no root certificates; install them, set SSL_CERT_FILE, or pass one to the builder"
+    )]
+    NoRootCertificates(#[source] Option<Box<dyn std::error::Error + Send + Sync>>),
     /// The timeout is zero.
     #[error("the timeout must not be zero")]
     ZeroTimeout,
@@ -91,7 +98,7 @@ impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer> 
     ///
     /// # Errors
     ///
-    /// Fails if there is no url, or an invalid one.
+    /// Fails if there is no url or an invalid one, or if `https` is used on a system without root certificates.
     pub fn new(urls: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, BuildError> {
         Self::builder(urls).build()
     }
@@ -188,13 +195,16 @@ impl<Command, Response, Query, Answer> Builder<Command, Response, Query, Answer>
         self
     }
 
-    /// Trusts the certificates in this PEM text, instead of Mozilla's root certificates. Further calls add more.
+    /// Trusts the certificates in this PEM text, instead of the system's root certificates. Further calls add more.
+    ///
+    /// Without this option, [`build`](Self::build) reads the system's roots if a url begins with `https://`. The
+    /// environment variables `SSL_CERT_FILE` and `SSL_CERT_DIR` override them.
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificates.push(pem.into());
         self
     }
 
-    /// Limits the time of a call, with all its attempts. The default is 30 s.
+    /// Limits the time of a call, with all its attempts and the transfer of its response. The default is 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -204,7 +214,7 @@ impl<Command, Response, Query, Answer> Builder<Command, Response, Query, Answer>
     ///
     /// # Errors
     ///
-    /// Fails if there is no url, or if a url or an option is invalid.
+    /// Fails if there is no url, if a url or an option is invalid, or if `https` is used without any root certificate.
     pub fn build(self) -> Result<Client<Command, Response, Query, Answer>, BuildError> {
         if self.urls.is_empty() {
             return Err(BuildError::NoUrls);
@@ -212,10 +222,14 @@ impl<Command, Response, Query, Answer> Builder<Command, Response, Query, Answer>
         if self.timeout.is_zero() {
             return Err(BuildError::ZeroTimeout);
         }
-        let urls = self.urls.iter().map(|url| parse_url(url)).collect::<Result<_, _>>()?;
+        let urls: Vec<_> = self.urls.iter().map(|url| parse_url(url)).collect::<Result<_, _>>()?;
         let authorization = self.token.as_deref().map(authorization).transpose()?;
-        let roots = parse_roots(&self.root_certificates).map_err(BuildError::InvalidCertificate)?;
-        let caller = Caller::new(Http::new(authorization, roots), urls, self.timeout);
+        let mut roots =
+            parse_roots(&self.root_certificates).map_err(BuildError::InvalidCertificate)?;
+        if roots.is_empty() && urls.iter().any(Url::is_https) {
+            roots = system_roots()?;
+        }
+        let caller = Caller::new(Http::new(authorization, &roots), urls, self.timeout);
         Ok(Client { caller: Arc::new(caller), commands: PhantomData, queries: PhantomData })
     }
 }
@@ -256,16 +270,8 @@ impl<Answer> fmt::Debug for Watch<Answer> {
     }
 }
 
-/// Returns the url in a form to which a path can be appended.
-fn parse_url(url: &str) -> Result<String, BuildError> {
-    let invalid = || BuildError::InvalidUrl(url.to_owned());
-    let uri: Uri = url.parse().map_err(|_| invalid())?;
-    let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
-    let has_host = uri.host().is_some_and(|host| !host.is_empty());
-    if !is_http || !has_host || url.contains(['@', '?', '#']) {
-        return Err(invalid());
-    }
-    Ok(url.trim_end_matches('/').to_owned())
+fn parse_url(url: &str) -> Result<Url, BuildError> {
+    Url::parse(url).ok_or_else(|| BuildError::InvalidUrl(url.to_owned()))
 }
 
 fn authorization(token: &str) -> Result<HeaderValue, BuildError> {
@@ -278,10 +284,9 @@ fn authorization(token: &str) -> Result<HeaderValue, BuildError> {
     Ok(header)
 }
 
-fn parse_roots(pems: &[Vec<u8>]) -> Result<RootCerts, Box<dyn std::error::Error + Send + Sync>> {
-    if pems.is_empty() {
-        return Ok(RootCerts::WebPki);
-    }
+fn parse_roots(
+    pems: &[Vec<u8>],
+) -> Result<Vec<Certificate<'static>>, Box<dyn std::error::Error + Send + Sync>> {
     let mut roots = Vec::new();
     for pem in pems {
         let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
@@ -294,5 +299,14 @@ fn parse_roots(pems: &[Vec<u8>]) -> Result<RootCerts, Box<dyn std::error::Error 
             RootCertStore::empty().add(certificate)?;
         }
     }
-    Ok(RootCerts::new_with_certs(&roots))
+    Ok(roots)
+}
+
+/// Reads the system's root certificates. An unreadable file is an error only if no other file provides one.
+fn system_roots() -> Result<Vec<Certificate<'static>>, BuildError> {
+    let mut found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        return Err(BuildError::NoRootCertificates(found.errors.pop().map(Into::into)));
+    }
+    Ok(found.certs.iter().map(|root| Certificate::from_der(root).to_owned()).collect())
 }

@@ -13,7 +13,7 @@ pub enum Error {
     /// No server has given a result within the [timeout](crate::Builder::timeout). A later call may succeed.
     #[error("no server has given a result in time{}", list(.failures))]
     TimedOut {
-        /// The last failure at each url that the client has tried.
+        /// The last failure at each address that the client has tried, and each name that it could not resolve.
         failures: Vec<Failure>,
     },
     /// The service has responded with an error that an immediate retry does not cure.
@@ -43,7 +43,7 @@ pub struct Problem {
     this_attempt_applied: Option<String>,
 }
 
-/// An attempt that has failed.
+/// An attempt or a name lookup that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {

@@ -1,17 +1,29 @@
 //! The real network and clocks: HTTP/1.1 with `ureq`.
 
+mod lookups;
+mod pools;
+#[cfg(test)]
+mod tests;
+
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use ureq::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use ureq::http::{HeaderValue, Response, StatusCode};
-use ureq::tls::{RootCerts, TlsConfig};
-use ureq::{Agent, Body, SendBody};
+use ureq::tls::Certificate;
+use ureq::{Body, SendBody, Timeout};
 
+use self::lookups::Lookups;
+use self::pools::Pools;
 use crate::error::Problem;
-use crate::transport::{Now, Reply, Request, Success, Transport};
+use crate::transport::{
+    Attempt, FinishedLookup, LookupResult, Now, Reply, Request, Success, Timeouts, Timing,
+    Transport,
+};
+use crate::url::Url;
 
 const JSON: &str = "application/json";
 const MESSAGE_PACK: &str = "application/msgpack";
@@ -19,65 +31,59 @@ const PROBLEM: &str = "application/problem+json";
 
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
-/// So many threads can share a client, and each still finds an open connection.
-const MAX_IDLE_CONNECTIONS: usize = 64;
+/// A digest becomes part of the next url, and `ureq` panics if that gets too long.
+const MAX_DIGEST_BYTES: usize = 256;
 
-/// Each connection has two buffers of this size. They also limit the headers.
-const BUFFER_BYTES: usize = 32 << 10;
+/// The longest pause within a response. On a congested link, TCP may need seconds to replace a lost packet.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `ureq` adds a timeout to an `Instant`, which panics on overflow.
+const MAX_TOTAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(crate) struct Http {
-    agent: Agent,
+    pools: Pools,
+    lookups: Arc<Lookups>,
     authorization: Option<HeaderValue>,
     created: Instant,
 }
 
 /// A body that can be read only once, and that shows afterwards whether it was.
 ///
-/// So the HTTP library cannot repeat a request behind the client's back, such as after a pooled connection has failed.
-/// And "not sent" does not depend on the kind of its error: no server can apply a command that was never read.
+/// It keeps the HTTP library from repeating a request by itself, such as after a pooled connection has failed. It also
+/// means that "not sent" does not depend on the kind of its error: no server can apply a command that was never read.
 struct OneShotBody<'a> {
     unread: &'a [u8],
     was_read: bool,
 }
 
 impl Http {
-    pub(crate) fn new(authorization: Option<HeaderValue>, roots: RootCerts) -> Self {
-        #[expect(deprecated, reason = "`ring` builds quickly. The documentation names its limit")]
-        let provider = rustls::crypto::ring::default_provider();
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(Arc::new(provider))
-            .root_certs(roots)
-            .build();
-        let config = Agent::config_builder()
-            .tls_config(tls)
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .proxy(None)
-            .max_idle_connections(MAX_IDLE_CONNECTIONS)
-            .max_idle_connections_per_host(MAX_IDLE_CONNECTIONS)
-            .input_buffer_size(BUFFER_BYTES)
-            .output_buffer_size(BUFFER_BYTES)
-            .user_agent(concat!("raft-client/", env!("CARGO_PKG_VERSION")))
-            .build();
-        Self { agent: config.new_agent(), authorization, created: Instant::now() }
+    pub(crate) fn new(authorization: Option<HeaderValue>, roots: &[Certificate<'static>]) -> Self {
+        let pools = Pools::new(roots);
+        Self { pools, lookups: Arc::default(), authorization, created: Instant::now() }
     }
 
+    /// Sends a request, and returns when the head of its response has arrived.
     fn post(
         &self,
-        url: &str,
+        url: &Url,
+        address: SocketAddr,
         request: &Request<'_>,
         body: &mut OneShotBody<'_>,
-        timeout: Duration,
+        timeouts: Timeouts,
     ) -> Result<Response<Body>, ureq::Error> {
+        // rustls would panic when it reads such a clock.
+        if url.is_https() && self.now().wall < SystemTime::UNIX_EPOCH {
+            return Err(ureq::Error::Tls("the local clock is set to a time before 1970"));
+        }
+        let agent = self.pools.agent(address);
+        let url = url.as_str();
         let mut post = match *request {
-            Request::NewId => self.agent.post(format!("{url}/v1/ids")),
-            Request::Command { id, .. } => self
-                .agent
-                .post(format!("{url}/v1/command"))
-                .header("idempotency-key", id.to_string()),
-            Request::Query { .. } => self.agent.post(format!("{url}/v1/query")),
-            Request::LongPoll { unless, wait, .. } => self
-                .agent
+            Request::NewId => agent.post(format!("{url}/v1/ids")),
+            Request::Command { id, .. } => {
+                agent.post(format!("{url}/v1/command")).header("idempotency-key", id.to_string())
+            }
+            Request::Query { .. } => agent.post(format!("{url}/v1/query")),
+            Request::LongPoll { unless, wait, .. } => agent
                 .post(format!("{url}/v1/query"))
                 .query("unless", unless)
                 .query("wait", wait.as_secs().to_string()),
@@ -88,27 +94,61 @@ impl Http {
         post.header(CONTENT_TYPE, media_type(request))
             .header(CONTENT_LENGTH, body.unread.len())
             .config()
-            .timeout_global(Some(timeout))
+            .timeout_connect(Some(timeouts.connect))
+            .timeout_per_write(Some(timeouts.response))
+            .timeout_recv_response(Some(timeouts.response))
+            .timeout_per_read(Some(timeouts.response.max(STALL_TIMEOUT)))
+            .timeout_global(Some(timeouts.total.min(MAX_TOTAL_TIMEOUT)))
             .build()
             .send(SendBody::from_reader(body))
     }
 }
 
 impl Transport for Http {
-    fn send(&self, url: &str, request: &Request<'_>, timeout: Duration) -> Reply {
-        let unread = match *request {
-            Request::NewId => &[],
-            Request::Command { body, .. }
-            | Request::Query { body }
-            | Request::LongPoll { body, .. } => body,
+    fn send(
+        &self,
+        url: &Url,
+        address: SocketAddr,
+        request: &Request<'_>,
+        timeouts: Timeouts,
+    ) -> Attempt {
+        let started = Instant::now();
+        let mut body = OneShotBody { unread: request.body(), was_read: false };
+        let response = self.post(url, address, request, &mut body, timeouts);
+        let response_time = started.elapsed();
+        let error = match response.and_then(|response| read_reply(request, response)) {
+            Ok(reply) => return Attempt { reply, timing: Timing::Responded(response_time) },
+            Err(error) => error,
         };
-        let mut body = OneShotBody { unread, was_read: false };
-        let response = self.post(url, request, &mut body, timeout);
-        match response.and_then(|response| read_reply(request, response)) {
-            Ok(reply) => reply,
-            Err(error) if body.was_read => Reply::Lost(error.to_string()),
-            Err(error) => Reply::NotSent(error.to_string()),
+
+        let timing = match error {
+            ureq::Error::Timeout(Timeout::Connect) => Timing::ConnectTimedOut,
+            ureq::Error::Timeout(_) => Timing::TimedOut,
+            _ => Timing::Failed,
+        };
+        if timing == Timing::TimedOut {
+            // A firewall may have forgotten all connections to this address, and each would cost another timeout.
+            self.pools.discard(address);
         }
+        let reason = error.to_string();
+        let reply = if body.was_read { Reply::Lost(reason) } else { Reply::NotSent(reason) };
+        Attempt { reply, timing }
+    }
+
+    fn look_up(&self, url: &Url) -> LookupResult {
+        lookups::look_up(url)
+    }
+
+    fn start_lookup(&self, index: usize, url: &Url) -> io::Result<()> {
+        self.lookups.start(index, url.clone())
+    }
+
+    fn take_finished_lookups(&self) -> Vec<FinishedLookup> {
+        self.lookups.take_finished()
+    }
+
+    fn await_lookup(&self, timeout: Duration) {
+        self.lookups.wait(timeout);
     }
 
     #[expect(clippy::disallowed_methods, reason = "only the wall clock shows a suspension")]
@@ -145,7 +185,7 @@ fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Rep
         _ => false,
     };
     if is_success {
-        let digest = header(&response, ETAG.as_str()).map(digest_in);
+        let digest = header(&response, ETAG.as_str()).and_then(digest_in);
         let leader = header(&response, "raft-leader").map(str::to_owned);
         return Ok(Reply::Success(Success { body, digest, leader }));
     }
@@ -165,6 +205,7 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the digest in an entity tag. A proxy may have marked the tag as weak (RFC 9110, §8.8.3).
-fn digest_in(tag: &str) -> String {
-    tag.trim_start_matches("W/").trim_matches('"').to_owned()
+fn digest_in(tag: &str) -> Option<String> {
+    let digest = tag.trim_start_matches("W/").trim_matches('"');
+    (digest.len() <= MAX_DIGEST_BYTES).then(|| digest.to_owned())
 }

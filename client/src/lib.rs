@@ -33,7 +33,7 @@
 //!
 //! # Exactly once
 //!
-//! A lost response looks the same as a lost request. So the client gives each command a [`RequestId`], and repeats it
+//! A lost response looks the same as a lost request, so the client gives each command a [`RequestId`], and repeats it
 //! under this id. The service applies an id at most once, and answers each repetition with the first response.
 //!
 //! | result of [`Client::propose`] | the command is applied |
@@ -64,14 +64,38 @@
 //!
 //! # Failover
 //!
-//! Every server answers every request, but the leader saves a round trip. So a call begins at the leader, if its
+//! Every server answers every request, but the leader saves a round trip. A call therefore begins at the leader, if its
 //! `public_url` is one of the client's urls. Otherwise it begins at the server that answered last.
 //!
 //! After a failure, the call goes to the next server at once. When all have failed, it pauses for at most 250 ms.
-//! The first attempt may take 1 s. After each attempt that needs over half of its time, this limit doubles, up to 16 s.
 //!
-//! The client asks a server for the cluster's time, and uses it for the ids of the next 10 s. So the local clock may
+//! The client asks a server for the cluster's time, and uses it for the ids of the next 10 s, so the local clock may
 //! be wrong. Each such question costs the cluster one log entry, so keep a client instead of making one for each command.
+//!
+//! # Timeouts
+//!
+//! A frozen server looks the same as a slow one, so the client learns how long to wait. An attempt waits for twice the
+//! slowest response of the last 30 to 60 s, but for at least 1 s and at most 16 s. Commands and queries are measured
+//! separately. If calls normally take milliseconds, for example, a frozen server delays a call by 1 s.
+//!
+//! After a timeout, attempts wait for at least 6 s, until a call succeeds without one. Since a working server responds
+//! within 5 s, an unexpectedly slow command is repeated only once, and the following ones are not repeated at all.
+//!
+//! Bodies of 16 KiB or more are measured separately for each size. They begin with enough time for an upload at
+//! 16 KiB/s, and get it again after a timeout. Once a response has begun, the client abandons it only if it stalls
+//! for 10 s or more, or when the [timeout of the call](Builder::timeout) expires.
+//!
+//! # Host names
+//!
+//! The client treats each address of a name as a server, so one url is enough for a headless Service in Kubernetes.
+//! An address that drops all packets delays a call by 1 to 3 s.
+//!
+//! Addresses are cached. While the client is in use, a background thread looks each name up again every 30 s, or every
+//! second while attempts fail. Calls do not wait for that, and keep the known addresses if it fails. The first call
+//! after a long pause may therefore reach an address that has passed to another machine, which only `https` detects.
+//!
+//! If the process cannot start a thread, a call does the lookup itself once all known addresses have failed. Slow name
+//! servers can then make it exceed its timeout.
 //!
 //! # Limits
 //!
@@ -79,7 +103,7 @@
 //!   older ones get the code `expired`. The command is then not applied again, but its outcome stays unknown.
 //! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
 //!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.
-//! - A response may have 256 MiB.
+//! - A response may have 256 MiB, and may nest 128 levels deep.
 //! - With `https`, the local clock must be within the validity of the server's certificate. The key exchange is not
 //!   post-quantum.
 
@@ -92,6 +116,7 @@
     clippy::print_stderr,
 ))]
 
+mod addresses;
 mod backoff;
 mod caller;
 mod client;
@@ -104,7 +129,9 @@ mod proposal;
 mod routing;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod transport;
+mod url;
 mod watcher;
 
 pub use client::{BuildError, Builder, Client, Watch};

@@ -3,5 +3,7 @@
 mod commands;
 mod failover;
 mod ids;
+mod names;
+mod timeouts;
 mod watches;
 mod world;

@@ -1,18 +1,57 @@
 //! The boundary between the decisions of the client, and the network and the clocks.
 
+use std::io;
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use crate::error::Problem;
 use crate::id::RequestId;
+use crate::url::Url;
 
 /// The network and the clocks. The tests implement it in virtual time.
 pub(crate) trait Transport {
-    /// Sends the request at most once, and returns within the timeout.
-    fn send(&self, url: &str, request: &Request<'_>, timeout: Duration) -> Reply;
+    /// Sends the request to one address of the url, at most once.
+    fn send(
+        &self,
+        url: &Url,
+        address: SocketAddr,
+        request: &Request<'_>,
+        timeouts: Timeouts,
+    ) -> Attempt;
+
+    /// Looks up the host of a url, and blocks for as long as the name servers need.
+    fn look_up(&self, url: &Url) -> LookupResult;
+
+    /// Starts a lookup in the background. Fails if no thread can be started.
+    fn start_lookup(&self, index: usize, url: &Url) -> io::Result<()>;
+
+    fn take_finished_lookups(&self) -> Vec<FinishedLookup>;
+
+    /// Blocks until a background lookup has finished, or for the timeout.
+    fn await_lookup(&self, timeout: Duration);
 
     fn now(&self) -> Now;
 
     fn sleep(&self, duration: Duration);
+}
+
+/// At least one address, or the reason why there is none.
+pub(crate) type LookupResult = Result<Vec<SocketAddr>, String>;
+
+pub(crate) struct FinishedLookup {
+    /// The index with which the lookup was started.
+    pub url: usize,
+    pub result: LookupResult,
+}
+
+/// The limits of one attempt. Only `total` ends a transfer that makes progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    /// For a new connection, including its TLS handshake.
+    pub connect: Duration,
+    /// For each pause in the upload, and from its end until the response begins.
+    pub response: Duration,
+    pub total: Duration,
 }
 
 /// A reading of both local clocks.
@@ -43,7 +82,32 @@ pub(crate) enum Request<'a> {
     },
 }
 
+impl<'a> Request<'a> {
+    pub(crate) fn body(&self) -> &'a [u8] {
+        match *self {
+            Self::NewId => &[],
+            Self::Command { body, .. } | Self::Query { body } | Self::LongPoll { body, .. } => body,
+        }
+    }
+}
+
 /// How one attempt has ended.
+pub(crate) struct Attempt {
+    pub reply: Reply,
+    pub timing: Timing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Timing {
+    /// The response began this long after the start of the attempt.
+    Responded(Duration),
+    ConnectTimedOut,
+    /// Another timeout has expired.
+    TimedOut,
+    /// The attempt has failed for a reason that says nothing about time.
+    Failed,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Success(Success),

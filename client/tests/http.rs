@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Barrier;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
@@ -158,9 +159,73 @@ fn a_watch_sends_the_token_and_the_last_digest_below_the_path_of_its_url() {
 }
 
 #[test]
+fn a_host_name_is_resolved_and_sent_as_the_host() {
+    let server = Server::start([success(1, "a")]);
+    let url = server.url.replace("127.0.0.1", "localhost");
+
+    assert_eq!(Client::new([url]).unwrap().query(&0).unwrap(), 1);
+
+    let head = server.requests.recv().unwrap();
+    assert!(head.contains("host: localhost:"), "{head}");
+}
+
+#[test]
+fn concurrent_calls_share_one_request_for_the_time() {
+    const THREADS: usize = 16;
+    let server = Server::start([(); THREADS].map(|()| new_id()));
+    let client = Client::new([&server.url]).unwrap();
+    let barrier = Barrier::new(THREADS);
+
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                barrier.wait();
+                client.new_id().unwrap();
+            });
+        }
+    });
+
+    assert_eq!(server.requests.try_iter().count(), 1);
+}
+
+#[test]
+fn the_longest_timeout_and_the_latest_time_cause_no_overflow() {
+    let latest = "\"ffffffff-ffff-7fff-bfff-ffffffffffff\"";
+    let latest_id = response(200, "content-type: application/json", latest);
+    let server = Server::start([latest_id, success(1, "a"), success(2, "b"), success(3, "c")]);
+    let client = Client::builder([&server.url]).timeout(Duration::MAX).build().unwrap();
+
+    assert_eq!(client.propose(&0).unwrap(), 1);
+    client.new_id().unwrap();
+    let answers: Vec<_> = client.watch(&0).take(2).map(Result::unwrap).collect();
+    assert_eq!(answers, [2, 3]);
+}
+
+/// With percent-encoding, this tag would exceed the longest possible url.
+#[test]
+fn an_oversized_entity_tag_ends_a_watch_with_an_error() {
+    let server = Server::start([success(1, &"<".repeat(30_000))]);
+    let items: Vec<_> = Client::new([&server.url]).unwrap().watch(&0).take(2).collect();
+    assert!(matches!(items[..], [Err(Error::Decode(_))]), "{items:?}");
+}
+
+#[test]
 fn invalid_options_are_refused() {
     assert!(matches!(Client::new([""; 0]), Err(BuildError::NoUrls)));
-    for url in ["", "10.0.0.1:80", "ftp://host", "http://:80", "http://a@host", "http://host/?a"] {
+    let too_long = format!("http://host/{}", "a".repeat(65_500));
+    let urls = [
+        "",
+        "10.0.0.1:80",
+        "ftp://host",
+        "http://:80",
+        "http://a@host",
+        "http://host/?a",
+        "http://host:80800",
+        "http://host:http",
+        "http://[]",
+        &too_long,
+    ];
+    for url in urls {
         assert!(matches!(Client::new([url]), Err(BuildError::InvalidUrl(_))), "{url}");
     }
     let builder = || Client::builder([DEAD_URL]);

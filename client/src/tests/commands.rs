@@ -3,12 +3,12 @@
 use serde::{Serialize, Serializer, ser};
 
 use super::world::Behaviour::*;
-use super::world::{Behaviour, SECOND, TIMEOUT, World};
+use super::world::{Behaviour, TIMEOUT, World};
 use crate::{Error, ProposeError};
 
-const HARMLESS: [Behaviour; 3] = [Down, Busy, RejectsToken];
-const ALL: [Behaviour; 8] =
-    [Works, Down, Busy, RejectsToken, Frozen, DropsResponse, CutOff, LosesResponse];
+const HARMLESS: [Behaviour; 4] = [Down, Unreachable, Busy, RejectsToken];
+const ALL: [Behaviour; 9] =
+    [Works, Down, Unreachable, Busy, RejectsToken, Frozen, DropsResponse, CutOff, LosesResponse];
 
 /// Returns all sequences of four attempts.
 fn all_scripts() -> impl Iterator<Item = [Behaviour; 4]> {
@@ -22,7 +22,7 @@ fn the_result_is_true_after_every_sequence_of_four_attempts() {
     for script in all_scripts() {
         // After the script, all servers are down until the timeout.
         let world = World::new(&[Works; 3]);
-        let client = world.client(10 * SECOND);
+        let client = world.client(TIMEOUT);
         client.new_id().unwrap();
         world.state().servers.fill(Down);
         world.state().script.extend(script);

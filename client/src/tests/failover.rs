@@ -8,7 +8,9 @@ use crate::ProposeError;
 
 #[test]
 fn calls_begin_at_the_leader_if_the_client_has_its_url() {
-    for (leader_url, expected) in [("2", [0, 2]), ("2/", [0, 2]), ("http://elsewhere", [0, 0])] {
+    let cases =
+        [("http://10.0.0.2", [0, 2]), ("http://10.0.0.2/", [0, 2]), ("http://elsewhere", [0, 0])];
+    for (leader_url, expected) in cases {
         let world = World::new(&[Works; 3]);
         world.state().leader_url = Some(leader_url.to_owned());
         let client = world.client(TIMEOUT);
@@ -35,7 +37,7 @@ fn a_frozen_server_costs_one_second() {
 #[test]
 fn an_unreachable_leader_is_tried_only_every_ten_seconds() {
     let world = World::new(&[Frozen, Works, Works]);
-    world.state().leader_url = Some("0".to_owned());
+    world.state().leader_url = Some("http://10.0.0.0".to_owned());
     let client = world.client(TIMEOUT);
     while world.state().now < 30 * SECOND {
         client.query(&[]).unwrap();
@@ -69,13 +71,6 @@ fn a_long_outage_causes_at_most_eight_attempts_per_second_and_server() {
 }
 
 #[test]
-fn a_slow_request_gets_more_time() {
-    let world = World::new(&[Slow(7 * SECOND); 3]);
-    world.client(TIMEOUT).query(&[]).unwrap();
-    assert_eq!(world.state().attempts, [0, 1, 2, 0]);
-}
-
-#[test]
 fn no_attempt_takes_more_than_sixteen_seconds() {
     let world = World::new(&[Frozen; 3]);
     world.state().repair_at = HOUR;
@@ -100,6 +95,7 @@ fn a_timeout_names_the_failure_of_each_server() {
     let Err(ProposeError::NotApplied(error)) = result else { panic!("{result:?}") };
     assert_eq!(
         error.to_string(),
-        "no server has given a result in time; 0: connection refused; 1: timeout; 2: an error (status 503, code busy)"
+        "no server has given a result in time; http://10.0.0.0: connection refused; http://10.0.0.1: timeout; \
+         http://10.0.0.2: an error (status 503, code busy)"
     );
 }

@@ -2,6 +2,9 @@
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, VecDeque};
+use std::fmt::Display;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +14,11 @@ use crate::caller::Caller;
 use crate::encoding::encode;
 use crate::error::Problem;
 use crate::id::RequestId;
-use crate::transport::{Now, Reply, Request, Success, Transport};
+use crate::transport::{
+    Attempt, FinishedLookup, LookupResult, Now, Reply, Request, Success, Timeouts, Timing,
+    Transport,
+};
+use crate::url::Url;
 
 pub const MILLISECOND: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
@@ -27,6 +34,16 @@ pub enum Behaviour {
     Works,
     /// Works, but needs this time for each request.
     Slow(Duration),
+    /// Needs this time for a command, counted from its first attempt at any server. Other requests are fast.
+    SlowCommands(Duration),
+    /// Works, but needs this time to accept each connection.
+    SlowToConnect(Duration),
+    /// Begins to respond at once, and needs this time for the rest.
+    SlowDownload(Duration),
+    /// Receives this many bytes per second. The client cannot see the progress, because buffers take the whole body.
+    SlowUpload(u32),
+    /// Drops all packets.
+    Unreachable,
     /// Refuses the connection.
     Down,
     /// Does not respond. It applies the command when it [thaws](State::thaw).
@@ -66,8 +83,24 @@ pub struct State {
     /// The server of each attempt, other than requests for ids.
     pub attempts: Vec<usize>,
     pub id_requests: usize,
+    /// The servers of each host name.
+    pub names: HashMap<&'static str, Vec<usize>>,
+    pub lookup_time: Duration,
+    pub can_start_threads: bool,
+    pub lookup_count: usize,
+    /// The lookups in the background, and when each one finishes.
+    lookups: Vec<(Duration, FinishedLookup)>,
+    first_attempts: HashMap<RequestId, Duration>,
     responses: HashMap<RequestId, u64>,
     delayed: Vec<RequestId>,
+}
+
+/// How long the phases of an attempt take.
+#[derive(Default)]
+struct Delays {
+    connect: Duration,
+    response: Duration,
+    download: Duration,
 }
 
 impl World {
@@ -84,6 +117,12 @@ impl World {
             counter: 0,
             attempts: Vec::new(),
             id_requests: 0,
+            names: HashMap::new(),
+            lookup_time: MILLISECOND,
+            can_start_threads: true,
+            lookup_count: 0,
+            lookups: Vec::new(),
+            first_attempts: HashMap::new(),
             responses: HashMap::new(),
             delayed: Vec::new(),
         })))
@@ -93,19 +132,98 @@ impl World {
         self.0.borrow_mut()
     }
 
-    /// Returns a client. The url of a server is its index.
+    /// Returns a client with the urls of all servers. Server 2, for example, is at `http://10.0.0.2`.
     pub fn client(&self, timeout: Duration) -> Caller<Self> {
-        let urls = (0..self.state().servers.len()).map(|server| server.to_string()).collect();
-        Caller::new(self.clone(), urls, timeout)
+        let servers = 0..self.state().servers.len();
+        self.client_of(servers.map(|server| address_of(server).ip()), timeout)
+    }
+
+    pub fn client_of(
+        &self,
+        hosts: impl IntoIterator<Item: Display>,
+        timeout: Duration,
+    ) -> Caller<Self> {
+        let urls = hosts.into_iter().map(|host| Url::parse(&format!("http://{host}")).unwrap());
+        Caller::new(self.clone(), urls.collect(), timeout)
+    }
+
+    /// Returns how long an action takes.
+    pub fn time<T>(&self, action: impl FnOnce() -> T) -> Duration {
+        let started = self.state().now;
+        action();
+        self.state().now - started
     }
 }
 
 impl Transport for World {
-    fn send(&self, url: &str, request: &Request<'_>, timeout: Duration) -> Reply {
+    fn send(
+        &self,
+        _: &Url,
+        address: SocketAddr,
+        request: &Request<'_>,
+        timeouts: Timeouts,
+    ) -> Attempt {
         let mut state = self.state();
-        let behaviour = state.begin_attempt(url.parse().unwrap(), request);
-        state.advance(MILLISECOND.min(timeout));
-        state.reply(behaviour, request, timeout.saturating_sub(MILLISECOND))
+        let started = state.now;
+        let behaviour = state.begin_attempt(server_at(address), request);
+        let delays = state.delays(behaviour, request);
+
+        let connect_timeout = timeouts.connect.min(timeouts.total);
+        if delays.connect > connect_timeout {
+            state.advance(connect_timeout);
+            let reply = Reply::NotSent("timeout".to_owned());
+            return Attempt { reply, timing: Timing::ConnectTimedOut };
+        }
+        let response_time = delays.connect + delays.response;
+        let response_timeout = timeouts.total.min(delays.connect + timeouts.response);
+        if response_time > response_timeout {
+            return state.time_out(request, response_timeout);
+        }
+        if response_time + delays.download > timeouts.total {
+            return state.time_out(request, timeouts.total);
+        }
+
+        state.advance(response_time);
+        let reply = state.reply(behaviour, request);
+        let timing = match reply {
+            Reply::Success(_) | Reply::Problem(_) => Timing::Responded(state.now - started),
+            Reply::NotSent(_) | Reply::Lost(_) => Timing::Failed,
+        };
+        state.advance(delays.download);
+        Attempt { reply, timing }
+    }
+
+    fn look_up(&self, url: &Url) -> LookupResult {
+        let mut state = self.state();
+        let lookup_time = state.lookup_time;
+        state.advance(lookup_time);
+        state.resolve(url)
+    }
+
+    fn start_lookup(&self, index: usize, url: &Url) -> io::Result<()> {
+        let mut state = self.state();
+        if !state.can_start_threads {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let end = state.now + state.lookup_time;
+        let result = state.resolve(url);
+        state.lookups.push((end, FinishedLookup { url: index, result }));
+        Ok(())
+    }
+
+    fn take_finished_lookups(&self) -> Vec<FinishedLookup> {
+        let mut state = self.state();
+        let lookups = std::mem::take(&mut state.lookups);
+        let (finished, running) = lookups.into_iter().partition(|(end, _)| *end <= state.now);
+        state.lookups = running;
+        finished.into_iter().map(|(_, lookup)| lookup).collect()
+    }
+
+    fn await_lookup(&self, timeout: Duration) {
+        let mut state = self.state();
+        let waits = state.lookups.iter().map(|(end, _)| end.saturating_sub(state.now));
+        let wait = waits.fold(timeout, Duration::min);
+        state.advance(wait);
     }
 
     fn now(&self) -> Now {
@@ -144,17 +262,45 @@ impl State {
         self.script.pop_front().unwrap_or(usual)
     }
 
-    fn reply(&mut self, behaviour: Behaviour, request: &Request<'_>, timeout: Duration) -> Reply {
+    fn delays(&mut self, behaviour: Behaviour, request: &Request<'_>) -> Delays {
+        let mut delays = Delays::default();
+        match (behaviour, request) {
+            (Behaviour::Unreachable, _) => delays.connect = HOUR,
+            (Behaviour::SlowToConnect(time), _) => delays.connect = time,
+            (Behaviour::Frozen, _) => delays.response = HOUR,
+            (Behaviour::Slow(time), _) => delays.response = time,
+            (Behaviour::SlowCommands(time), Request::Command { id, .. }) => {
+                let first_attempt = *self.first_attempts.entry(*id).or_insert(self.now);
+                delays.response = (first_attempt + time).saturating_sub(self.now);
+            }
+            (Behaviour::SlowUpload(rate), _) => {
+                delays.response = SECOND * u32::try_from(request.body().len()).unwrap() / rate;
+            }
+            (Behaviour::SlowDownload(time), _) => delays.download = time,
+            _ => {}
+        }
+        // A refused connection takes one round trip, as does a request.
         match behaviour {
-            Behaviour::Slow(time) if time <= timeout => {
-                self.advance(time);
-                self.serve(request)
-            }
-            Behaviour::Slow(_) | Behaviour::Frozen => {
-                self.delay(request);
-                self.advance(timeout);
-                Reply::Lost("timeout".to_owned())
-            }
+            Behaviour::Down => delays.connect += MILLISECOND,
+            _ => delays.response += MILLISECOND,
+        }
+        delays
+    }
+
+    fn time_out(&mut self, request: &Request<'_>, timeout: Duration) -> Attempt {
+        self.delay(request);
+        self.advance(timeout);
+        Attempt { reply: Reply::Lost("timeout".to_owned()), timing: Timing::TimedOut }
+    }
+
+    fn resolve(&mut self, url: &Url) -> LookupResult {
+        self.lookup_count += 1;
+        let servers = self.names.get(url.host()).ok_or("unknown name")?;
+        Ok(servers.iter().copied().map(address_of).collect())
+    }
+
+    fn reply(&mut self, behaviour: Behaviour, request: &Request<'_>) -> Reply {
+        match behaviour {
             Behaviour::Down => Reply::NotSent("connection refused".to_owned()),
             Behaviour::DropsResponse => {
                 self.serve(request);
@@ -173,7 +319,7 @@ impl State {
             Behaviour::RejectsLongPolls if matches!(request, Request::LongPoll { .. }) => {
                 problem(503, "busy", "no")
             }
-            Behaviour::Works | Behaviour::RejectsLongPolls => self.serve(request),
+            _ => self.serve(request),
         }
     }
 
@@ -215,6 +361,15 @@ impl State {
         }
         if self.counter.to_string() == unless { Vec::new() } else { encode(&self.counter).unwrap() }
     }
+}
+
+fn address_of(server: usize) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, u8::try_from(server).unwrap()], 80))
+}
+
+fn server_at(address: SocketAddr) -> usize {
+    let IpAddr::V4(ip) = address.ip() else { panic!("{address} is no server") };
+    ip.octets()[3].into()
 }
 
 fn problem(status: u16, code: &str, applied: &str) -> Reply {

@@ -75,12 +75,13 @@ fn a_refused_command_is_not_applied() {
 #[test]
 fn a_server_with_an_unknown_certificate_is_not_trusted() {
     let cluster = Cluster::start();
-    let builder = Client::builder(&cluster.urls).token(WRITE_TOKEN);
+    let stranger = rcgen::generate_simple_self_signed(["stranger".to_owned()]).unwrap();
+    let builder = Client::builder(&cluster.urls).root_certificate(stranger.cert.pem());
     let client = builder.timeout(Duration::from_millis(200)).build().unwrap();
     loop {
         let error = client.query(&()).unwrap_err();
         // On a busy machine, the short timeout can end the handshake.
-        if error.to_string().contains("UnknownIssuer") {
+        if error.to_string().contains("invalid peer certificate") {
             break;
         }
         assert!(error.to_string().contains("timeout"), "{error}");
