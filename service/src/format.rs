@@ -1,5 +1,7 @@
 //! The encodings of bodies: JSON, and MessagePack with the names of fields and variants.
 
+mod finite;
+
 use std::fmt::Display;
 use std::io::Cursor;
 
@@ -45,8 +47,16 @@ impl Format {
 }
 
 impl Payload {
-    /// Decodes one value that fills the whole body, and has no unknown field.
-    pub(crate) fn decode<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    /// Decodes one value that fills the whole body. It must have no unknown field, and only finite numbers.
+    pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
+        let value = self.decode_any_numbers()?;
+        if !finite::has_only_finite_numbers(&value) {
+            return Err(malformed("a number is NaN, infinite, or too large for its type"));
+        }
+        Ok(value)
+    }
+
+    fn decode_any_numbers<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         match self.format {
             Format::Json => {
                 check_json_depth(&self.bytes)?;
@@ -165,6 +175,39 @@ mod tests {
             let mut surplus = format.encode(&tree(2, "")).unwrap();
             surplus.push(b'1');
             assert!(decode(format, surplus).is_err());
+        }
+    }
+
+    #[test]
+    fn each_double_survives_json_with_all_its_bits() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let doubles = (0..10_000).map(|_| f64::from_bits(random.u64(..)));
+        for double in doubles.filter(|double| double.is_finite()) {
+            let bytes = Format::Json.encode(&double).unwrap().into();
+            let decoded: f64 = Payload { format: Format::Json, bytes }.decode().unwrap();
+            assert_eq!(decoded.to_bits(), double.to_bits(), "{double}");
+        }
+    }
+
+    #[test]
+    fn a_number_that_is_not_finite_after_decoding_is_refused() {
+        /// Serde buffers the content of such an enum as an `f64`, and then casts it.
+        #[derive(Debug, Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Readings {
+            Single(Vec<Option<f32>>),
+        }
+
+        let decode = |format: Format, number: f64| {
+            let bytes = format.encode(&[1.0, number]).unwrap().into();
+            Payload { format, bytes }.decode::<Readings>().map_err(|failure| failure.code)
+        };
+        for number in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
+            assert_eq!(decode(Format::MessagePack, number).unwrap_err(), Code::Malformed);
+        }
+        for format in Format::ALL {
+            assert_eq!(decode(format, 1e300).unwrap_err(), Code::Malformed);
+            assert!(decode(format, 1e30).is_ok());
         }
     }
 }
