@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -35,9 +36,9 @@ pub struct Response {
 /// A connection whose reads and writes time out after [`BOUND`].
 pub struct Connection(BufReader<Box<dyn Stream>>);
 
-trait Stream: Read + Write {}
+trait Stream: Read + Write + Send {}
 
-impl<T: Read + Write> Stream for T {}
+impl<T: Read + Write + Send> Stream for T {}
 
 /// The root certificates for urls with `https`.
 static ROOTS: Mutex<RootCertStore> = Mutex::new(RootCertStore { roots: Vec::new() });
@@ -162,11 +163,17 @@ impl Connection {
     /// Connects to a url such as `http://127.0.0.1:8080`. For `https`, call [`trust`] first.
     #[track_caller]
     pub fn open(url: &str) -> Self {
+        Self::with_write_timeout(url, BOUND)
+    }
+
+    /// Works like [`open`](Self::open), for a client that writes until the server stops reading.
+    #[track_caller]
+    pub fn with_write_timeout(url: &str, timeout: Duration) -> Self {
         let (scheme, address) = url.split_once("://").unwrap();
         let mut socket = TcpStream::connect(address).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(BOUND)).unwrap();
-        socket.set_write_timeout(Some(BOUND)).unwrap();
+        socket.set_write_timeout(Some(timeout)).unwrap();
         if scheme == "http" {
             return Self(BufReader::new(Box::new(socket)));
         }
@@ -191,15 +198,25 @@ impl Connection {
     ///
     /// If the connection ends before the response does.
     pub fn response(&mut self) -> io::Result<Response> {
+        let mut response = self.response_head()?;
+        let length = response.headers.get("content-length");
+        response.body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        self.0.read_exact(&mut response.body)?;
+        Ok(response)
+    }
+
+    /// Reads the status and the headers of the next response, and leaves its body unread.
+    ///
+    /// # Errors
+    ///
+    /// If the connection ends before the headers do.
+    pub fn response_head(&mut self) -> io::Result<Response> {
         let status = self.line()?.split(' ').nth(1).unwrap().parse().unwrap();
         let mut headers = HashMap::new();
         while let Some((name, value)) = self.line()?.split_once(": ") {
             headers.insert(name.to_ascii_lowercase(), value.to_owned());
         }
-        let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
-        let mut body = vec![0; length];
-        self.0.read_exact(&mut body)?;
-        Ok(Response { status, headers, body })
+        Ok(Response { status, headers, body: Vec::new() })
     }
 
     fn line(&mut self) -> io::Result<String> {

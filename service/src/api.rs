@@ -2,33 +2,37 @@
 
 mod access;
 mod admission;
-mod coalesced;
+mod commands;
+mod concurrency;
+mod endpoint;
 mod handlers;
 mod leader;
-mod outbox;
 mod pacer;
-mod pool;
 mod queries;
+mod readiness;
 mod request;
 mod response;
+mod response_budget;
+mod scrapes;
 mod watches;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::Request;
-use axum::http::header::ALLOW;
-use axum::http::{HeaderName, HeaderValue, Method};
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use axum::routing::any;
 use raft_replica::{Config, Replica};
 
-use self::access::Right;
 pub use self::access::{Access, Tokens};
+use self::endpoint::Endpoint;
 use self::handlers::Handlers;
 use self::leader::PublicUrls;
-pub(crate) use self::pool::log_panics_of_requests;
 use crate::any_service::AnyService;
 use crate::backend::Backend;
 use crate::error::Error;
@@ -52,8 +56,19 @@ const RAFT_LEADER: HeaderName = HeaderName::from_static("raft-leader");
 /// # }
 /// ```
 ///
-/// The API limits the size, the number and the time of its requests. Your server must add TLS, and limit connections
-/// and slow headers. [`Server::run_with`](crate::Server::run_with) does that for you.
+/// # What your server must do
+///
+/// The API bounds the memory and the time of the requests that reach it, but it does not see the connections.
+/// [`Server::run_with`](crate::Server::run_with) takes care of those, and also serves routes of your own. `axum::serve`
+/// does not, so put it behind a proxy such as nginx, or do the following yourself:
+///
+/// - Add TLS, and limit the number of connections. Each of them can hold a body of 1 MiB for 90 s.
+/// - Limit the size of the headers, and the time for sending them.
+/// - Close connections whose clients stop reading.
+/// - Add `Connection: close` to each response that leaves the body of its request unread, including those of your own
+///   routes and of your fallback. Otherwise hyper takes further pipelined requests while the responses are unsent, and a
+///   single client that never reads can fill the memory. The routes of the API do this by themselves.
+/// - Call [`drain`](Self::drain) and [`stop`](Self::stop) before you shut down.
 #[derive(Clone)]
 pub struct Api {
     shared: Arc<Shared>,
@@ -64,16 +79,6 @@ struct Shared {
     handlers: Handlers,
     public_urls: PublicUrls,
     metrics: Metrics,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Endpoint {
-    Command,
-    Query,
-    Ids,
-    Ready,
-    Live,
-    Metrics,
 }
 
 impl Api {
@@ -107,20 +112,31 @@ impl Api {
     /// Returns the routes `/v1/command`, `/v1/query`, `/v1/ids`, `/ready`, `/live` and `/metrics`. They need a tokio
     /// runtime with timers.
     pub fn router(&self) -> Router {
-        self.routes(&[Endpoint::Command, Endpoint::Query, Endpoint::Ids])
-            .merge(self.routes(&Endpoint::MONITORING))
+        self.routes(&Endpoint::CALLS).merge(self.routes(&Endpoint::MONITORING))
     }
 
-    /// Ends all present and later watches with the status 503, and makes `/ready` fail. Other requests are still
-    /// served. Call this first when your program stops, or a graceful shutdown waits for the watches.
+    /// Asks the clients to move to other servers, and keeps serving them. From now on, `/ready` fails and each response
+    /// closes its connection. Call this a few seconds before you stop listening, so that load balancers can notice it.
+    pub fn drain(&self) {
+        self.shared.handlers.drain.request();
+    }
+
+    /// Works like [`drain`](Self::drain), and also ends all present and later watches with the status 503. Call this
+    /// when you stop listening, or a graceful shutdown waits for the watches.
     pub fn stop(&self) {
+        self.drain();
         self.shared.handlers.stop.request();
+    }
+
+    /// Returns the routes for all other paths. They are left out if the program has routes of its own.
+    pub(crate) fn remaining_routes(&self) -> Router {
+        self.routes(&[Endpoint::Root]).fallback(not_found)
     }
 
     /// Returns the probes and the metrics, open to anyone.
     pub(crate) fn monitoring_router(&self) -> Router {
         let open = Self { shared: Arc::clone(&self.shared), access: Arc::new(Access::Anyone) };
-        open.routes(&Endpoint::MONITORING)
+        open.routes(&Endpoint::MONITORING).merge(open.routes(&[Endpoint::Root]))
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -141,20 +157,38 @@ impl Api {
         router
     }
 
-    async fn serve(self, endpoint: Endpoint, request: Request) -> Response {
+    async fn serve(self, endpoint: Endpoint, mut request: Request) -> Response {
         let Shared { handlers, public_urls, metrics } = &*self.shared;
-        let result = self.dispatch(endpoint, request).await;
-        let code = result.as_ref().map_or_else(|failure| failure.code.name(), |_| "ok");
-        metrics.responses.get_or_create(&[("path", endpoint.path()), ("code", code)]).inc();
+        let arrival = Instant::now();
+        // A watch waits on purpose, so its time would hide that of the other queries.
+        let is_watch = matches!(request::watch(request.uri()), Ok(Some(_)));
+        let result = self.dispatch(endpoint, &mut request).await;
+
+        let failure = result.as_ref().err().map(|failure| failure.code);
+        metrics.count_response(endpoint.path(), failure.map_or("ok", Code::name));
+        if Endpoint::CALLS.contains(&endpoint) && !is_watch {
+            metrics.observe_latency(endpoint.path(), arrival.elapsed());
+        }
 
         let mut response = result.unwrap_or_else(|failure| endpoint.failed(&failure));
         if let Some(url) = handlers.leader.pid().and_then(|pid| public_urls.get(pid)) {
             response.headers_mut().insert(RAFT_LEADER, url.clone());
         }
+        // A client that knows only the address of a load balancer needs a new connection to reach another server.
+        let should_move = failure == Some(Code::Unavailable) || handlers.drain.is_requested();
+        // A connection cannot continue after an unread body. A proxy must know that before it sends the next request.
+        let has_unread_body = !request.body().is_end_stream();
+        if should_move || has_unread_body {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         response
     }
 
-    async fn dispatch(&self, endpoint: Endpoint, request: Request) -> Result<Response, Failure> {
+    async fn dispatch(
+        &self,
+        endpoint: Endpoint,
+        request: &mut Request,
+    ) -> Result<Response, Failure> {
         let Shared { handlers, public_urls, .. } = &*self.shared;
         endpoint.check_method(request.method())?;
         if let Some(right) = endpoint.needed_right() {
@@ -163,8 +197,8 @@ impl Api {
         match endpoint {
             Endpoint::Command => handlers.command(request).await,
             Endpoint::Query => handlers.query(request).await,
-            Endpoint::Ids => handlers.new_id().await,
-            Endpoint::Ready => handlers.ready().await,
+            Endpoint::Ids => handlers.new_id(request).await,
+            Endpoint::Ready | Endpoint::Root => handlers.ready(),
             Endpoint::Live => handlers.live(),
             Endpoint::Metrics => handlers.metrics().await,
         }
@@ -177,57 +211,8 @@ impl fmt::Debug for Api {
     }
 }
 
-impl Endpoint {
-    const MONITORING: [Self; 3] = [Self::Ready, Self::Live, Self::Metrics];
-
-    fn path(self) -> &'static str {
-        match self {
-            Self::Command => "/v1/command",
-            Self::Query => "/v1/query",
-            Self::Ids => "/v1/ids",
-            Self::Ready => "/ready",
-            Self::Live => "/live",
-            Self::Metrics => "/metrics",
-        }
-    }
-
-    fn needed_right(self) -> Option<Right> {
-        match self {
-            // An id costs an entry in the log.
-            Self::Command | Self::Ids => Some(Right::Write),
-            Self::Query | Self::Metrics => Some(Right::Read),
-            Self::Ready | Self::Live => None,
-        }
-    }
-
-    /// Returns the value of the header `Allow`.
-    fn methods(self) -> &'static str {
-        if Self::MONITORING.contains(&self) { "GET, HEAD" } else { "POST" }
-    }
-
-    fn check_method(self, method: &Method) -> Result<(), Failure> {
-        let methods = self.methods();
-        if !methods.split(", ").any(|allowed| allowed == method) {
-            let detail = format!("{} allows only {methods}", self.path());
-            return Err(Failure::new(Code::MethodNotAllowed, detail));
-        }
-        Ok(())
-    }
-
-    fn failed(self, failure: &Failure) -> Response {
-        let mut response = match self {
-            Self::Command => response::failed_command(failure),
-            _ => response::failed(failure),
-        };
-        if failure.code == Code::MethodNotAllowed {
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static(self.methods()));
-        }
-        response
-    }
-}
-
 /// Answers a request for an unknown path.
-pub(crate) async fn not_found() -> Response {
+async fn not_found() -> Response {
     let detail = "the paths are /v1/command, /v1/query, /v1/ids, /ready, /live and /metrics";
     response::failed(&Failure::new(Code::NotFound, detail))
 }

@@ -65,6 +65,14 @@ impl Failure {
         Self::new(Code::Unavailable, "the cluster has not answered in time; try another server")
     }
 
+    pub(crate) fn overloaded() -> Self {
+        Self::new(Code::Busy, "this server is overloaded; try again after a pause")
+    }
+
+    pub(crate) fn cut_off() -> Self {
+        Self::new(Code::Unavailable, "this server cannot reach a leader; try another server")
+    }
+
     pub(crate) fn stopping() -> Self {
         Self::new(Code::Unavailable, "this server is stopping; try another server")
     }

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::api::Api;
 use crate::error::{Context, Error};
@@ -24,8 +24,8 @@ const MAX_MONITORING_CONNECTIONS: u32 = 64;
 /// The file descriptors that clients must leave to the replica and to the address for monitoring.
 const RESERVED_FILES: u32 = 512;
 
-/// How long a stopping server waits for its clients. A request waits for the cluster a little less.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a stopping server waits for the requests that have arrived. They wait for the cluster a little less.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) struct Frontend {
     clients: Listener,
@@ -68,8 +68,9 @@ impl Frontend {
         self.clients.url()
     }
 
-    /// Serves until a signal arrives or the replica stops. Then it answers the requests that have arrived.
-    pub(crate) fn serve(mut self, api: &Api, router: Router) {
+    /// Serves until a signal arrives or the replica stops, and after SIGTERM for the time of the `drain`. Then it
+    /// answers the requests that have arrived.
+    pub(crate) fn serve(mut self, api: &Api, router: Router, drain: Duration) {
         self.runtime.block_on(async {
             let stop = Stop::default();
             let mut listeners = JoinSet::new();
@@ -79,14 +80,24 @@ impl Frontend {
                 let router = api.monitoring_router();
                 listeners.spawn(monitoring.serve(router, api.metrics().clone(), stop.clone()));
             }
+            let drained = async {
+                self.terminate.recv().await;
+                // Load balancers keep sending requests until they learn that this server stops.
+                api.drain();
+                tracing::info!("the server drains its clients for {drain:?}, and then stops");
+                tokio::select! {
+                    () = sleep(drain) => {}
+                    _ = self.terminate.recv() => {}
+                }
+            };
             tokio::select! {
-                _ = self.terminate.recv() => {}
+                () = drained => {}
                 _ = self.interrupt.recv() => {}
                 () = api.replica_stopped() => {}
             }
             api.stop();
             stop.request();
-            if timeout(DRAIN_TIMEOUT, listeners.join_all()).await.is_err() {
+            if timeout(FINISH_TIMEOUT, listeners.join_all()).await.is_err() {
                 tracing::warn!("the server closes the connections of clients that are too slow");
             }
         });

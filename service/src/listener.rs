@@ -2,6 +2,7 @@
 
 mod certificate;
 mod connection;
+mod handshake;
 mod table;
 mod tracked;
 
@@ -16,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{interval, sleep};
-use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::certificate::Certificate;
 use self::connection::Protocol;
+use self::handshake::Handshakes;
 use self::table::Table;
-use self::tracked::Tracker;
+use self::tracked::{TrackedSocket, Tracker};
 use crate::error::{Context, Error};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
@@ -38,7 +39,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) struct Listener {
     socket: TcpListener,
     address: SocketAddr,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Handshakes>,
     max_connections: u32,
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct Listener {
 struct Connections {
     protocol: Arc<Protocol>,
     table: Arc<Mutex<Table>>,
-    /// A connection holds a permit until its socket is closed, which is a moment after the table has dropped it.
+    /// Each open socket holds one of these.
     permits: Arc<Semaphore>,
 }
 
@@ -62,7 +63,8 @@ impl Listener {
     /// Switches to HTTPS. This must run in the context of a runtime.
     pub(crate) fn encrypt(&mut self, certificate: Certificate) -> Result<(), Error> {
         let certificate = Arc::new(certificate);
-        self.tls = Some(Arc::clone(&certificate).acceptor()?);
+        let config = Arc::clone(Arc::clone(&certificate).acceptor()?.config());
+        self.tls = Some(Handshakes::start(config).context("cannot start a thread")?);
         tokio::spawn(certificate.follow_renewals());
         Ok(())
     }
@@ -74,9 +76,11 @@ impl Listener {
 
     /// Serves until the stop. Then it answers the requests that have begun, and returns when all connections are closed.
     pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
+        let table = Table::new(metrics.clone());
+        let protocol = Protocol { tls: self.tls, router, metrics, stop: stop.clone() };
         let connections = Connections {
-            protocol: Arc::new(Protocol { tls: self.tls, router, stop: stop.clone() }),
-            table: Arc::new(Mutex::new(Table::new(metrics))),
+            protocol: Arc::new(protocol),
+            table: Arc::new(Mutex::new(table)),
             permits: Arc::new(Semaphore::new(self.max_connections as usize)),
         };
         let mut expiry = interval(EXPIRY_INTERVAL);
@@ -123,21 +127,21 @@ impl Connections {
 
     async fn add(&self, socket: TcpStream) {
         if self.permits.available_permits() == 0 {
-            self.table.lock().make_room();
+            self.table.lock().evict(Instant::now());
         }
         let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
             return;
         };
         let (keep_open, evicted) = oneshot::channel();
         let tracker = Arc::new(Tracker::new(Arc::clone(&self.table), keep_open));
+        let socket = TrackedSocket::new(socket, Arc::clone(&tracker), permit);
         let protocol = Arc::clone(&self.protocol);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 _ = evicted => {}
-                () = protocol.serve(socket, tracker) => {}
+                () = protocol.serve(socket, &tracker) => {}
             }
-            drop(permit);
         });
     }
 }
@@ -176,5 +180,29 @@ mod tests {
         for client in clients {
             assert!(io::read_to_string(client).unwrap().ends_with("answered"));
         }
+    }
+
+    /// hyper takes the next request as soon as a response without a body is in its buffer.
+    #[tokio::test]
+    async fn a_client_that_never_reads_cannot_send_requests_forever() {
+        let socket = net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = Listener::new(socket, 16).unwrap();
+        let mut client = net::TcpStream::connect(listener.address).unwrap();
+        let large_header = || [("padding", "x".repeat(4_000))];
+        let router = Router::new().route("/", get(async move |_body: String| large_header()));
+        tokio::spawn(listener.serve(router, Metrics::default(), Stop::default()));
+
+        let flood = move || {
+            let head = format!("HEAD / HTTP/1.1\r\npadding: {}\r\n", "x".repeat(4_000));
+            let request = head + "expect: 100-continue\r\ncontent-length: 1\r\n\r\nx";
+            client.set_write_timeout(Some(Duration::from_millis(500)))?;
+            // This is far more than the buffers of the kernel hold.
+            for _ in 0..25_000 {
+                client.write_all(request.as_bytes())?;
+            }
+            io::Result::Ok(())
+        };
+        let error = tokio::task::spawn_blocking(flood).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
     }
 }

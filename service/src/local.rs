@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
+use std::time::Duration;
 use std::{panic, thread};
 
 use raft_replica::{Config, Pid, ServerEntry};
@@ -73,7 +74,13 @@ fn settings(config: &Config, pid: Pid, socket: TcpListener, directory: &Path) ->
         secret_key: None,
     };
     let access = Access::Loopback;
-    let http = HttpSettings { socket, monitoring_socket: None, certificate: None, access };
+    let http = HttpSettings {
+        socket,
+        monitoring_socket: None,
+        certificate: None,
+        access,
+        drain: Duration::ZERO,
+    };
     Settings { replica, http }
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use raft_replica::{Config, Pid, SecretKey};
 use serde::Deserialize;
@@ -44,6 +45,12 @@ pub struct Options {
     /// Allow an address beyond loopback without TLS and tokens
     #[arg(long)]
     pub insecure: bool,
+    /// For how long the server keeps serving after SIGTERM, while `/ready` fails
+    ///
+    /// This gives load balancers time to stop sending requests. SIGINT or a second SIGTERM stops the server without
+    /// that delay.
+    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    pub drain: u16,
 }
 
 /// The `info` of a server in the configuration.
@@ -73,6 +80,7 @@ pub(crate) struct HttpSettings {
     pub monitoring_socket: Option<TcpListener>,
     pub certificate: Option<Certificate>,
     pub access: Access,
+    pub drain: Duration,
 }
 
 impl Options {
@@ -127,7 +135,8 @@ impl Options {
         let socket = listen(address)?;
         // This address may be beyond loopback, as probes need it. It can neither read nor change the state.
         let monitoring_socket = monitoring_address.map(listen).transpose()?;
-        Ok(HttpSettings { socket, monitoring_socket, certificate, access })
+        let drain = Duration::from_secs(self.drain.into());
+        Ok(HttpSettings { socket, monitoring_socket, certificate, access, drain })
     }
 }
 

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::any_service::AnyService;
-use crate::api::log_panics_of_requests;
 use crate::error::Error;
 use crate::local;
 use crate::log::Log;
 use crate::options::Options;
+use crate::pool::log_panics_of_requests;
 use crate::server::Server;
 
 #[derive(Debug, Parser)]

@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use raft_replica::{Pid, Replica};
 
 use crate::any_service::AnyService;
-use crate::api::{Api, not_found};
+use crate::api::Api;
 use crate::error::{Context, Error};
 use crate::frontend::Frontend;
 use crate::options::{Options, ReplicaSettings, Settings};
@@ -51,6 +52,7 @@ pub struct Server<S: AnyService> {
     replica: Arc<Replica<S>>,
     api: Api,
     frontend: Frontend,
+    drain: Duration,
 }
 
 impl<S: AnyService> Server<S> {
@@ -73,7 +75,7 @@ impl<S: AnyService> Server<S> {
         let frontend = Frontend::new(http.socket, http.certificate, http.monitoring_socket)?;
         let replica = Arc::new(start_replica(&own, state)?);
         let api = Api::new(Arc::clone(&replica), &own.config, http.access)?;
-        Ok(Self { pid: own.pid, replica, api, frontend })
+        Ok(Self { pid: own.pid, replica, api, frontend, drain: http.drain })
     }
 
     /// Returns the replica. Its [`shutdown`](Replica::shutdown) also ends [`run`](Self::run).
@@ -86,21 +88,22 @@ impl<S: AnyService> Server<S> {
         self.frontend.url()
     }
 
-    /// Serves clients until SIGTERM or SIGINT. Then it answers what has arrived, ends the watches, hands over the
-    /// leadership, and stops the replica.
+    /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM has ended. Then it answers the
+    /// requests that have arrived, ends the watches, hands over the leadership, and stops the replica.
     ///
     /// # Errors
     ///
     /// If the replica stops by itself. Let the process exit, and let a supervisor restart it.
     pub fn run(self) -> Result<(), Error> {
-        self.run_with(Router::new().fallback(not_found))
+        let routes = self.api.remaining_routes();
+        self.run_with(routes)
     }
 
     /// Works like [`run`](Self::run), and serves further routes at the same address.
     ///
     /// These routes get TLS and the limits of connections, but no check of tokens or of the `Host`. Their handlers run on
-    /// the async runtime, and must not block. They suit plain requests: a response that streams may be cut after 60 s,
-    /// and WebSockets do not work.
+    /// the async runtime, and must not block. They suit plain requests: a full server treats a response that streams like
+    /// an idle connection, and WebSockets do not work. `/` is yours, so let load balancers check `/ready`.
     ///
     /// # Errors
     ///
@@ -113,7 +116,7 @@ impl<S: AnyService> Server<S> {
         let pid = self.pid;
         let router = self.api.router().merge(routes);
         tracing::info!("server {pid} waits for clients at {}", self.url());
-        self.frontend.serve(&self.api, router);
+        self.frontend.serve(&self.api, router, self.drain);
         if let Some(failure) = self.replica.shutdown().failure {
             return Err(Error::new(format!("server {pid} has stopped: {failure}")));
         }

@@ -11,6 +11,13 @@ use crate::format::Payload;
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How much of that time a request may spend waiting for its turn. It is refused after that, since an overloaded server
+/// would otherwise work only on requests whose clients are about to give up.
+pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
+
+/// The limits for commands, and separately for plain queries.
+pub(super) const REQUEST_LIMITS: Limits = Limits { small_requests: 8_192, large_bytes: 32 << 20 };
+
 /// The largest body of a small request.
 const SMALL_BYTES: usize = 4 << 10;
 
@@ -29,14 +36,11 @@ pub(super) struct Limits {
     pub large_bytes: usize,
 }
 
-/// The places of a request. They are free again when this is dropped.
-pub(super) type Places = OwnedSemaphorePermit;
-
 /// A body that counts towards a limit, for as long as a task or a queue has it.
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub payload: Payload,
-    _places: Places,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Admission {
@@ -48,17 +52,18 @@ impl Admission {
     }
 
     pub(super) fn admit(&self, payload: Payload) -> Result<Admitted, Failure> {
-        let places = self.reserve(payload.bytes.len())?;
-        Ok(Admitted { payload, _places: places })
+        let permit = self.reserve(payload.bytes.len())?;
+        Ok(Admitted { payload, _permit: permit })
     }
 
-    pub(super) fn reserve(&self, body_bytes: usize) -> Result<Places, Failure> {
-        let places = if body_bytes <= SMALL_BYTES {
+    /// Counts a request towards the limits until the result is dropped.
+    pub(super) fn reserve(&self, body_bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let permit = if body_bytes <= SMALL_BYTES {
             Arc::clone(&self.small_requests).try_acquire_owned()
         } else {
             let bytes = u32::try_from(body_bytes).unwrap_or(u32::MAX);
             Arc::clone(&self.large_bytes).try_acquire_many_owned(bytes)
         };
-        places.map_err(|_| Failure::new(Code::Busy, "too many requests wait; try another server"))
+        permit.map_err(|_| Failure::new(Code::Busy, "too many requests wait; try another server"))
     }
 }

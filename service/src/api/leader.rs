@@ -2,13 +2,17 @@
 
 use std::collections::HashMap;
 use std::thread;
+use std::time::Duration;
 
 use axum::http::{HeaderValue, Uri};
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, RecvError, after, never, select_biased};
 use raft_replica::{Config, Event, Pid};
 use tokio::sync::watch;
 
 use crate::error::{Context, Error};
+
+/// A server that has no leader for this long is cut off. A failover usually takes less than a second.
+const MAX_ELECTION_TIME: Duration = Duration::from_secs(3);
 
 /// The `public_url`s of a configuration.
 #[derive(Debug, Default)]
@@ -44,25 +48,40 @@ impl PublicUrls {
 
 /// The leader, as far as this server knows it. The sender is dropped when the replica stops.
 #[derive(Debug)]
-pub(super) struct Leader(watch::Receiver<Option<Pid>>);
+pub(super) struct Leader(watch::Receiver<Contact>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Contact {
+    Leader(Pid),
+    /// There is no leader, but an ordinary election may still be under way. Requests wait for it.
+    Election,
+    /// There has been no leader for [`MAX_ELECTION_TIME`].
+    CutOff,
+}
 
 impl Leader {
     pub(super) fn follow(events: Receiver<Event>) -> Result<Self, Error> {
-        let (sender, receiver) = watch::channel(None);
-        let follow = move || {
-            for event in events {
-                if let Event::Leader(leader) = event {
-                    sender.send_replace(leader);
-                }
-            }
-        };
+        let (sender, receiver) = watch::channel(Contact::Election);
         let builder = thread::Builder::new().name("service-events".to_owned());
-        builder.spawn(follow).context("cannot start a thread")?;
+        builder.spawn(move || follow(&events, &sender)).context("cannot start a thread")?;
         Ok(Self(receiver))
     }
 
     pub(super) fn pid(&self) -> Option<Pid> {
-        *self.0.borrow()
+        match *self.0.borrow() {
+            Contact::Leader(pid) => Some(pid),
+            Contact::Election | Contact::CutOff => None,
+        }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        *self.0.borrow() == Contact::CutOff
+    }
+
+    /// Waits until this server is cut off, or its replica has stopped.
+    pub(super) async fn lost(&self) {
+        // The error means that the replica has stopped.
+        let _ = self.0.clone().wait_for(|&contact| contact == Contact::CutOff).await;
     }
 
     pub(super) fn has_replica_stopped(&self) -> bool {
@@ -72,5 +91,29 @@ impl Leader {
     pub(super) async fn replica_stopped(&self) {
         let mut leader = self.0.clone();
         while leader.changed().await.is_ok() {}
+    }
+}
+
+/// Runs until the replica stops.
+fn follow(events: &Receiver<Event>, contact: &watch::Sender<Contact>) {
+    let mut election_end = after(MAX_ELECTION_TIME);
+    loop {
+        select_biased! {
+            recv(events) -> event => match event {
+                Ok(Event::Leader(Some(pid))) => {
+                    contact.send_replace(Contact::Leader(pid));
+                    election_end = never();
+                }
+                Ok(Event::Leader(None)) => {
+                    contact.send_replace(Contact::Election);
+                    election_end = after(MAX_ELECTION_TIME);
+                }
+                Ok(_) => {}
+                Err(RecvError) => return,
+            },
+            recv(election_end) -> _ => {
+                contact.send_replace(Contact::CutOff);
+            }
+        }
     }
 }

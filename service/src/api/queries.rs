@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::admission::{Admitted, REQUEST_TIMEOUT};
-use super::outbox::{Content, Outbox};
-use super::pool::Pool;
+use super::admission::{Admitted, MAX_QUEUE_TIME, REQUEST_TIMEOUT};
+use super::response_budget::{Content, ResponseBudget};
 use crate::backend::{Backend, Evaluation};
 use crate::digest::Digest;
 use crate::failure::{Code, Failure};
+use crate::pool::Pool;
 
 /// The parts that plain queries and watches both need.
 pub(super) struct Queries {
     pub backend: Arc<dyn Backend>,
     pub pool: Pool,
-    pub outbox: Arc<Outbox>,
+    pub responses: ResponseBudget,
 }
 
 /// An answer that is ready to be sent.
@@ -31,7 +31,8 @@ impl Queries {
         let queries = Arc::clone(self);
         let answer = async {
             self.catch_up().await?;
-            self.pool.spawn(async move { queries.evaluate(&query) }).await
+            let queued = Instant::now();
+            self.pool.spawn(async move { queries.evaluate(&query, queued) }).await
         };
         timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| Failure::timed_out())?
     }
@@ -44,11 +45,14 @@ impl Queries {
     }
 
     pub(super) fn store(&self, evaluation: Evaluation) -> Result<Answer, Failure> {
-        let content = self.outbox.store(evaluation.bytes)?;
+        let content = self.responses.try_store(evaluation.bytes)?;
         Ok(Answer { digest: evaluation.digest, content })
     }
 
-    fn evaluate(&self, query: &Admitted) -> Result<Answer, Failure> {
+    fn evaluate(&self, query: &Admitted, queued: Instant) -> Result<Answer, Failure> {
+        if queued.elapsed() > MAX_QUEUE_TIME {
+            return Err(Failure::overloaded());
+        }
         let evaluation = self.backend.evaluate(&query.payload)?;
         self.store(evaluation)
     }

@@ -7,6 +7,7 @@ use axum::extract::Request;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use http_body_util::BodyExt;
+use percent_encoding::percent_decode_str;
 use raft_replica::RequestId;
 use tokio::time::timeout;
 
@@ -17,8 +18,9 @@ use crate::format::{Format, Payload};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// How long a client may take to send a body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may take to send a body. This is enough for the largest one at the minimum rate. The listener
+/// disconnects a stalled client much earlier, but the API may also run under another server.
+const BODY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long a watch waits.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
@@ -55,11 +57,13 @@ pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
     Ok(unless.map(|unless| Watch { unless, wait }))
 }
 
-/// Parses an `ETag`, with or without its quotes.
+/// Parses an `ETag`, with or without its quotes. A proxy that compresses an answer changes its tag: nginx marks it as
+/// weak with `W/` (RFC 9110, §8.8.3), and Apache appends `-gzip`.
 fn parse_digest(tag: &str) -> Result<Digest, Failure> {
-    let digits = tag.replace("%22", "");
-    let digest = Digest::from_hex(digits.trim_matches('"'));
-    digest.ok_or_else(|| malformed("`unless` must be the ETag of an answer"))
+    let tag = percent_decode_str(tag).decode_utf8_lossy();
+    let tag = tag.trim_start_matches("W/").trim_matches('"');
+    let digits = tag.split_once('-').map_or(tag, |(digits, _encoding)| digits);
+    Digest::from_hex(digits).ok_or_else(|| malformed("`unless` must be the ETag of an answer"))
 }
 
 fn parse_wait(seconds: &str) -> Result<Duration, Failure> {
@@ -69,13 +73,21 @@ fn parse_wait(seconds: &str) -> Result<Duration, Failure> {
     }
 }
 
-/// Reads the body, and drops the rest of the request. Its headers would keep a buffer of the connection alive.
-pub(super) async fn payload(request: Request) -> Result<Payload, Failure> {
+/// Returns the body of a command or a query.
+pub(super) async fn payload(request: &mut Request) -> Result<Payload, Failure> {
     let format = format(request.headers())?;
-    let read = timeout(BODY_TIMEOUT, read_body(request.into_body())).await;
-    let bytes =
-        read.map_err(|_| Failure::new(Code::Unavailable, "the body has come too slowly"))?;
-    Ok(Payload { format, bytes: bytes?.into_boxed_slice().into() })
+    let bytes = take_body(request).await?;
+    Ok(Payload { format, bytes: bytes.into_boxed_slice().into() })
+}
+
+/// Reads the whole body, and leaves an empty request behind. Its headers would keep a buffer of the connection alive.
+pub(super) async fn take_body(request: &mut Request) -> Result<Vec<u8>, Failure> {
+    let Ok(bytes) = timeout(BODY_TIMEOUT, read_body(request.body_mut())).await else {
+        return Err(Failure::new(Code::Unavailable, "the body has come too slowly"));
+    };
+    let bytes = bytes?;
+    *request = Request::default();
+    Ok(bytes)
 }
 
 /// A web page can send neither of the two types to another origin without that origin's consent.
@@ -91,7 +103,7 @@ fn format(headers: &HeaderMap) -> Result<Format, Failure> {
 }
 
 /// Copies each piece at once. A piece of one byte would otherwise keep a whole buffer of the connection alive.
-async fn read_body(mut body: Body) -> Result<Vec<u8>, Failure> {
+async fn read_body(body: &mut Body) -> Result<Vec<u8>, Failure> {
     if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
         return Err(too_large());
     }
@@ -115,4 +127,25 @@ fn too_large() -> Failure {
 
 fn malformed(detail: &str) -> Failure {
     Failure::new(Code::Malformed, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_that_a_proxy_has_changed_names_the_same_digest() {
+        let digest = Digest::from_hex("c0ffee");
+        for tag in [
+            "c0ffee",
+            "%22c0ffee%22",
+            "W/%22c0ffee%22",
+            "W%2F%22c0ffee%22",
+            "W%2fc0ffee",
+            "%22c0ffee-gzip%22",
+        ] {
+            assert_eq!(parse_digest(tag).ok(), digest, "{tag}");
+        }
+        assert!(parse_digest("W/").is_err());
+    }
 }

@@ -38,7 +38,7 @@ const PAUSE_FACTOR: u32 = 9;
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often the places of disconnected watchers are freed while nothing else happens.
+/// How often disconnected watchers are forgotten while nothing else happens.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Watches {
@@ -47,7 +47,7 @@ pub(super) struct Watches {
     admission: Admission,
     pacer: Pacer,
     /// The first watcher starts the task, since only a request is sure to run in an async runtime. Each queued watcher
-    /// holds its places, which bounds the queue.
+    /// holds its permit, which bounds the queue.
     arrivals: OnceLock<mpsc::UnboundedSender<Watcher>>,
 }
 

@@ -10,20 +10,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::Response;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tower_service::Service;
 
+use super::handshake::Handshakes;
 use super::table::Activity;
 use super::tracked::{TrackedBody, TrackedSocket, Tracker};
+use crate::metrics::Metrics;
 use crate::stop::Stop;
 
 /// The size of a connection's buffers, and so the limit of a request's headers. hyper allows no smaller one.
@@ -32,8 +36,16 @@ const BUFFER_BYTES: usize = 8 << 10;
 /// How many headers a request may have. This is also hyper's limit.
 const MAX_HEADERS: usize = 100;
 
-/// With more connections than this, only those stay open that have made a successful POST.
+/// With more connections than this, a response that needs no token closes its connection.
 const CROWD: usize = 2_048;
+
+/// After this much silence, the kernel checks whether the client still exists. Nothing else ends an idle connection.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+
+/// How many unsent bytes the kernel takes for a connection. It would otherwise take megabytes, which no limit of this
+/// package counts, and which would hide from the server how fast the client reads.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 32 << 10;
 
 /// For how long a closing connection discards what the client still sends.
 const LINGER: Duration = Duration::from_secs(2);
@@ -44,59 +56,69 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
 /// What all connections of a listener share.
 pub(super) struct Protocol {
-    pub tls: Option<TlsAcceptor>,
+    pub tls: Option<Handshakes>,
     pub router: Router,
+    pub metrics: Metrics,
     pub stop: Stop,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// The plain text of a connection.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
+    fn into_socket(self: Box<Self>) -> TrackedSocket;
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl Stream for TrackedSocket {
+    fn into_socket(self: Box<Self>) -> TrackedSocket {
+        *self
+    }
+}
+
+impl Stream for TlsStream<TrackedSocket> {
+    fn into_socket(self: Box<Self>) -> TrackedSocket {
+        let (socket, _session) = self.into_inner();
+        socket
+    }
+}
 
 impl Protocol {
-    pub(super) async fn serve(&self, mut socket: TcpStream, tracker: Arc<Tracker>) {
-        if let Err(error) = self.exchange(&mut socket, &tracker).await {
+    pub(super) async fn serve(&self, socket: TrackedSocket, tracker: &Arc<Tracker>) {
+        if let Err(error) = self.exchange(socket, tracker).await {
             // Any client can cause this, so it must not fill the log.
             tracing::debug!(%error, "a connection has failed");
         }
-        // Closing a socket with unread bytes resets it. A client that still sends its body would lose its error.
-        tokio::select! {
-            () = self.stop.requested() => {}
-            _ = timeout(LINGER, discard_input(&mut socket)) => {}
-        }
     }
 
-    async fn exchange(&self, socket: &mut TcpStream, tracker: &Arc<Tracker>) -> io::Result<()> {
-        socket.set_nodelay(true)?;
-        let socket = TrackedSocket::new(socket, tracker);
+    async fn exchange(&self, socket: TrackedSocket, tracker: &Arc<Tracker>) -> io::Result<()> {
         let too_late = async {
             self.stop.requested().await;
             Box::pin(sleep(FIRST_REQUEST_GRACE)).await;
         };
         // The boxes keep the state of each step out of the task, which is as large as its largest step.
-        let (stream, head) = tokio::select! {
+        let (mut stream, head) = tokio::select! {
             biased;
             opened = Box::pin(self.open(socket)) => opened?,
             () = too_late => return Ok(()),
         };
-        let (reader, writer) = split(stream);
-        let stream = join(Cursor::new(head).chain(reader), writer);
-        Box::pin(self.serve_requests(stream, tracker)).await.map_err(io::Error::other)
+        let result = {
+            let (reader, writer) = split(&mut stream);
+            let replayed = join(Cursor::new(head).chain(reader), writer);
+            Box::pin(self.serve_requests(replayed, tracker)).await
+        };
+        // Closing a socket with unread bytes resets it. A client that still sends its body would lose its error.
+        let mut socket = stream.into_socket();
+        tokio::select! {
+            () = self.stop.requested() => {}
+            _ = timeout(LINGER, discard_input(socket.untracked())) => {}
+        }
+        result.map_err(io::Error::other)
     }
 
     /// Returns the plain text of a connection, and the first bytes that were read from it.
-    async fn open<'a>(
-        &self,
-        socket: TrackedSocket<'a>,
-    ) -> io::Result<(Box<dyn Stream + 'a>, Vec<u8>)> {
+    async fn open(&self, mut socket: TrackedSocket) -> io::Result<(Box<dyn Stream>, Vec<u8>)> {
+        configure(socket.untracked())?;
         let mut stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(socket),
-            Some(tls) => {
-                let handshake = tls.accept_with(socket, |session| {
-                    session.set_buffer_limit(Some(BUFFER_BYTES));
-                });
-                Box::new(Box::pin(handshake).await?)
-            }
+            Some(tls) => Box::new(Box::pin(tls.accept(socket, &self.metrics)).await?),
         };
         let head = read_head(&mut stream).await?;
         Ok((stream, head))
@@ -104,26 +126,10 @@ impl Protocol {
 
     async fn serve_requests(
         &self,
-        stream: impl Stream,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
         tracker: &Arc<Tracker>,
     ) -> hyper::Result<()> {
-        let service = service_fn(|request: Request<Incoming>| {
-            let is_post = request.method() == Method::POST;
-            let mut router = self.router.clone();
-            let tracker = Arc::clone(tracker);
-            async move {
-                // The client's deadline must last until the handler runs. hyper may read a pipelined request while
-                // the last response is unsent, and then never poll this future.
-                let request = request.map(|body| TrackedBody::new(body, Arc::clone(&tracker)));
-                let Ok(mut response) = router.call(request).await;
-                tracker.record(Activity::Responded);
-                let is_client = is_post && response.status().is_success();
-                if !is_client && tracker.count_connections() > CROWD {
-                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                }
-                io::Result::Ok(response)
-            }
-        });
+        let service = service_fn(|request| respond(self.router.clone(), request, tracker));
         let mut connection = pin!(
             http1::Builder::new()
                 .max_buf_size(BUFFER_BYTES)
@@ -140,8 +146,50 @@ impl Protocol {
     }
 }
 
+fn configure(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let socket = SockRef::from(socket);
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))
+}
+
+async fn respond(
+    mut router: Router,
+    request: Request<Incoming>,
+    tracker: &Arc<Tracker>,
+) -> io::Result<Response> {
+    // hyper may take a pipelined request while earlier responses are unsent, and it buffers any number of responses
+    // without a body. It takes no further request while this one waits, so a connection holds at most one response.
+    tracker.wait_until_flushed().await;
+
+    let is_post = request.method() == Method::POST;
+    let request = request.map(|body| TrackedBody::new(body, Arc::clone(tracker)));
+    let Ok(mut response) = router.call(request).await;
+    tracker.record(Activity::Responded);
+
+    let may_be_stranger = !is_post || is_turned_away(response.status());
+    let is_unwelcome = may_be_stranger && tracker.count_connections() > CROWD;
+    // After an unread body, hyper closes the connection without saying so. A proxy would send another client's request.
+    if is_unwelcome || tracker.has_unread_body() {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
+}
+
+/// Returns whether a POST can get this status without a valid token.
+fn is_turned_away(status: StatusCode) -> bool {
+    matches!(
+        status,
+        StatusCode::UNAUTHORIZED
+            | StatusCode::FORBIDDEN
+            | StatusCode::NOT_FOUND
+            | StatusCode::METHOD_NOT_ALLOWED
+    )
+}
+
 /// Reads until hyper has all that it needs to accept or to reject a request.
-async fn read_head(stream: &mut impl Stream) -> io::Result<Vec<u8>> {
+async fn read_head(stream: &mut Box<dyn Stream>) -> io::Result<Vec<u8>> {
     let mut head = Vec::with_capacity(512);
     while head.len() < BUFFER_BYTES && is_incomplete(&head) {
         if stream.read_buf(&mut head).await? == 0 {

@@ -1,23 +1,41 @@
-//! Decides which connections to close. It has no sockets and no clock.
+//! Decides which connections to close, and which uploads may proceed. It has no sockets and no clock.
 //!
-//! A full server that refused new connections would be easy to block, probes included. So it closes old ones instead:
-//! those that have waited longest for their clients. An honest request is young, since it arrives at once.
+//! A full server that refused new connections would be easy to block, probes included. It therefore closes old ones
+//! instead: those that have waited longest for their clients. An honest request is young, since it arrives at once.
+//!
+//! That does not hold for an *upload*, which is a large body. If many uploads share a slow line, the oldest one is the
+//! closest to its end. So only a few uploads proceed at a time, and the server leaves the others unread meanwhile.
+//!
+//! An idle connection has no deadline. Whichever one the server chose, some proxy would keep its connections for longer,
+//! and would now and then send a request just as the server closes.
 
 use std::collections::{BTreeSet, HashMap};
+use std::mem;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
 use crate::metrics::Metrics;
+use crate::min_rate;
 
-/// How long a client may take to send a request, or may leave a response unread.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may take to send a request, apart from an upload. An upload may also wait this long for its turn.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a connection stays open after a response.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How far an upload may fall behind the minimum rate while others wait for their turn.
+const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 
-/// How many bytes all incomplete requests and handshakes may have.
+/// How long a client may leave its socket full. The kernel reports progress in large steps, so a client that reads at
+/// the minimum rate can seem to pause for several seconds.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How many bytes all incomplete requests and handshakes may have, apart from uploads.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
+
+/// How many bytes the uploads that proceed may have together.
+const MAX_UPLOADING_BYTES: usize = 16 << 20;
+
+/// The most that one upload reserves. It is also the reservation for a body of unknown length.
+pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 
 /// If fewer than one in this many connections wait for their clients, a full server closes a working one. New
 /// connections would otherwise only replace each other.
@@ -31,6 +49,10 @@ pub(super) struct ConnectionId(u64);
 enum Phase {
     /// The client must complete a request. A new connection begins here.
     Receiving,
+    /// An upload waits for its turn.
+    Queued,
+    /// The client must send its upload at the minimum rate.
+    Uploading,
     /// The server must respond. Each handler has a deadline of its own.
     Working,
     /// The client must read, since the socket is full.
@@ -53,8 +75,11 @@ pub(super) enum Activity {
 pub(super) struct Table {
     connections: HashMap<ConnectionId, Connection>,
     /// The connections in each phase, oldest first.
-    queues: [BTreeSet<(Instant, ConnectionId)>; 4],
+    queues: [BTreeSet<(Instant, ConnectionId)>; 6],
+    /// The sum of `received_bytes` in the phase `Receiving`.
     receiving_bytes: usize,
+    /// The sum of `reserved_bytes` in the phase `Uploading`.
+    uploading_bytes: usize,
     next_id: u64,
     metrics: Metrics,
 }
@@ -62,9 +87,14 @@ pub(super) struct Table {
 #[derive(Debug)]
 struct Connection {
     phase: Phase,
+    /// When the phase has begun. During an upload, this is the time up to which the client has kept the minimum rate.
     since: Instant,
     /// The size of the incomplete request.
-    receiving_bytes: usize,
+    received_bytes: usize,
+    /// The expected size of the latest upload.
+    reserved_bytes: usize,
+    /// A queued upload proceeds when this is dropped.
+    hold_upload: Option<oneshot::Sender<()>>,
     /// The connection closes when this is dropped.
     _keep_open: oneshot::Sender<()>,
 }
@@ -75,6 +105,7 @@ impl Table {
             connections: HashMap::new(),
             queues: Default::default(),
             receiving_bytes: 0,
+            uploading_bytes: 0,
             next_id: 0,
             metrics,
         }
@@ -87,84 +118,108 @@ impl Table {
     pub(super) fn insert(&mut self, keep_open: oneshot::Sender<()>, now: Instant) -> ConnectionId {
         let id = ConnectionId(self.next_id);
         self.next_id += 1;
-        let phase = Phase::Receiving;
-        let connection =
-            Connection { phase, since: now, receiving_bytes: 0, _keep_open: keep_open };
-        self.connections.insert(id, connection);
-        self.queues[phase as usize].insert((now, id));
+        let connection = Connection {
+            phase: Phase::Receiving,
+            since: now,
+            received_bytes: 0,
+            reserved_bytes: 0,
+            hold_upload: None,
+            _keep_open: keep_open,
+        };
+        self.link(id, connection);
         self.metrics.connections.inc();
         id
     }
 
-    pub(super) fn remove(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.remove(&id) {
-            self.queues[connection.phase as usize].remove(&(connection.since, id));
-            self.receiving_bytes -= connection.receiving_bytes;
+    pub(super) fn remove(&mut self, id: ConnectionId, now: Instant) {
+        if self.unlink(id).is_some() {
             self.metrics.connections.dec();
+            self.start_uploads(now);
         }
     }
 
     pub(super) fn record(&mut self, id: ConnectionId, activity: Activity, now: Instant) {
-        let Some(connection) = self.connections.get_mut(&id) else {
+        let Some(mut connection) = self.unlink(id) else {
             return;
         };
-        let phase = match (connection.phase, activity) {
-            (_, Activity::RequestComplete) => Phase::Working,
-            (_, Activity::Responded) | (Phase::Sending, Activity::Flushed) => Phase::Idle,
-            (Phase::Idle, Activity::Received { .. }) => Phase::Receiving,
-            (Phase::Idle, Activity::WriteBlocked) => Phase::Sending,
-            (unchanged, _) => unchanged,
-        };
-        if phase != connection.phase {
-            self.queues[connection.phase as usize].remove(&(connection.since, id));
-            self.queues[phase as usize].insert((now, id));
-            self.receiving_bytes -= connection.receiving_bytes;
-            connection.receiving_bytes = 0;
-            connection.phase = phase;
-            connection.since = now;
-        }
-        if let (Phase::Receiving, Activity::Received { bytes }) = (phase, activity) {
-            connection.receiving_bytes += bytes;
-            self.receiving_bytes += bytes;
-            self.free_memory();
-        }
+        connection.record(activity, now);
+        self.link(id, connection);
+        self.free_memory(now);
+        self.start_uploads(now);
     }
 
-    /// Closes the connections whose clients have missed a deadline.
+    /// Asks for the turn of an upload. The table drops `hold` when that turn has come.
+    pub(super) fn queue_upload(
+        &mut self,
+        id: ConnectionId,
+        bytes: usize,
+        hold: oneshot::Sender<()>,
+        now: Instant,
+    ) {
+        let Some(mut connection) = self.unlink(id) else {
+            return;
+        };
+        connection.enter(Phase::Queued, now);
+        connection.reserved_bytes = bytes.min(MAX_RESERVATION_BYTES);
+        connection.hold_upload = Some(hold);
+        self.link(id, connection);
+        self.start_uploads(now);
+    }
+
+    /// Closes the connections that have missed a deadline.
     pub(super) fn expire(&mut self, now: Instant) {
+        let is_contended = !self.queues[Phase::Queued as usize].is_empty();
+        let max_lag = if is_contended { MAX_LAG_WHILE_OTHERS_WAIT } else { min_rate::MAX_LAG };
         for (phase, timeout, reason) in [
-            (Phase::Receiving, TRANSFER_TIMEOUT, "slow_request"),
-            (Phase::Sending, TRANSFER_TIMEOUT, "unread_response"),
-            (Phase::Idle, IDLE_TIMEOUT, "idle"),
+            (Phase::Receiving, REQUEST_TIMEOUT, "slow_request"),
+            (Phase::Uploading, max_lag, "slow_request"),
+            (Phase::Queued, REQUEST_TIMEOUT, "too_many_uploads"),
+            (Phase::Sending, SEND_TIMEOUT, "unread_response"),
         ] {
-            while let Some((_, id)) =
-                self.oldest(phase).filter(|&(since, _)| since + timeout <= now)
-            {
-                self.close(id, reason);
+            while let Some((since, id)) = self.oldest(phase) {
+                if now < since + timeout {
+                    break;
+                }
+                self.close(id, reason, now);
             }
         }
     }
 
-    /// Closes one connection, to make room for a new one.
-    pub(super) fn make_room(&mut self) {
+    /// Closes one connection, so that a new one can be accepted.
+    pub(super) fn evict(&mut self, now: Instant) {
         let total = self.connections.len();
         let waiting = total - self.queues[Phase::Working as usize].len();
         let phases: &[Phase] = if waiting * RESERVE_RATIO < total {
             &[Phase::Working]
         } else {
-            &[Phase::Receiving, Phase::Sending, Phase::Idle]
+            &[Phase::Receiving, Phase::Queued, Phase::Uploading, Phase::Sending, Phase::Idle]
         };
         if let Some((_, id)) = phases.iter().filter_map(|&phase| self.oldest(phase)).min() {
-            self.close(id, "too_many_connections");
+            self.close(id, "too_many_connections", now);
         }
     }
 
-    fn free_memory(&mut self) {
+    /// Lets queued uploads proceed, newest first. Under overload, the clients of the oldest ones are about to give up,
+    /// and an attacker could fill the queue with uploads that never come.
+    fn start_uploads(&mut self, now: Instant) {
+        while self.uploading_bytes < MAX_UPLOADING_BYTES {
+            let newest = self.queues[Phase::Queued as usize].last().copied();
+            let Some((_, id)) = newest else {
+                return;
+            };
+            if let Some(mut connection) = self.unlink(id) {
+                connection.enter(Phase::Uploading, now);
+                self.link(id, connection);
+            }
+        }
+    }
+
+    fn free_memory(&mut self, now: Instant) {
         while self.receiving_bytes > MAX_RECEIVING_BYTES {
             let Some((_, id)) = self.oldest(Phase::Receiving) else {
                 return;
             };
-            self.close(id, "too_many_bytes");
+            self.close(id, "too_many_bytes", now);
         }
     }
 
@@ -172,9 +227,69 @@ impl Table {
         self.queues[phase as usize].first().copied()
     }
 
-    fn close(&mut self, id: ConnectionId, reason: &'static str) {
-        self.remove(id);
-        self.metrics.disconnects.get_or_create(&[("reason", reason)]).inc();
+    fn close(&mut self, id: ConnectionId, reason: &'static str, now: Instant) {
+        self.remove(id, now);
+        self.metrics.count_disconnect(reason);
+    }
+
+    /// Adds a connection to the map, its queue and the sums. A connection changes only while it is unlinked, so these
+    /// always agree.
+    fn link(&mut self, id: ConnectionId, connection: Connection) {
+        self.queues[connection.phase as usize].insert((connection.since, id));
+        match connection.phase {
+            Phase::Receiving => self.receiving_bytes += connection.received_bytes,
+            Phase::Uploading => self.uploading_bytes += connection.reserved_bytes,
+            _ => {}
+        }
+        self.connections.insert(id, connection);
+    }
+
+    fn unlink(&mut self, id: ConnectionId) -> Option<Connection> {
+        let connection = self.connections.remove(&id)?;
+        self.queues[connection.phase as usize].remove(&(connection.since, id));
+        match connection.phase {
+            Phase::Receiving => self.receiving_bytes -= connection.received_bytes,
+            Phase::Uploading => self.uploading_bytes -= connection.reserved_bytes,
+            _ => {}
+        }
+        Some(connection)
+    }
+}
+
+impl Connection {
+    fn record(&mut self, activity: Activity, now: Instant) {
+        match (self.phase, activity) {
+            (_, Activity::RequestComplete) => self.enter(Phase::Working, now),
+            (_, Activity::Responded) | (Phase::Sending, Activity::Flushed) => {
+                self.enter(Phase::Idle, now);
+            }
+            (Phase::Idle, Activity::WriteBlocked) => self.enter(Phase::Sending, now),
+            (Phase::Idle, Activity::Received { bytes }) => {
+                self.enter(Phase::Receiving, now);
+                self.received_bytes = bytes;
+            }
+            (Phase::Receiving, Activity::Received { bytes }) => self.received_bytes += bytes,
+            (Phase::Uploading, Activity::Received { bytes }) => self.record_upload(bytes, now),
+            _ => {}
+        }
+    }
+
+    fn record_upload(&mut self, bytes: usize, now: Instant) {
+        self.received_bytes += bytes;
+        self.since = now.min(self.since + min_rate::time_for(bytes));
+        // TLS and chunks add a few bytes. Only a route of the user's own accepts a body that is much larger than its
+        // reservation. Such a body loses its protection, and counts like any other incomplete request.
+        if self.received_bytes > 2 * self.reserved_bytes {
+            self.phase = Phase::Receiving;
+        }
+    }
+
+    fn enter(&mut self, phase: Phase, now: Instant) {
+        if mem::replace(&mut self.phase, phase) != phase {
+            self.since = now;
+            self.received_bytes = 0;
+            self.hold_upload = None;
+        }
     }
 }
 
@@ -184,6 +299,8 @@ mod tests {
 
     const BYTE: Activity = Activity::Received { bytes: 1 };
     const SECOND: Duration = Duration::from_secs(1);
+    const MIN_BYTES_PER_SECOND: usize = 16 << 10;
+    const MAX_UPLOADS: usize = MAX_UPLOADING_BYTES / MAX_RESERVATION_BYTES;
 
     /// A table in virtual time.
     struct Trial {
@@ -204,6 +321,29 @@ mod tests {
             id
         }
 
+        /// Opens a connection that asks to upload a body of the largest size.
+        fn upload(&mut self) -> ConnectionId {
+            let id = self.connect(&[BYTE]);
+            self.table.queue_upload(id, MAX_RESERVATION_BYTES, oneshot::channel().0, self.now);
+            id
+        }
+
+        fn fill_with_uploads(&mut self) -> [ConnectionId; MAX_UPLOADS] {
+            [(); MAX_UPLOADS].map(|()| self.upload())
+        }
+
+        /// Lets a second pass, in which these connections receive so many bytes each.
+        fn receive_for_a_second(&mut self, ids: &[ConnectionId], bytes: usize) {
+            for &id in ids {
+                self.table.record(id, Activity::Received { bytes }, self.now + SECOND);
+            }
+            self.pass(SECOND);
+        }
+
+        fn is_held(&self, id: ConnectionId) -> bool {
+            self.table.connections[&id].hold_upload.is_some()
+        }
+
         fn pass(&mut self, time: Duration) {
             self.now += time;
             self.table.expire(self.now);
@@ -218,7 +358,7 @@ mod tests {
     fn a_trickle_of_bytes_does_not_extend_the_deadline() {
         let mut trial = Trial::new();
         let slow = trial.connect(&[Activity::Responded]);
-        for _ in 0..TRANSFER_TIMEOUT.as_secs() {
+        for _ in 0..REQUEST_TIMEOUT.as_secs() {
             assert_eq!(trial.are_open([slow]), [true]);
             trial.table.record(slow, BYTE, trial.now);
             trial.pass(SECOND);
@@ -228,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn each_phase_has_its_deadline() {
+    fn only_a_client_that_must_act_has_a_deadline() {
         use Activity::{Flushed, RequestComplete, Responded, WriteBlocked};
         let mut trial = Trial::new();
         let silent = trial.connect(&[]);
@@ -236,10 +376,12 @@ mod tests {
         let idle = trial.connect(&[Responded, WriteBlocked, Flushed]);
         let watcher = trial.connect(&[BYTE, RequestComplete, BYTE]);
         let all = [silent, deaf, idle, watcher];
-        trial.pass(TRANSFER_TIMEOUT);
+        trial.pass(REQUEST_TIMEOUT);
+        assert_eq!(trial.are_open(all), [false, true, true, true]);
+        trial.pass(SEND_TIMEOUT - REQUEST_TIMEOUT);
         assert_eq!(trial.are_open(all), [false, false, true, true]);
-        trial.pass(IDLE_TIMEOUT);
-        assert_eq!(trial.are_open(all), [false, false, false, true]);
+        trial.pass(24 * 3_600 * SECOND);
+        assert_eq!(trial.are_open(all), [false, false, true, true]);
     }
 
     #[test]
@@ -249,7 +391,7 @@ mod tests {
         let idle = trial.connect(&[Activity::Responded]);
         trial.pass(SECOND);
         let probe = trial.connect(&[]);
-        trial.table.make_room();
+        trial.table.evict(trial.now);
         assert_eq!(trial.are_open([watcher, idle, probe]), [true, false, true]);
     }
 
@@ -261,7 +403,7 @@ mod tests {
             trial.connect(&[Activity::RequestComplete]);
         }
         let probe = trial.connect(&[]);
-        trial.table.make_room();
+        trial.table.evict(trial.now);
         assert_eq!(trial.are_open([oldest, probe]), [false, true]);
     }
 
@@ -274,5 +416,60 @@ mod tests {
         let second = trial.connect(&[half]);
         let newest = trial.connect(&[BYTE]);
         assert_eq!(trial.are_open([complete, oldest, second, newest]), [true, false, true, true]);
+    }
+
+    #[test]
+    fn an_upload_may_take_long_if_it_keeps_the_minimum_rate() {
+        let mut trial = Trial::new();
+        let steady = trial.upload();
+        let slow = trial.upload();
+        for _ in 0..MAX_RESERVATION_BYTES / MIN_BYTES_PER_SECOND {
+            trial.table.record(slow, Activity::Received { bytes: 1_000 }, trial.now);
+            trial.receive_for_a_second(&[steady], MIN_BYTES_PER_SECOND);
+        }
+        assert_eq!(trial.are_open([steady, slow]), [true, false]);
+    }
+
+    #[test]
+    fn further_uploads_wait_for_those_that_have_begun_and_the_newest_goes_first() {
+        let mut trial = Trial::new();
+        let begun = trial.fill_with_uploads();
+        let older = trial.upload();
+        trial.receive_for_a_second(&begun, MIN_BYTES_PER_SECOND);
+        let newer = trial.upload();
+        assert!(trial.is_held(older) && trial.is_held(newer));
+
+        trial.table.record(begun[0], Activity::RequestComplete, trial.now);
+        assert!(trial.is_held(older) && !trial.is_held(newer));
+
+        let proceeding = [&begun[1..], &[newer]].concat();
+        for _ in 0..REQUEST_TIMEOUT.as_secs() {
+            trial.receive_for_a_second(&proceeding, MIN_BYTES_PER_SECOND);
+        }
+        assert_eq!(trial.are_open(begun), [true; MAX_UPLOADS]);
+        assert_eq!(trial.are_open([older, newer]), [false, true]);
+    }
+
+    #[test]
+    fn stalled_uploads_soon_give_way_to_a_waiting_one() {
+        let mut trial = Trial::new();
+        let stalled = trial.fill_with_uploads();
+        trial.pass(MAX_LAG_WHILE_OTHERS_WAIT);
+        assert_eq!(trial.are_open(stalled), [true; MAX_UPLOADS]);
+        let waiting = trial.upload();
+        trial.pass(Duration::ZERO);
+        assert_eq!(trial.are_open([stalled[0], waiting]), [false, true]);
+        assert!(!trial.is_held(waiting));
+    }
+
+    #[test]
+    fn a_body_far_beyond_its_reservation_counts_as_an_incomplete_request() {
+        let mut trial = Trial::new();
+        let endless = trial.upload();
+        trial.receive_for_a_second(&[endless], MAX_RECEIVING_BYTES);
+        assert_eq!(trial.are_open([endless]), [true]);
+        trial.receive_for_a_second(&[endless], 1);
+        assert_eq!(trial.are_open([endless]), [false]);
+        assert_eq!(trial.table.uploading_bytes, 0);
     }
 }

@@ -78,7 +78,7 @@ fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
         (watch(&json!("All"), "no-digest", 60), "400 malformed"),
         (post("/v1/query?unless=0&wait=-1", "\"All\""), "400 malformed"),
         (post("/v1/query?until=0", "\"All\""), "400 malformed"),
-        (get("/"), "404 not_found"),
+        (get("/unknown"), "404 not_found"),
     ] {
         assert_eq!(request.send(&server.url).problem(), expected);
     }
@@ -119,17 +119,18 @@ fn a_server_without_a_majority_is_live_but_answers_nothing() {
     drop((two, three));
 
     let waiting = [
-        (command(&add("a", 1)), "503 unavailable unknown"),
-        (query(&all), "503 unavailable"),
-        (watch(&all, current.header("etag"), 0), "503 unavailable"),
-        (post("/v1/ids", ""), "503 unavailable"),
-        (get("/ready"), "503 unavailable"),
+        command(&add("a", 1)),
+        query(&all),
+        watch(&all, current.header("etag"), 0),
+        post("/v1/ids", ""),
     ];
-    let waiting = waiting.map(|(request, expected)| (request.begin(&one.url), expected));
+    let waiting = waiting.map(|request| request.begin(&one.url));
     assert_eq!(get("/live").send(&one.url).status, 200);
-    for (mut connection, expected) in waiting {
-        assert_eq!(connection.response().unwrap().problem(), expected);
+    for mut connection in waiting {
+        let problem = connection.response().unwrap().problem();
+        assert!(problem.starts_with("503 unavailable"), "{problem}");
     }
+    assert_eq!(get("/ready").send(&one.url).problem(), "503 unavailable");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower_service::Service;
 
-use crate::tally::{Tally, start};
+use crate::tally::{Tally, add, start};
 
 pub const MEBIBYTE: usize = 1 << 20;
 
@@ -104,28 +104,43 @@ fn stalled_connections_make_room_for_new_ones() {
 }
 
 #[test]
-fn stalled_bodies_make_room_for_new_ones() {
+fn stalled_uploads_give_way_to_a_new_one() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
-    let large = query(&json!({"Get": "x".repeat(1_000_000)}));
-    let _stalled = stall(&server.url, 40, &all_but_the_last_byte(&large));
-    wait_until(|| disconnects(&server.url, "too_many_bytes") > 0);
+    let large = query(&json!({"Get": "x".repeat(MEBIBYTE - 10)}));
+    let _stalled = stall(&server.url, 16, &all_but_the_last_byte(&large));
+    query(&json!("All")).send(&server.url).ok();
     assert_eq!(large.send(&server.url).status, 200);
+    wait_until(|| disconnects(&server.url, "slow_request") > 0);
 }
 
 #[test]
-fn unread_responses_make_room_for_new_ones() {
+fn unread_answers_make_a_server_busy_for_large_ones_only() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
-    let body = rmp_serde::to_vec(&json!({"Bytes": 20 * MEBIBYTE})).unwrap();
+    let url = &server.url;
+    let body = rmp_serde::to_vec(&json!({"Bytes": 8 * MEBIBYTE})).unwrap();
     let large = post("/v1/query", body).header("content-type", "application/msgpack");
-    let mut deaf = large.begin(&server.url);
-    let responses = r#"raft_service_responses_total{path="/v1/query",code="ok"}"#;
-    wait_until(|| metric(&server.url, responses) == 1);
+    let mut unread = Vec::new();
+    let refusal = loop {
+        let mut connection = large.begin(url);
+        let response = connection.response_head().unwrap();
+        if response.status != 200 {
+            break response;
+        }
+        unread.push(connection);
+        assert!(unread.len() < 20, "the server keeps any number of answers");
+    };
+    assert_eq!((refusal.status, refusal.header("connection")), (503, ""));
 
-    query(&json!("All")).send(&server.url).ok();
-    wait_until(|| large.send(&server.url).status == 200);
-    assert!(deaf.response().is_err());
+    query(&json!("All")).send(url).ok();
+    command(&add("a", 1)).send(url).ok();
+    let undelivered = r#"raft_service_undelivered_bytes{path="/v1/query"}"#;
+    assert!(metric(url, undelivered) > 0);
+    assert_eq!(metric(url, r#"raft_service_request_seconds_count{path="/v1/command"}"#), 1);
+    drop(unread);
+    wait_until(|| metric(url, undelivered) == 0);
+    assert_eq!(large.send(url).status, 200);
 }
 
 /// Posts a body of the largest size, and returns the code of the error.

@@ -4,9 +4,11 @@
 
 mod access;
 mod commands;
+mod connections;
 mod documents;
 mod full_scale;
 mod hostile;
 mod program;
+mod proxies;
 mod tally;
 mod watches;

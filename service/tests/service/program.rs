@@ -37,7 +37,7 @@ fn the_commands_that_local_prints_work_as_they_stand() {
 #[test]
 fn after_sigterm_a_server_ends_its_watches_and_answers_what_has_arrived() {
     let site = Site::with_clients(1);
-    let [mut server] = site.start_service(example("bookings"), [1], &[]);
+    let [mut server] = site.start_service(example("bookings"), [1], &["--drain", "0"]);
     let url = server.url.clone();
     let stock = json!({"Stock": {"item": "seat"}});
     let restock = command(&json!({"Restock": {"item": "seat", "count": 3}})).to_bytes();

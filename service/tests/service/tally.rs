@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use clap::Parser;
-use harness::http::trust;
-use harness::{BOUND, Site, loopback_host};
+use harness::http::{get, trust};
+use harness::{Site, loopback_host, wait_until};
 use raft_replica::Replica;
 use raft_service::{Entry, Error, Options, Server, Service, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -150,7 +150,7 @@ impl Running {
     }
 
     pub fn await_ready(&self) {
-        self.replica.wait_for(BOUND, |_| Some(())).unwrap();
+        wait_until(|| get("/ready").send(&self.url).status == 200);
     }
 
     /// Waits until the server ends by itself.

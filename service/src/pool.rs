@@ -1,8 +1,10 @@
-//! The threads that run the user's code.
+//! The threads for work that must not delay HTTP, such as the user's code.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;
 use std::num::NonZero;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::{io, panic, thread};
 
 use async_task::{Runnable, Task};
@@ -22,20 +24,36 @@ thread_local! {
 ///
 /// The threads end with the last handle and the last task.
 #[derive(Clone, Debug)]
-pub(super) struct Pool {
-    /// A task is in the queue at most once, and holds the places of its request. That bounds the queue.
+pub(crate) struct Pool {
+    /// A task is in the queue at most once, and belongs to an admitted request or a connection. That bounds the queue.
     queue: Sender<Runnable>,
 }
 
+/// A task that continues if this is dropped.
+pub(crate) struct Uncancellable<T>(Option<Task<T>>);
+
 impl Pool {
-    pub(super) fn start(name: &str) -> io::Result<Self> {
-        let (queue, runnables) = unbounded::<Runnable>();
+    /// Starts threads for the library's own work.
+    pub(crate) fn start(name: &str, threads: usize) -> io::Result<Self> {
+        Self::with_threads(name, threads, thread::Builder::new)
+    }
+
+    /// Starts threads with large stacks, because the user's code may clone, encode and drop values that are as deep as
+    /// the state.
+    pub(crate) fn for_user_code(name: &str) -> io::Result<Self> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
-        for _ in 0..cores.clamp(2, 4) {
+        Self::with_threads(name, cores.clamp(2, 4), raft_replica::large_stack_thread)
+    }
+
+    fn with_threads(
+        name: &str,
+        threads: usize,
+        new_builder: fn() -> thread::Builder,
+    ) -> io::Result<Self> {
+        let (queue, runnables) = unbounded::<Runnable>();
+        for _ in 0..threads {
             let runnables = runnables.clone();
-            // A query may clone, encode and drop a value that is as deep as the state.
-            let builder = raft_replica::large_stack_thread().name(name.to_owned());
-            builder.spawn(move || {
+            new_builder().name(name.to_owned()).spawn(move || {
                 IS_IN_POOL.set(true);
                 for runnable in runnables {
                     runnable.run();
@@ -46,7 +64,7 @@ impl Pool {
     }
 
     /// Starts a future, which must not panic. Dropping the task cancels it.
-    pub(super) fn spawn<T: Send + 'static>(
+    pub(crate) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Task<T> {
@@ -57,6 +75,30 @@ impl Pool {
         });
         runnable.schedule();
         task
+    }
+
+    /// Works like [`spawn`](Self::spawn), but the future runs to its end even if the result is no longer awaited.
+    pub(crate) fn spawn_to_completion<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Uncancellable<T> {
+        Uncancellable(Some(self.spawn(future)))
+    }
+}
+
+impl<T> Future for Uncancellable<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        self.0.as_mut().map_or(Poll::Pending, |task| Pin::new(task).poll(cx))
+    }
+}
+
+impl<T> Drop for Uncancellable<T> {
+    fn drop(&mut self) {
+        if let Some(task) = self.0.take() {
+            task.detach();
+        }
     }
 }
 
@@ -91,6 +133,23 @@ mod tests {
 
     use super::*;
 
+    impl Pool {
+        /// Returns a pool that runs its tasks on the current runtime, once per millisecond. With real threads, a paused
+        /// clock would jump ahead while they work.
+        pub(crate) fn in_virtual_time() -> Self {
+            let (queue, runnables) = unbounded::<Runnable>();
+            tokio::spawn(async move {
+                loop {
+                    for runnable in runnables.try_iter() {
+                        runnable.run();
+                    }
+                    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+                }
+            });
+            Self { queue }
+        }
+    }
+
     #[tokio::test]
     async fn a_task_can_clone_encode_and_drop_a_deep_value() {
         #[derive(Clone, serde::Serialize)]
@@ -102,7 +161,7 @@ mod tests {
             let answer = state.clone();
             rmp_serde::to_vec(&answer).unwrap()
         };
-        let encoded = Pool::start("test").unwrap().spawn(query).await;
+        let encoded = Pool::for_user_code("test").unwrap().spawn(query).await;
         assert_eq!(encoded.len(), LEVELS + 1);
     }
 
@@ -122,7 +181,7 @@ mod tests {
             let _default = tracing::subscriber::set_default(subscriber);
             panic::catch_unwind(|| panic!("in a query")).unwrap_err();
         };
-        Pool::start("test").unwrap().spawn(request).await;
+        Pool::for_user_code("test").unwrap().spawn(request).await;
         panic::catch_unwind(|| panic!("in apply")).unwrap_err();
 
         assert!(fs::read_to_string(log.path()).unwrap().contains("in a query"));

@@ -1,0 +1,103 @@
+//! Admits commands, and sees each admitted one through to its response.
+//!
+//! A command waits for its turn before it is proposed, because that is the last moment at which a refusal is harmless.
+//! Once it is proposed, the server keeps its response, which may be the only copy.
+
+use std::sync::Arc;
+
+use raft_replica::RequestId;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::admission::{Admission, Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT};
+use super::concurrency::{ConcurrencyLimit, InFlight};
+use super::response_budget::{Content, ResponseBudget};
+use crate::backend::Backend;
+use crate::failure::{Applied, Failure};
+use crate::format::Payload;
+use crate::pool::Pool;
+
+/// Commands share no limit and no thread with queries, so that readers cannot keep out writers.
+pub(super) struct Commands {
+    backend: Arc<dyn Backend>,
+    pool: Pool,
+    admission: Admission,
+    /// The waiting commands take this lock in the order of their arrival.
+    queue: Mutex<()>,
+    concurrency: Arc<ConcurrencyLimit>,
+    responses: Arc<ResponseBudget>,
+}
+
+impl Commands {
+    pub(super) fn new(backend: Arc<dyn Backend>, pool: Pool, responses: ResponseBudget) -> Self {
+        Self {
+            backend,
+            pool,
+            admission: Admission::new(REQUEST_LIMITS),
+            queue: Mutex::new(()),
+            concurrency: Arc::new(ConcurrencyLimit::new()),
+            responses: Arc::new(responses),
+        }
+    }
+
+    /// Proposes a command, and returns its response.
+    pub(super) async fn execute(
+        &self,
+        id: Option<RequestId>,
+        command: Payload,
+    ) -> Result<Content, Failure> {
+        let arrival = Instant::now();
+        let command = self.admission.admit(command)?;
+        let Ok(in_flight) = timeout_at(arrival + MAX_QUEUE_TIME, self.take_turn()).await else {
+            return Err(self.refusal());
+        };
+        // The cluster keeps working on a command whose client has given up, so it must keep counting.
+        let execution = self.pool.spawn_to_completion(self.execution(id, command, in_flight));
+        match timeout_at(arrival + REQUEST_TIMEOUT, execution).await {
+            Ok(result) => result,
+            Err(_) => Err(Failure::timed_out().applied(Applied::Unknown)),
+        }
+    }
+
+    async fn take_turn(&self) -> InFlight {
+        let _first_in_queue = self.queue.lock().await;
+        self.concurrency.wait_for_capacity().await;
+        self.responses.wait_for_space().await;
+        self.concurrency.start()
+    }
+
+    /// Explains why a command has not got its turn. A server that finishes nothing is more than busy: its disk or its
+    /// `apply` may hang, and its clients should move to another one.
+    fn refusal(&self) -> Failure {
+        if self.concurrency.stall() >= REQUEST_TIMEOUT {
+            return Failure::timed_out();
+        }
+        Failure::overloaded()
+    }
+
+    /// Returns the future that runs the user's code.
+    fn execution(
+        &self,
+        id: Option<RequestId>,
+        command: Admitted,
+        in_flight: InFlight,
+    ) -> impl Future<Output = Result<Content, Failure>> + Send + use<> {
+        let backend = Arc::clone(&self.backend);
+        let responses = Arc::clone(&self.responses);
+        async move {
+            let submitted = backend.submit(id, &command.payload)?;
+            // The replica owns this task while the command waits, so the task must not own the replica.
+            drop(backend);
+            let response = submitted.await?;
+            let response_bytes = response.len();
+            // The response must count before the next command starts.
+            let content = responses.store(response);
+            in_flight.finish(response_bytes);
+            drop(command);
+            Ok(content)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

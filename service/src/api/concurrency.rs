@@ -1,0 +1,226 @@
+//! Limits how many commands are in flight, which means proposed and not yet answered.
+//!
+//! A proposed command cannot be taken back, and neither its cost nor the size of its response is known in advance. The
+//! limit therefore follows the commands that have just finished. It grows by one with each of them, like TCP's window in
+//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Sample::max_limit`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::response_budget::BUDGET_BYTES;
+
+/// The limit at the start, and while few commands arrive.
+const INITIAL_LIMIT: usize = 32;
+
+/// The highest limit. It bounds the memory if the responses suddenly become large.
+const MAX_LIMIT: usize = 256;
+
+/// The lowest limit for a slow cluster. A few commands must overlap, or they would share no write to the disk.
+const MIN_LIMIT: usize = 4;
+
+/// How long a command should be in flight at most.
+const TARGET_LATENCY: Duration = Duration::from_millis(1_500);
+
+#[derive(Debug)]
+pub(super) struct ConcurrencyLimit {
+    state: Mutex<State>,
+    finished: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    limit: usize,
+    in_flight: usize,
+    /// When a command has last finished, or has started while none was in flight.
+    last_progress: Instant,
+}
+
+/// Counts a command as in flight until it is dropped.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    limit: Arc<ConcurrencyLimit>,
+    started: Instant,
+    /// How many commands were in flight at the start, including this one.
+    load: usize,
+}
+
+/// What a finished command has shown.
+struct Sample {
+    /// How many commands were in flight together with it.
+    load: usize,
+    latency: Duration,
+    response_bytes: usize,
+}
+
+impl ConcurrencyLimit {
+    pub(super) fn new() -> Self {
+        let state = State { limit: INITIAL_LIMIT, in_flight: 0, last_progress: Instant::now() };
+        Self { state: Mutex::new(state), finished: Notify::new() }
+    }
+
+    /// Waits until another command may start. Only one task may wait at a time.
+    pub(super) async fn wait_for_capacity(&self) {
+        while self.is_reached() {
+            self.finished.notified().await;
+        }
+    }
+
+    pub(super) fn start(self: &Arc<Self>) -> InFlight {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        if state.in_flight == 0 {
+            state.last_progress = now;
+        }
+        state.in_flight += 1;
+        InFlight { limit: Arc::clone(self), started: now, load: state.in_flight }
+    }
+
+    /// Returns for how long the commands in flight have made no progress.
+    pub(super) fn stall(&self) -> Duration {
+        let state = self.state.lock();
+        if state.in_flight == 0 { Duration::ZERO } else { state.last_progress.elapsed() }
+    }
+
+    fn is_reached(&self) -> bool {
+        let state = self.state.lock();
+        state.in_flight >= state.limit
+    }
+}
+
+impl InFlight {
+    /// Adjusts the limit. A command that was refused says nothing about the cluster, so it is only dropped.
+    pub(super) fn finish(self, response_bytes: usize) {
+        let now = Instant::now();
+        let mut state = self.limit.state.lock();
+        let load = self.load.max(state.in_flight);
+        let sample = Sample { load, latency: now - self.started, response_bytes };
+        state.limit = sample.max_limit().min(state.limit + 1);
+        state.last_progress = now;
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.limit.state.lock().in_flight -= 1;
+        self.limit.finished.notify_one();
+    }
+}
+
+impl Sample {
+    /// Returns the highest limit that this command justifies.
+    fn max_limit(&self) -> usize {
+        // By Little's law, the latency of a saturated cluster is proportional to its load.
+        let scaled_load = self.load as u128 * TARGET_LATENCY.as_micros();
+        let for_latency = scaled_load / self.latency.as_micros().max(1);
+        let for_latency = usize::try_from(for_latency).unwrap_or(MAX_LIMIT).max(MIN_LIMIT);
+        // The responses to all commands in flight should fit into the budget.
+        let for_memory = (BUDGET_BYTES / self.response_bytes.max(1)).max(1);
+        // A limit that is never used is untested, and would let a sudden burst through (RFC 7661).
+        let for_demand = (2 * self.load).clamp(INITIAL_LIMIT, MAX_LIMIT);
+        for_latency.min(for_memory).min(for_demand)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const QUICK: Duration = Duration::from_millis(5);
+
+    /// Starts as many of the commands as the limit allows, and finishes them together. Returns their number.
+    async fn run_batch(
+        limit: &Arc<ConcurrencyLimit>,
+        commands: usize,
+        latency: Duration,
+        response_bytes: usize,
+    ) -> usize {
+        let mut batch = Vec::new();
+        while batch.len() < commands && !limit.is_reached() {
+            batch.push(limit.start());
+        }
+        advance(latency).await;
+        let count = batch.len();
+        for command in batch {
+            command.finish(response_bytes);
+        }
+        count
+    }
+
+    /// Asserts that the limit reaches its maximum within so many full batches.
+    async fn saturate(limit: &Arc<ConcurrencyLimit>, latency: Duration, batches: usize) {
+        for _ in 0..batches {
+            run_batch(limit, 10_000, latency, 10).await;
+        }
+        assert_eq!(run_batch(limit, 10_000, latency, 10).await, MAX_LIMIT);
+    }
+
+    async fn saturated_limit() -> Arc<ConcurrencyLimit> {
+        let limit = Arc::new(ConcurrencyLimit::new());
+        saturate(&limit, QUICK, 6).await;
+        limit
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_limit_grows_under_load_and_returns_when_the_load_ends() {
+        let limit = saturated_limit().await;
+        run_batch(&limit, 1, QUICK, 10).await;
+        assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, INITIAL_LIMIT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_responses_lower_the_limit_until_they_fit_into_the_budget() {
+        let limit = saturated_limit().await;
+        run_batch(&limit, 10_000, QUICK, BUDGET_BYTES / 8).await;
+        assert_eq!(run_batch(&limit, 10_000, QUICK, 2 * BUDGET_BYTES).await, 8);
+        assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cluster_that_is_slow_at_any_load_keeps_a_high_limit() {
+        let limit = Arc::new(ConcurrencyLimit::new());
+        saturate(&limit, Duration::from_secs(1), 10).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_limit_recovers_after_an_outage() {
+        let limit = saturated_limit().await;
+        run_batch(&limit, 10_000, Duration::from_secs(600), 10).await;
+        assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, MIN_LIMIT);
+        saturate(&limit, QUICK, 8).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_latency_of_a_saturated_cluster_settles_at_the_target() {
+        let limit = saturated_limit().await;
+        let time_per_command = Duration::from_millis(50);
+        let mut in_flight = std::collections::VecDeque::new();
+        for number in 0..1_000 {
+            while !limit.is_reached() {
+                in_flight.push_back(limit.start());
+            }
+            advance(time_per_command).await;
+            let oldest = in_flight.pop_front().unwrap();
+            // Only the commands that started before the cluster became slow may be late.
+            if number > 2 * MAX_LIMIT {
+                assert!(oldest.started.elapsed().abs_diff(TARGET_LATENCY) <= time_per_command);
+            }
+            oldest.finish(10);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_time_is_not_a_stall() {
+        let limit = Arc::new(ConcurrencyLimit::new());
+        advance(Duration::from_secs(60)).await;
+        assert_eq!(limit.stall(), Duration::ZERO);
+        let _command = limit.start();
+        advance(QUICK).await;
+        assert_eq!(limit.stall(), QUICK);
+    }
+}

@@ -1,0 +1,318 @@
+//! Bounds the memory of the responses that clients have not read yet.
+//!
+//! When the budget is exhausted, the server refuses new work and finishes the transfers that have begun. It drops a
+//! response only if the memory is needed and the client has fallen behind the [minimum rate](min_rate).
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+
+use axum::body::Body;
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use raft_replica::prometheus::prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+use crate::failure::{Code, Failure};
+use crate::min_rate::{self, MAX_LAG};
+
+/// The budget is exhausted when the undelivered responses have this many bytes.
+pub(super) const BUDGET_BYTES: usize = 32 << 20;
+
+/// The most that one response counts. Otherwise one slow reader of a huge response could keep out everyone else.
+const MAX_CHARGE_BYTES: usize = BUDGET_BYTES / 4;
+
+/// A connection holds this much of a response by itself, so smaller responses are not counted.
+const CHUNK_BYTES: usize = 8 << 10;
+
+/// Holds the large responses of one path until their clients have read them.
+#[derive(Debug)]
+pub(super) struct ResponseBudget {
+    usage: Arc<Usage>,
+    transfers: Mutex<Transfers>,
+}
+
+#[derive(Debug)]
+struct Usage {
+    bytes: AtomicUsize,
+    released: Notify,
+    gauge: Gauge,
+}
+
+#[derive(Debug)]
+struct Transfers {
+    buffers: Vec<Weak<Buffer>>,
+    /// No client misses its deadline before this time, because deadlines only move forward.
+    next_deadline: Instant,
+}
+
+/// The body of a response. Watchers share it.
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    Small(Bytes),
+    Large { buffer: Arc<Buffer>, length: usize },
+}
+
+/// Is empty once the response has been dropped.
+type Buffer = Mutex<Option<Stored>>;
+
+#[derive(Debug)]
+pub(super) struct Stored {
+    bytes: Box<[u8]>,
+    /// The response may be dropped from this time on. Reading postpones it.
+    deadline: Instant,
+    usage: Arc<Usage>,
+}
+
+impl ResponseBudget {
+    /// `gauge` follows the bytes of the undelivered responses.
+    pub(super) fn new(gauge: Gauge) -> Self {
+        let usage = Usage { bytes: AtomicUsize::new(0), released: Notify::new(), gauge };
+        let transfers = Transfers { buffers: Vec::new(), next_deadline: Instant::now() };
+        Self { usage: Arc::new(usage), transfers: Mutex::new(transfers) }
+    }
+
+    /// Keeps a response even if the budget is exhausted. Use this for a response that cannot be computed again, and
+    /// call [`wait_for_space`](Self::wait_for_space) before you begin its work.
+    pub(super) fn store(&self, bytes: Vec<u8>) -> Content {
+        let length = bytes.len();
+        if length <= CHUNK_BYTES {
+            return Content::Small(bytes.into());
+        }
+        let stored = Stored::new(bytes, Arc::clone(&self.usage));
+        let buffer = Arc::new(Mutex::new(Some(stored)));
+        let buffers = &mut self.transfers.lock().buffers;
+        if buffers.len() == buffers.capacity() {
+            buffers.retain(|buffer| buffer.strong_count() > 0);
+        }
+        buffers.push(Arc::downgrade(&buffer));
+        Content::Large { buffer, length }
+    }
+
+    /// Keeps a response, unless it is large and the budget is exhausted.
+    pub(super) fn try_store(&self, bytes: Vec<u8>) -> Result<Content, Failure> {
+        if bytes.len() > CHUNK_BYTES && !self.find_space() {
+            return Err(Failure::new(Code::Busy, "too many large responses are being sent"));
+        }
+        Ok(self.store(bytes))
+    }
+
+    /// Waits while the budget is exhausted.
+    pub(super) async fn wait_for_space(&self) {
+        while self.usage.is_exhausted() {
+            // This must exist before the check, or it could miss a release.
+            let released = pin!(self.usage.released.notified());
+            if self.find_space() {
+                return;
+            }
+            let next_deadline = self.transfers.lock().next_deadline;
+            tokio::select! {
+                () = released => {}
+                () = sleep_until(next_deadline) => {}
+            }
+        }
+    }
+
+    /// Drops the responses of stalled clients if the budget is exhausted. Returns whether it has space afterwards.
+    fn find_space(&self) -> bool {
+        if self.usage.is_exhausted() {
+            self.transfers.lock().drop_stalled(Instant::now());
+        }
+        !self.usage.is_exhausted()
+    }
+}
+
+impl Usage {
+    fn is_exhausted(&self) -> bool {
+        self.bytes.load(Ordering::Acquire) >= BUDGET_BYTES
+    }
+}
+
+impl Transfers {
+    fn drop_stalled(&mut self, now: Instant) {
+        if now < self.next_deadline {
+            return;
+        }
+        self.next_deadline = now + MAX_LAG;
+        for buffer in self.buffers.iter().filter_map(Weak::upgrade) {
+            let mut buffer = buffer.lock();
+            match &*buffer {
+                Some(stored) if stored.deadline > now => {
+                    self.next_deadline = self.next_deadline.min(stored.deadline);
+                }
+                _ => *buffer = None,
+            }
+        }
+    }
+}
+
+impl Stored {
+    fn new(bytes: Vec<u8>, usage: Arc<Usage>) -> Self {
+        let stored = Self { bytes: bytes.into(), deadline: Instant::now() + MAX_LAG, usage };
+        stored.usage.bytes.fetch_add(stored.charge(), Ordering::AcqRel);
+        stored.usage.gauge.inc_by(stored.bytes.len() as i64);
+        stored
+    }
+
+    fn charge(&self) -> usize {
+        self.bytes.len().min(MAX_CHARGE_BYTES)
+    }
+
+    /// Copies the next chunk, and credits the client for having read the previous one. A slice instead of a copy would
+    /// keep the whole response alive after it has been dropped.
+    fn read(&mut self, start: usize, end: usize) -> Bytes {
+        let credited = self.deadline + min_rate::time_for(end - start);
+        self.deadline = credited.min(Instant::now() + MAX_LAG);
+        Bytes::copy_from_slice(&self.bytes[start..end])
+    }
+}
+
+impl Drop for Stored {
+    fn drop(&mut self) {
+        self.usage.bytes.fetch_sub(self.charge(), Ordering::AcqRel);
+        self.usage.gauge.dec_by(self.bytes.len() as i64);
+        self.usage.released.notify_waiters();
+    }
+}
+
+impl From<Content> for Body {
+    fn from(content: Content) -> Self {
+        match content {
+            Content::Small(bytes) => Self::from(bytes),
+            Content::Large { buffer, length } => Self::new(Chunks { buffer, length, sent: 0 }),
+        }
+    }
+}
+
+/// Hands a response to its connection as fast as the client reads it.
+struct Chunks {
+    buffer: Arc<Buffer>,
+    length: usize,
+    sent: usize,
+}
+
+impl hyper::body::Body for Chunks {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if self.is_end_stream() {
+            return Poll::Ready(None);
+        }
+        let end = self.length.min(self.sent + CHUNK_BYTES);
+        let chunk = match &mut *self.buffer.lock() {
+            Some(stored) => Ok(stored.read(self.sent, end)),
+            None => Err(io::Error::other("the client has not read its response in time")),
+        };
+        self.sent = end;
+        Poll::Ready(Some(chunk.map(Frame::data)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.sent == self.length
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact((self.length - self.sent) as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use http_body_util::BodyExt;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const LARGE: usize = CHUNK_BYTES + 1;
+
+    /// Returns a budget, and the four responses that exhaust it.
+    fn exhausted_budget() -> (Arc<ResponseBudget>, [Content; 4]) {
+        let budget = Arc::new(ResponseBudget::new(Gauge::default()));
+        let responses = [(); 4].map(|()| budget.store(vec![0; MAX_CHARGE_BYTES]));
+        (budget, responses)
+    }
+
+    /// Reads a response with a pause after each chunk. Returns whether all of it has arrived.
+    async fn read(content: Content, pause: Duration) -> bool {
+        let mut body = Body::from(content);
+        while let Some(chunk) = body.frame().await {
+            if chunk.is_err() {
+                return false;
+            }
+            sleep(pause).await;
+        }
+        true
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_exhausted_budget_refuses_only_large_responses_that_can_be_computed_again() {
+        let (budget, _responses) = exhausted_budget();
+        assert_eq!(budget.try_store(vec![0; LARGE]).unwrap_err().code, Code::Busy);
+        assert!(budget.try_store(vec![0; CHUNK_BYTES]).is_ok());
+        assert!(read(budget.store(vec![0; LARGE]), Duration::ZERO).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_continues_as_soon_as_a_response_is_delivered() {
+        let (budget, [first, _second, _third, _fourth]) = exhausted_budget();
+        let begun = Instant::now();
+        tokio::spawn(read(first, Duration::from_millis(1)));
+        budget.wait_for_space().await;
+        let chunks = MAX_CHARGE_BYTES / CHUNK_BYTES;
+        assert_eq!(begun.elapsed().as_millis(), chunks as u128);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_clients_below_the_minimum_rate_lose_their_responses_to_new_ones() {
+        let (budget, [steady, fast, slow, stalled]) = exhausted_budget();
+        let slowest_pause = min_rate::time_for(CHUNK_BYTES);
+        let steady = tokio::spawn(read(steady, slowest_pause));
+        let fast = tokio::spawn(read(fast, slowest_pause / 2));
+        let slow = tokio::spawn(read(slow, slowest_pause * 2));
+
+        let begun = Instant::now();
+        budget.wait_for_space().await;
+        assert_eq!(begun.elapsed(), MAX_LAG);
+        assert!(!read(stalled, Duration::ZERO).await);
+
+        // New responses, which are never read, keep the budget exhausted.
+        let mut unread = Vec::new();
+        while !steady.is_finished() {
+            unread.push(budget.store(vec![0; MAX_CHARGE_BYTES]));
+            budget.wait_for_space().await;
+        }
+        assert!(steady.await.unwrap());
+        assert!(fast.await.unwrap());
+        assert!(!slow.await.unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_client_keeps_its_response_while_the_memory_is_not_needed() {
+        let budget = ResponseBudget::new(Gauge::default());
+        let stalled = budget.store(vec![0; LARGE]);
+        sleep(2 * MAX_LAG).await;
+        budget.try_store(vec![0; LARGE]).unwrap();
+        assert!(read(stalled, Duration::ZERO).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_huge_response_does_not_exhaust_the_budget() {
+        let gauge = Gauge::default();
+        let budget = ResponseBudget::new(gauge.clone());
+        let huge = budget.store(vec![0; 2 * BUDGET_BYTES]);
+        assert!(budget.try_store(vec![0; LARGE]).is_ok());
+        assert_eq!(gauge.get(), 2 * BUDGET_BYTES as i64);
+        drop(huge);
+        assert_eq!(gauge.get(), 0);
+    }
+}

@@ -1,0 +1,14 @@
+//! The slowest rate at which a client may transfer a large body while other clients wait for its memory.
+
+use std::time::Duration;
+
+const BYTES_PER_SECOND: u32 = 16 << 10;
+
+/// How far a client may fall behind the minimum rate. A client cannot save time by being fast earlier, so this is also
+/// its longest pause.
+pub(crate) const MAX_LAG: Duration = Duration::from_secs(10);
+
+/// Returns how long a transfer of this size takes at the minimum rate.
+pub(crate) fn time_for(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64) / BYTES_PER_SECOND
+}

@@ -1,0 +1,95 @@
+//! What proxies and load balancers rely on. `lab/tests/proxies` runs real ones.
+
+use harness::http::{Connection, await_watchers, command, get, post, query, request, watch};
+use harness::{Signal, Site, example, wait_until};
+use serde_json::json;
+
+use crate::hostile::{restock, stock};
+use crate::tally::{add, start};
+
+#[test]
+fn a_response_that_leaves_a_body_unread_announces_the_end_of_its_connection() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    let body = vec![b' '; 30_000];
+    for refused in [
+        post("/v1/command", body.clone()).header("idempotency-key", "invalid"),
+        post("/v1/query", body.clone()).header("origin", "https://other.test"),
+        post("/unknown", body),
+    ] {
+        let response = refused.send(&server.url);
+        assert_eq!(response.header("connection"), "close", "{response:?}");
+    }
+}
+
+#[test]
+fn a_connection_survives_an_error_after_its_body_was_read() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    let mut connection = Connection::open(&server.url);
+    for (request, status) in
+        [(command(&json!("Internal")), 400), (post("/v1/ids", "{}"), 200), (get("/unknown"), 404)]
+    {
+        connection.write(&request.to_bytes()).unwrap();
+        let response = connection.response().unwrap();
+        assert_eq!((response.status, response.header("connection")), (status, ""));
+    }
+}
+
+#[test]
+fn the_default_health_checks_of_load_balancers_pass() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    for check in ["OPTIONS / HTTP/1.0", "OPTIONS /ready HTTP/1.0", "GET /?probe=1 HTTP/1.0"] {
+        let mut connection = Connection::open(&server.url);
+        connection.write(format!("{check}\r\n\r\n").as_bytes()).unwrap();
+        assert_eq!(connection.response().unwrap().status, 200, "{check}");
+    }
+    assert_eq!(request("DELETE", "/ready").send(&server.url).status, 405);
+}
+
+#[test]
+fn a_server_that_is_cut_off_ends_its_watches_and_sends_its_clients_away() {
+    let site = Site::with_clients(4);
+    site.edit_entries(|pid, entry| entry["voter"] = json!(pid != 4));
+    let [voter, two, three, learner] = start(&site, [1, 2, 3, 4]);
+    let all = json!("All");
+    let current = query(&all).send(&voter.url);
+    let watchers = [&voter, &learner].map(|server| {
+        let watcher = watch(&all, current.header("etag"), 300).begin(&server.url);
+        await_watchers(&server.url, 1);
+        watcher
+    });
+    drop((two, three));
+
+    for mut watcher in watchers {
+        let response = watcher.response().unwrap();
+        assert_eq!(response.problem(), "503 unavailable");
+        assert_eq!(response.header("connection"), "close");
+    }
+    // A command is no longer even proposed.
+    wait_until(|| command(&add("a", 1)).send(&voter.url).problem() == "503 unavailable no");
+    assert_eq!(query(&all).send(&learner.url).header("connection"), "close");
+    assert_eq!(get("/ready").send(&voter.url).status, 503);
+}
+
+#[test]
+fn after_sigterm_a_server_drains_until_a_second_signal() {
+    let site = Site::with_clients(1);
+    let [mut server] = site.start_service(example("bookings"), [1], &["--drain", "3600"]);
+    let url = &server.url;
+    let first = query(&stock()).send(url);
+    assert_eq!(first.header("connection"), "");
+    let mut watcher = watch(&stock(), first.header("etag"), 300).begin(url);
+    await_watchers(url, 1);
+
+    server.process.signal(Signal::TERM);
+    wait_until(|| get("/ready").send(url).status == 503);
+    assert_eq!(get("/live").send(url).status, 200);
+    for response in [restock("seat", 1).send(url), watcher.response().unwrap()] {
+        assert_eq!((response.status, response.header("connection")), (200, "close"));
+    }
+
+    server.process.signal(Signal::TERM);
+    assert_eq!(server.process.finish().code, Some(0));
+}
