@@ -1,10 +1,10 @@
 //! The listening socket of the inlet.
 
 use std::fs::File;
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
 use super::descriptors::Descriptors;
 use super::monitor::Monitor;
@@ -20,6 +20,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many file descriptors must be free at the start. libzmq ends the process if it cannot open
 /// those for its own threads.
 const DESCRIPTORS: usize = 16;
+
+/// How many threads must be able to start: two of libzmq, which ends the process if it cannot start
+/// them, and two of the server.
+const THREADS: usize = 4;
 
 /// A bound socket on which the input thread can wait.
 pub(super) struct Listener {
@@ -44,6 +48,9 @@ impl Listener {
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
+        check_free_threads(THREADS).map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot start a thread: {error}"))
+        })?;
         let endpoint = bind::with_zone_index(endpoint)?;
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, &endpoint)?;
@@ -135,6 +142,15 @@ fn check_free_descriptors() -> io::Result<()> {
         files.push(File::open("/")?);
     }
     Ok(())
+}
+
+/// Starts `count` threads, each from the previous one, so that all of them exist at once.
+fn check_free_threads(count: usize) -> io::Result<()> {
+    if count == 0 {
+        return Ok(());
+    }
+    let thread = thread::Builder::new().spawn(move || check_free_threads(count - 1))?;
+    thread.join().map_err(|_| io::Error::other("the thread has panicked"))?
 }
 
 /// Returns the address from which a message came, or `None` if it did not come over TCP.
