@@ -3,6 +3,7 @@
 //! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
 //! - A [`Process`] is a child process whose output a test reads line by line.
 //! - A [`Server`] is a process of `raft-kv` or of a service, which can be killed and restarted.
+//! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
 //! - [`http`] is a client for services that can also misbehave.
 //! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
 //!
@@ -25,18 +26,24 @@
 //! ```
 
 mod address;
+mod blocked;
 pub mod http;
 mod process;
 mod programs;
 mod server;
 mod site;
+#[cfg(target_os = "linux")]
+mod thread_limit;
 mod wait;
 
 pub use rustix::process::Signal;
 
 pub use self::address::{free_address, loopback_host};
+pub use self::blocked::BlockedOutput;
 pub use self::process::{Finished, Lines, Process, status_field};
 pub use self::programs::{command, example, in_shell};
 pub use self::server::Server;
 pub use self::site::{Site, configuration};
+#[cfg(target_os = "linux")]
+pub use self::thread_limit::ThreadLimit;
 pub use self::wait::{BOUND, poll, try_poll, wait_until, within_bound};

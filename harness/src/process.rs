@@ -166,6 +166,11 @@ impl Lines {
         rest.to_owned()
     }
 
+    /// Takes the lines that have arrived, without waiting.
+    pub fn unread(&self) -> Vec<String> {
+        self.0.try_iter().collect()
+    }
+
     /// Takes the lines up to the end of the output.
     #[track_caller]
     fn rest(&self) -> Vec<String> {

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
+use raft_process::Reloadable;
 use raft_replica::Replica;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::budget::{Account, Budget};
 use crate::connection::Connection;
-use crate::login::{Login, Passwords};
+use crate::login::{Login, PasswordFile};
 use crate::output::Output;
 use crate::reply::Error;
 use crate::resp::Protocol;
@@ -25,7 +26,7 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 /// The connected clients.
 pub struct Clients {
     replica: Arc<Replica<Store>>,
-    passwords: Option<Arc<Passwords>>,
+    passwords: Option<Arc<Reloadable<PasswordFile>>>,
     budget: Arc<Budget>,
     limit: usize,
     /// Becomes `None` when the server stops.
@@ -50,10 +51,13 @@ struct Client {
 pub struct DrainTimedOut;
 
 impl Clients {
-    pub fn new(replica: Arc<Replica<Store>>, passwords: Option<Passwords>, limit: usize) -> Self {
+    pub fn new(
+        replica: Arc<Replica<Store>>,
+        passwords: Option<Arc<Reloadable<PasswordFile>>>,
+        limit: usize,
+    ) -> Self {
         let (running, ended) = bounded(0);
         let open = Mutex::new(Some(Open { clients: Vec::new(), running }));
-        let passwords = passwords.map(Arc::new);
         Self { replica, passwords, budget: Arc::default(), limit, open, ended }
     }
 
@@ -66,9 +70,7 @@ impl Clients {
             open.disconnect_oldest_unauthenticated();
         }
         if open.clients.len() >= self.limit {
-            let mut output = BufWriter::new(stream);
-            Protocol::Resp2.encode(&Error::TooManyClients.into(), &mut output)?;
-            return output.flush();
+            return refuse(&stream);
         }
 
         let login = Login::new(self.passwords.clone());
@@ -77,12 +79,16 @@ impl Clients {
         let replica = Arc::clone(&self.replica);
         let budget = Arc::clone(&self.budget);
         let running = open.running.clone();
-        thread::Builder::new().spawn(move || {
+        let served = Arc::clone(&client);
+        let started = thread::Builder::new().spawn(move || {
             // A broken connection concerns only its client, which notices it too.
-            let _ = client.serve(&replica, &budget);
+            let _ = served.serve(&replica, &budget);
             drop(running);
-        })?;
-        Ok(())
+        });
+        match started {
+            Ok(_) => Ok(()),
+            Err(error) => client.refuse_without_thread(&error),
+        }
     }
 
     /// Stops waiting for requests, and blocks until those that have arrived are answered.
@@ -120,14 +126,28 @@ impl Client {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
         SockRef::from(&self.stream).set_tcp_keepalive(&keepalive)?;
         let account = Account::new(budget);
-        thread::scope(|scope| {
-            let output = Output::start(scope, &self.stream, &account)?;
-            Connection::new(replica, &self.login, output).serve(&self.stream)
+        thread::scope(|scope| match Output::start(scope, &self.stream, &account) {
+            Ok(output) => Connection::new(replica, &self.login, output).serve(&self.stream),
+            Err(error) => self.refuse_without_thread(&error),
         })
+    }
+
+    fn refuse_without_thread(&self, error: &io::Error) -> io::Result<()> {
+        tracing::warn!(
+            "cannot start a thread for a client: {error}; raise the limit of threads, or lower --max-clients"
+        );
+        refuse(&self.stream)
     }
 
     fn shut_down(&self, direction: Shutdown) {
         // This fails only if the connection has ended already.
         let _ = self.stream.shutdown(direction);
     }
+}
+
+/// Tells a new client that the server cannot take it.
+fn refuse(stream: &TcpStream) -> io::Result<()> {
+    let mut output = BufWriter::new(stream);
+    Protocol::Resp2.encode(&Error::TooManyClients.into(), &mut output)?;
+    output.flush()
 }

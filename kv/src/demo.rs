@@ -84,8 +84,12 @@ impl Server {
         let mut process = Process(command.spawn()?);
         let stdout = process.0.stdout.take().context("a server has no output")?;
         let mut output = BufReader::new(stdout).lines();
-        let line = output.next().context("a server has not started")??;
-        let (_, address) = line.rsplit_once(' ').context("a server has not printed its address")?;
+        let address = loop {
+            let line = output.next().context("a server has not started")??;
+            if let Some((_, address)) = line.split_once("waits for clients at ") {
+                break address.to_owned();
+            }
+        };
         let client = BufReader::new(TcpStream::connect(address)?);
         Ok(Self { process, output, client })
     }

@@ -1,27 +1,32 @@
 //! Authenticates clients by a password.
 
-use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, fs};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
+use raft_process::secrets::{self, SecretError};
+use raft_process::{Reloadable, Source};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::reply::Error;
 
-const MAX_PASSWORD_BYTES: usize = 512;
-
 /// The name of the only user, as in a Redis server without access control lists.
 const USER: &[u8] = b"default";
 
+/// A file with one password per line.
+pub struct PasswordFile(pub PathBuf);
+
 /// The passwords that a server accepts. With two of them, clients can change from one to the other.
+#[derive(PartialEq)]
 pub struct Passwords(Vec<Password>);
 
 /// Has a fixed size, so that the time of a comparison does not show the length.
+#[derive(PartialEq)]
 struct Password {
-    padded: [u8; MAX_PASSWORD_BYTES],
+    padded: [u8; secrets::MAX_CHARS],
     length: usize,
 }
 
@@ -33,24 +38,35 @@ pub struct Credentials {
 
 /// Records whether a client has authenticated.
 pub struct Login {
-    passwords: Option<Arc<Passwords>>,
+    passwords: Option<Arc<Reloadable<PasswordFile>>>,
     is_authenticated: AtomicBool,
 }
 
-impl Passwords {
-    /// Reads a file with one password per line.
-    pub fn load(file: &Path) -> Result<Self> {
-        Self::parse(&fs::read_to_string(file)?)
-    }
+impl Source for PasswordFile {
+    type Value = Passwords;
+    type Error = anyhow::Error;
 
-    fn parse(text: &str) -> Result<Self> {
+    fn load(&self) -> Result<Passwords> {
+        let failed = || format!("cannot use {self}");
+        let text = fs::read_to_string(&self.0).with_context(failed)?;
+        Passwords::parse(&text).with_context(failed)
+    }
+}
+
+impl fmt::Display for PasswordFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the passwords in {}", self.0.display())
+    }
+}
+
+impl Passwords {
+    fn parse(text: &str) -> Result<Self, SecretError> {
         let mut passwords = Vec::new();
-        for line in text.lines().filter(|line| !line.trim().is_empty()) {
-            let password = Password::new(line.as_bytes());
-            let too_long = || format!("a password has more than {MAX_PASSWORD_BYTES} bytes");
-            passwords.push(password.with_context(too_long)?);
+        for line in secrets::lines(text)? {
+            secrets::check(line.text, line.number)?;
+            let password = Password::new(line.text.as_bytes());
+            passwords.push(password.ok_or(SecretError::TooLong(line.number))?);
         }
-        ensure!(!passwords.is_empty(), "it is empty; create one with `openssl rand -hex 32`");
         Ok(Self(passwords))
     }
 
@@ -68,7 +84,7 @@ impl Passwords {
 impl Password {
     /// Returns `None` if the text is too long.
     fn new(text: &[u8]) -> Option<Self> {
-        let mut padded = [0; MAX_PASSWORD_BYTES];
+        let mut padded = [0; secrets::MAX_CHARS];
         padded.get_mut(..text.len())?.copy_from_slice(text);
         Some(Self { padded, length: text.len() })
     }
@@ -76,7 +92,7 @@ impl Password {
 
 impl Login {
     /// Without passwords, the client is authenticated from the start.
-    pub fn new(passwords: Option<Arc<Passwords>>) -> Self {
+    pub fn new(passwords: Option<Arc<Reloadable<PasswordFile>>>) -> Self {
         let is_authenticated = AtomicBool::new(passwords.is_none());
         Self { passwords, is_authenticated }
     }
@@ -88,7 +104,7 @@ impl Login {
     /// As in Redis, a failure does not undo an earlier success.
     pub fn authenticate(&self, credentials: &Credentials) -> Result<(), Error> {
         let is_right = match &self.passwords {
-            Some(passwords) => passwords.contains(&credentials.password),
+            Some(passwords) => passwords.current().contains(&credentials.password),
             None if credentials.user.is_none() => return Err(Error::NoPasswordConfigured),
             // As in Redis, a user without a password accepts any.
             None => true,
@@ -107,19 +123,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_line_of_the_file_is_a_password() {
-        let passwords = Passwords::parse("old\r\n\n \nnew one\n").unwrap();
-        assert!(passwords.contains(b"old"));
-        assert!(passwords.contains(b"new one"));
-        let too_long = "old".to_owned() + &"\0".repeat(MAX_PASSWORD_BYTES);
-        for guess in ["", " ", "ol", "old\0", "old\r", "new", &too_long] {
+    fn only_a_whole_line_that_is_no_comment_is_a_password() {
+        let file = "#the-retired-password\nthe-old-password\r\n\n \nthe-new-password\n";
+        let passwords = Passwords::parse(file).unwrap();
+        assert!(passwords.contains(b"the-old-password"));
+        assert!(passwords.contains(b"the-new-password"));
+        let too_long = "the-old-password".to_owned() + &"\0".repeat(secrets::MAX_CHARS);
+        for guess in ["", "the-old", "the-old-password\0", "#the-retired-password", &too_long] {
             assert!(!passwords.contains(guess.as_bytes()), "{guess:?}");
         }
     }
 
     #[test]
-    fn a_file_needs_a_password_that_fits() {
-        assert!(Passwords::parse("\n").is_err());
-        assert!(Passwords::parse(&"x".repeat(MAX_PASSWORD_BYTES + 1)).is_err());
+    fn a_short_password_or_a_sentence_is_refused() {
+        assert_eq!(Passwords::parse("\nsecret").err(), Some(SecretError::TooShort(2)));
+        let error = Passwords::parse("// passwords for production").err();
+        assert_eq!(error, Some(SecretError::InvalidCharacter(1)));
     }
 }

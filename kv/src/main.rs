@@ -10,7 +10,6 @@ mod command;
 mod connection;
 mod demo;
 mod keyspace;
-mod log;
 mod login;
 mod output;
 mod pattern;
@@ -35,7 +34,7 @@ use clap::Parser;
     version,
     arg_required_else_help = true,
     override_usage = "raft-kv --pid <PID> --config <FILE> [OPTIONS]\n       raft-kv --demo",
-    after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info.\n\n\
+    after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info. SIGHUP reloads the passwords.\n\n\
                   Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
 struct Args {
@@ -47,15 +46,8 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    let result = match Args::parse().server {
+    raft_process::main(|args: Args| match args.server {
         Some(options) => server::run(&options),
         None => demo::run(),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    })
 }

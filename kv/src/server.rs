@@ -1,7 +1,6 @@
 //! Starts and stops a server.
 
-use std::fmt::Display;
-use std::io::{self, Write};
+use std::io;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
+use raft_process::{Reloadable, Reloader, STDOUT};
 use raft_replica::{Config, Pid, Replica, SecretKey, prometheus};
 use serde::Deserialize;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::clients::Clients;
-use crate::login::Passwords;
+use crate::login::PasswordFile;
 use crate::store::Store;
 
 /// How long a stopping server waits until its clients have their replies.
@@ -42,12 +42,16 @@ pub struct Options {
     /// The secret key of this server, if the configuration has public keys
     #[arg(long, value_name = "FILE")]
     secret_key: Option<PathBuf>,
-    /// A file with the password that clients must send. Each further line is another valid password
+    /// A file with the password that clients must send. Each further line is another valid password.
+    /// Changes need no restart
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// Accept clients from beyond loopback without a password
     #[arg(long, conflicts_with = "password_file")]
     insecure: bool,
+    /// Allow a `url` beyond loopback without keys. Anyone who reaches it can read and change all data
+    #[arg(long)]
+    insecure_peers: bool,
     /// How many clients may be connected. Each takes a file descriptor and two threads
     #[arg(long, value_name = "N", default_value_t = 512)]
     max_clients: usize,
@@ -64,15 +68,20 @@ struct Info {
 /// Runs a server until a signal arrives, or until the replica stops by itself.
 pub fn run(options: &Options) -> Result<()> {
     let pid = options.pid;
-    let signal = stop_signal().context("cannot handle signals")?;
-    let lines = crate::log::start()?;
+    let signal = stop_signal().context("cannot start the thread that handles signals")?;
+    raft_process::start_log("info")?;
     let config = Config::load(&options.config)?;
     let info = config.info(pid).with_context(|| {
         format!("the configuration has no server {pid} with an `info`; see --help")
     })?;
     let info = Info::deserialize(info)
         .with_context(|| format!("the `info` of server {pid} is invalid"))?;
-    let passwords = load_passwords(options)?;
+    if !options.insecure_peers {
+        raft_process::require_keys(&config, pid)?;
+    }
+    let passwords = options.password_file.clone().map(PasswordFile);
+    let passwords = passwords.map(Reloadable::load).transpose()?;
+    let _reloader = passwords.as_ref().map(follow).transpose()?;
     let listener = listen(&info.clients, options)?;
     let replica = Arc::new(start_replica(options, &config, &info)?);
     let events = replica.events();
@@ -84,39 +93,37 @@ pub fn run(options: &Options) -> Result<()> {
         None => None,
     };
 
-    log(format_args!("server {pid} waits for clients at {}", listener.local_addr()?));
+    let address = listener.local_addr()?;
     let clients = Arc::new(Clients::new(Arc::clone(&replica), passwords, options.max_clients));
     let shared = Arc::clone(&clients);
-    thread::Builder::new().spawn(move || accept(&listener, &shared))?;
+    let acceptor = thread::Builder::new().spawn(move || accept(&listener, &shared));
+    acceptor.context("cannot start a thread")?;
+    STDOUT.print(format_args!("server {pid} waits for clients at {address}"));
     loop {
         select! {
             recv(signal) -> _ => break,
             recv(events) -> event => if event.is_err() {
                 break;
             },
-            recv(lines) -> line => log(line?),
         }
     }
 
     if let Err(error) = clients.drain(DRAIN_TIMEOUT) {
-        log(error);
+        tracing::warn!("{error}");
     }
     let report = replica.shutdown();
-    for line in lines.try_iter() {
-        log(line);
-    }
     if let Some(failure) = report.failure {
         bail!("server {pid} has stopped: {failure}");
     }
-    log(format_args!("server {pid} has stopped"));
+    STDOUT.print(format_args!("server {pid} has stopped"));
     Ok(())
 }
 
-fn load_passwords(options: &Options) -> Result<Option<Passwords>> {
-    let Some(file) = &options.password_file else { return Ok(None) };
-    let passwords = Passwords::load(file)
-        .with_context(|| format!("cannot use the password file {}", file.display()))?;
-    Ok(Some(passwords))
+/// Keeps the passwords up to date with their file, until the reloader is dropped.
+fn follow(passwords: &Arc<Reloadable<PasswordFile>>) -> Result<Reloader> {
+    let mut watcher = passwords.watcher();
+    Reloader::start(move |trigger| watcher.reload(trigger))
+        .context("cannot start the thread that reloads the passwords")
 }
 
 fn listen(address: &str, options: &Options) -> Result<TcpListener> {
@@ -158,13 +165,8 @@ fn accept(listener: &TcpListener, clients: &Clients) {
     for stream in listener.incoming() {
         let admitted = stream.and_then(|stream| clients.admit(stream));
         if let Err(error) = admitted {
-            log(format_args!("cannot accept a client: {error}"));
+            tracing::warn!("cannot accept a client: {error}");
             thread::sleep(ACCEPT_BACKOFF);
         }
     }
-}
-
-fn log(line: impl Display) {
-    // A closed or full output must not stop the server.
-    let _ = writeln!(io::stdout(), "{line}");
 }

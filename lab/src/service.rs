@@ -97,7 +97,8 @@ impl Cluster {
     pub fn start_server(&mut self, at: usize) -> Result<()> {
         let pid = (at + 1).to_string();
         let config = self.site.config_file().display().to_string();
-        let arguments = ["--pid", &pid, "--config", &config, "--drain", "1", "--insecure"];
+        let arguments =
+            ["--pid", &pid, "--config", &config, "--drain", "1", "--insecure", "--insecure-peers"];
         let spawn = || Worker::spawn_with(&self.role, &arguments, Stdio::null());
         let worker = match &self.servers[at].namespace {
             Some(namespace) => namespace.enter(spawn)?,

@@ -14,6 +14,7 @@ mod request;
 mod response;
 mod response_budget;
 mod scrapes;
+mod tokens;
 mod watches;
 
 use std::fmt;
@@ -29,10 +30,12 @@ use axum::response::Response;
 use axum::routing::any;
 use raft_replica::{Config, Replica};
 
-pub use self::access::{Access, Tokens};
+pub use self::access::Access;
 use self::endpoint::Endpoint;
 use self::handlers::Handlers;
 use self::leader::PublicUrls;
+pub(crate) use self::tokens::TokenFile;
+pub use self::tokens::Tokens;
 use crate::any_service::AnyService;
 use crate::backend::Backend;
 use crate::error::Error;

@@ -26,6 +26,7 @@
 mod any_service;
 mod api;
 mod backend;
+mod credentials;
 mod digest;
 #[cfg(feature = "redb")]
 mod disk_service;
@@ -38,7 +39,6 @@ mod frontend;
 pub mod internals;
 mod listener;
 mod local;
-mod log;
 mod metrics;
 mod min_rate;
 mod options;

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{interval, sleep};
 
-pub(crate) use self::certificate::Certificate;
+pub(crate) use self::certificate::{Certificate, CertificateFiles};
 use self::connection::Protocol;
 use self::handshake::Handshakes;
 use self::table::Table;
@@ -60,12 +60,10 @@ impl Listener {
         Ok(Self { socket, address, tls: None, max_connections })
     }
 
-    /// Switches to HTTPS. This must run in the context of a runtime.
+    /// Switches to HTTPS.
     pub(crate) fn encrypt(&mut self, certificate: Certificate) -> Result<(), Error> {
-        let certificate = Arc::new(certificate);
-        let config = Arc::clone(Arc::clone(&certificate).acceptor()?.config());
-        self.tls = Some(Handshakes::start(config).context("cannot start a thread")?);
-        tokio::spawn(certificate.follow_renewals());
+        let handshakes = Handshakes::start(certificate.server_config()?);
+        self.tls = Some(handshakes.context("cannot start a thread")?);
         Ok(())
     }
 

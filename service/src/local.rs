@@ -1,11 +1,12 @@
 //! Runs a whole cluster in one process, to try a service.
 
-use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{panic, thread};
 
+use raft_process::STDOUT;
 use raft_replica::{Config, Pid, ServerEntry};
 use serde::Serialize;
 use serde_json::json;
@@ -35,11 +36,19 @@ pub(crate) fn run<S: AnyService>(count: u16, new_state: impl Fn() -> S) -> Resul
     let commands = to_json(samples::<S::Command>().filter(|command| S::check(command).is_ok()));
     let queries = to_json(samples::<S::Query>());
     let text = introduction(&urls, directory.path(), &commands, &queries);
-    io::stdout().write_all(text.as_bytes()).context("cannot print")?;
+    let replicas: Vec<_> = servers.iter().map(|server| Arc::clone(server.replica())).collect();
 
     thread::scope(|scope| {
-        let threads: Vec<_> =
-            servers.into_iter().map(|server| scope.spawn(|| server.run())).collect();
+        let start = |server: Server<S>| thread::Builder::new().spawn_scoped(scope, || server.run());
+        let threads: Result<Vec<_>, _> = servers.into_iter().map(start).collect();
+        if threads.is_err() {
+            // The scope waits for the servers that have started.
+            for replica in &replicas {
+                replica.shutdown();
+            }
+        }
+        let threads = threads.context("cannot start a thread")?;
+        STDOUT.print(text);
         for thread in threads {
             thread.join().unwrap_or_else(|panic| panic::resume_unwind(panic))?;
         }
@@ -115,7 +124,7 @@ fn introduction(
         lines.push(curl(&query_url, query));
     }
     lines.push(format!(
-        "\nThe data is in {}. Ctrl-C stops the servers, and deletes it.\n",
+        "\nThe data is in {}. Ctrl-C stops the servers, and deletes it.",
         directory.display()
     ));
     lines.join("\n")

@@ -23,6 +23,9 @@ pub(crate) struct Metrics {
     pub handshake_failures: Counter,
     pub watchers: Gauge,
     pub watch_evaluations: Counter,
+    /// This is a family without labels, so that a server without TLS has no such series.
+    pub certificate_expiry: Family<[Label; 0], Gauge>,
+    pub reload_failed: Family<[Label; 1], Gauge>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,6 +58,16 @@ impl Metrics {
             "watch_evaluations",
             "Queries evaluated for watchers",
             metrics.watch_evaluations,
+        );
+        registry.register(
+            "certificate_expiry_timestamp_seconds",
+            "When the first certificate of the chain in use expires",
+            metrics.certificate_expiry,
+        );
+        registry.register(
+            "reload_failed",
+            "Whether a file was refused, so that its previous version is in use",
+            metrics.reload_failed,
         );
     }
 

@@ -39,12 +39,15 @@ pub struct Options {
     /// The private key of the certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// The bearer tokens of the clients, one per line. `TOKEN read` allows only queries
+    /// The bearer tokens of the clients, one per line. `TOKEN read` allows only queries. Changes need no restart
     #[arg(long, value_name = "FILE")]
     pub tokens: Option<PathBuf>,
-    /// Allow an address beyond loopback without TLS and tokens
+    /// Allow an address for clients beyond loopback without TLS and tokens
     #[arg(long)]
     pub insecure: bool,
+    /// Allow a `url` beyond loopback without keys. Anyone who reaches it can read and change the state
+    #[arg(long)]
+    pub insecure_peers: bool,
     /// For how long the server keeps serving after SIGTERM, while `/ready` fails
     ///
     /// This gives load balancers time to stop sending requests. SIGINT or a second SIGTERM stops the server without
@@ -94,6 +97,10 @@ impl Options {
         };
         let info = Info::deserialize(info)
             .context(format_args!("the `info` of server {pid} is invalid"))?;
+        if !self.insecure_peers {
+            raft_process::require_keys(&config, pid)
+                .context(format_args!("cannot start server {pid}"))?;
+        }
         let http = self.http_settings(&info)?;
         let secret_key = self.secret_key.as_ref().map(SecretKey::load).transpose();
         let replica = ReplicaSettings {
@@ -120,11 +127,6 @@ impl Options {
                 "other machines can reach {address}, so the server needs --tls-cert, --tls-key and --tokens; \
                  if something else protects that address, pass --insecure"
             )));
-        }
-        if !is_loopback && self.secret_key.is_none() {
-            tracing::warn!(
-                "the servers have no keys, so anyone who reaches their urls can change the state"
-            );
         }
         let access = match &self.tokens {
             Some(file) => Access::Tokens(Tokens::load(file)?),

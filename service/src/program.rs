@@ -1,14 +1,13 @@
 //! The whole `main` of a service.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
+use raft_process::start_log;
 
 use crate::any_service::AnyService;
-use crate::error::Error;
+use crate::error::{Context, Error};
 use crate::local;
-use crate::log::Log;
 use crate::options::Options;
 use crate::pool::log_panics_of_requests;
 use crate::server::Server;
@@ -19,6 +18,7 @@ use crate::server::Server;
     long_about = None,
     arg_required_else_help = true,
     after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info, or to error with --local.\n\n\
+                  SIGHUP reloads the certificate and the tokens.\n\n\
                   Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
 struct Args {
@@ -34,31 +34,25 @@ struct Args {
 /// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
 /// For a state on disk, it returns an `OnDisk`. The [front page](crate) has an example, and lists the options.
 ///
-/// A panic that fails only its request goes to the log. All other panics go to the previous panic hook.
+/// This replaces the panic hook with one that never waits for a full pipe. A panic that fails only its request goes to
+/// the log, and all other panics go to stderr. A program that needs its own hook uses [`Server`].
 ///
-/// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. A wrong command line
-/// ends the process with 2.
+/// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. It is 2 for a wrong
+/// command line.
 pub fn run<S: AnyService>(new_state: impl Fn() -> S) -> ExitCode {
-    match serve(Args::parse(), new_state) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // If the output is closed, the exit code still tells.
-            let _ = writeln!(io::stderr(), "error: {error:?}");
-            ExitCode::FAILURE
-        }
-    }
+    raft_process::main(|args| serve(args, new_state))
 }
 
 fn serve<S: AnyService>(args: Args, new_state: impl Fn() -> S) -> Result<(), Error> {
     log_panics_of_requests();
     match (args.server, args.local) {
         (Some(options), _) => {
-            let _log = Log::start("info")?;
+            start_log("info").context("cannot start the log")?;
             Server::start(&options, new_state())?.run()
         }
         (None, Some(count)) => {
             // Warnings about servers that have not started yet would hide the commands.
-            let _log = Log::start("error")?;
+            start_log("error").context("cannot start the log")?;
             local::run(count, new_state)
         }
         (None, None) => Err(Error::new("pass --pid and --config, or --local")),

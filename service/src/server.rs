@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use raft_process::Reloader;
 use raft_replica::{Pid, Replica};
 
 use crate::any_service::AnyService;
 use crate::api::Api;
+use crate::credentials::Credentials;
 use crate::error::{Context, Error};
 use crate::frontend::Frontend;
 use crate::options::{Options, ReplicaSettings, Settings};
@@ -53,29 +55,33 @@ pub struct Server<S: AnyService> {
     api: Api,
     frontend: Frontend,
     drain: Duration,
+    _reloader: Reloader,
 }
 
 impl<S: AnyService> Server<S> {
     /// Takes the address for clients, and starts the replica. `state` is the state before the first command, or
     /// an `OnDisk`.
     ///
-    /// From now on, the process catches SIGTERM and SIGINT. This also raises its soft limit of open files, if the
-    /// connections need that.
+    /// From now on, the process catches SIGTERM and SIGINT, and SIGHUP reloads the certificate and the tokens. This also
+    /// raises its soft limit of open files, if the connections need that.
     ///
     /// # Errors
     ///
     /// If a file or an address is unusable, if the replica cannot start, or if an address beyond loopback lacks
     /// protection.
     pub fn start(options: &Options, state: S) -> Result<Self, Error> {
+        raft_process::survive_sighup().context("cannot handle SIGHUP")?;
         Self::with_settings(options.settings()?, state)
     }
 
     pub(crate) fn with_settings(settings: Settings, state: S) -> Result<Self, Error> {
         let Settings { replica: own, http } = settings;
+        let credentials = Credentials::new(http.certificate.as_ref(), &http.access);
         let frontend = Frontend::new(http.socket, http.certificate, http.monitoring_socket)?;
         let replica = Arc::new(start_replica(&own, state)?);
         let api = Api::new(Arc::clone(&replica), &own.config, http.access)?;
-        Ok(Self { pid: own.pid, replica, api, frontend, drain: http.drain })
+        let reloader = credentials.follow(api.metrics().clone())?;
+        Ok(Self { pid: own.pid, replica, api, frontend, drain: http.drain, _reloader: reloader })
     }
 
     /// Returns the replica. Its [`shutdown`](Replica::shutdown) also ends [`run`](Self::run).

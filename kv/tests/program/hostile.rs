@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
-use harness::{Server, Site};
+use harness::{Server, Signal, Site, free_address, loopback_host, wait_until};
 use serde_json::json;
 
 use crate::support::{connect, refusal, start};
@@ -15,7 +15,7 @@ const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is di
 const CREATE_BIG: &str = "SETRANGE big 7999999 x";
 
 fn start_with_password(site: &Site, options: &[&str]) -> Server {
-    site.write("password", "secret\n");
+    site.write("password", "the-long-password\n");
     start(site, &[&["--password-file", "password"], options].concat())
 }
 
@@ -24,7 +24,9 @@ fn only_the_password_gives_access() {
     let site = Site::with_clients(1);
     let server = start_with_password(&site, &[]);
     let mut client = connect(&server);
-    for request in ["AUTH secre", "AUTH other secret", "HELLO 3 AUTH default x"] {
+    for request in
+        ["AUTH the-long-passwor", "AUTH other the-long-password", "HELLO 3 AUTH default x"]
+    {
         assert_eq!(client.first_line(request), WRONGPASS);
     }
     for request in ["SET a 1", "GET a", "PING", "INFO", "KEYS *", "MULTI", "WATCH a", "HELLO 3"] {
@@ -36,9 +38,9 @@ fn only_the_password_gives_access() {
     }
     // The larger limits apply to the very next request of a pipeline.
     let value = "x".repeat(10_000);
-    assert_eq!(client.send(&format!("AUTH secret;GET a;SET a {value}")), "+OK $-1 +OK");
+    assert_eq!(client.send(&format!("AUTH the-long-password;GET a;SET a {value}")), "+OK $-1 +OK");
 
-    let replies = connect(&server).send("HELLO 3 SETNAME me AUTH default secret;GET b");
+    let replies = connect(&server).send("HELLO 3 SETNAME me AUTH default the-long-password;GET b");
     assert!(replies.starts_with("%7 ") && replies.ends_with(" _"), "{replies}");
 }
 
@@ -53,12 +55,12 @@ fn a_client_without_the_password_gets_few_and_small_requests() {
     for _ in 0..32 {
         assert_eq!(client.first_line("AUTH guess"), WRONGPASS);
     }
-    assert_eq!(client.first_line("AUTH secret"), NOAUTH);
+    assert_eq!(client.first_line("AUTH the-long-password"), NOAUTH);
     assert_eq!(client.receive(), "");
 
     // An empty request gets no reply, but it takes the server's time.
     for empty in [";", "*0;"] {
-        let pipeline = empty.repeat(32) + "AUTH secret";
+        let pipeline = empty.repeat(32) + "AUTH the-long-password";
         assert_eq!(connect(&server).first_line(&pipeline), NOAUTH);
     }
 }
@@ -68,11 +70,52 @@ fn idle_connections_without_the_password_lock_nobody_out() {
     let site = Site::with_clients(1);
     let server = start_with_password(&site, &["--max-clients", "3"]);
     let mut early = connect(&server);
-    assert_eq!(early.send("AUTH secret"), "+OK");
+    assert_eq!(early.send("AUTH the-long-password"), "+OK");
     let mut idle: Vec<_> = (0..10).map(|_| connect(&server)).collect();
-    assert_eq!(connect(&server).send("AUTH secret;INCR a"), "+OK :1");
+    assert_eq!(connect(&server).send("AUTH the-long-password;INCR a"), "+OK :1");
     assert_eq!(early.send("INCR a"), ":2");
     assert_eq!(idle[0].receive(), "");
+}
+
+#[test]
+fn a_short_password_is_refused_and_not_shown() {
+    let site = Site::with_clients(1);
+    site.write("password", "# production\nhunter2\n");
+    let error = refusal(&site, &["--password-file", "password"]);
+    assert!(error.contains("line 2 has fewer than 16 characters"), "{error}");
+    assert!(!error.contains("hunter2"), "{error}");
+}
+
+#[test]
+fn the_passwords_follow_their_file_unless_it_is_refused() {
+    let site = Site::with_clients(1);
+    let server = start_with_password(&site, &[]);
+    let log_in = |password| connect(&server).first_line(&format!("AUTH {password}"));
+
+    site.write("password", "the-next-password\n");
+    wait_until(|| log_in("the-next-password") == "+OK");
+    assert_eq!(log_in("the-long-password"), WRONGPASS);
+
+    site.write("password", "short\n");
+    server.process.signal(Signal::HUP);
+    server.process.stdout.until("line 1 has fewer than 16 characters");
+    assert_eq!(log_in("the-next-password"), "+OK");
+}
+
+#[test]
+fn a_url_beyond_loopback_needs_keys_or_the_option_insecure_peers() {
+    let site = Site::with_clients(1);
+    let port = free_address().port();
+    site.edit_entries(|_, entry| {
+        entry["url"] = json!(format!("server-1.test:{port}"));
+        entry["listen"] = json!(format!("{}:{port}", loopback_host()));
+    });
+    for options in [&[][..], &["--insecure"]] {
+        let error = refusal(&site, options);
+        assert!(error.contains("--insecure-peers"), "{error}");
+    }
+    start(&site, &["--insecure-peers"]);
+    start(&site.with_keys(), &[]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests the whole program, with real clients.
 
 mod hostile;
+mod process;
 mod support;
 
 use std::fs;

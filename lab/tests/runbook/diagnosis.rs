@@ -9,7 +9,9 @@ use crate::site::Site;
 fn status_names_the_server_that_a_first_start_lacks() {
     Site::with(|site| {
         site.run(
-            "for pid in 1 2; do set_up_machine $pid; ssh server-$pid systemctl start raft-kv; done",
+            "for pid in $(pids); do set_up_machine $pid; done
+            create_keys
+            for pid in 1 2; do ssh server-$pid systemctl start raft-kv; done",
         );
         await_diagnosis(site, "no answer from server 3; a new cluster needs all");
     });
@@ -31,12 +33,12 @@ fn status_names_a_lost_majority() {
 fn status_names_a_rejected_key() {
     Site::with(|site| {
         site.follow("First start");
-        site.follow("Keys");
         // The operator replaces a key only in the files.
         site.run(
             r#"./raftctl member update 3 --key $(new_key 3) --config config.json --file-only
             copy_config
-            ssh server-3 "mv /etc/raft-kv/secret.key{.new,} && systemctl restart raft-kv""#,
+            use_new_key 3
+            ssh server-3 systemctl restart raft-kv"#,
         );
         await_diagnosis(site, "their key is not listed");
     });

@@ -32,7 +32,7 @@ fn a_service_on_http_keeps_its_stock() {
         site.lose_disk(3);
         follow(&["Lost disk"]);
         follow(&["New addresses"]);
-        follow(&["Keys", "Rotate a key", "Diagnose"]);
+        follow(&["Rotate a key", "Diagnose"]);
         site.run(NEW_CERTIFICATE);
         follow(&["Certificates and tokens"]);
         follow(&["Back up", "Restore"]);

@@ -28,7 +28,7 @@ fn only_a_restore_loses_answered_writes() {
         assert_eq!(voters(site), [1, 2, 3]);
 
         site.lose_disk(3);
-        for heading in ["Lost disk", "New addresses", "Keys", "Rotate a key", "Diagnose"] {
+        for heading in ["Lost disk", "New addresses", "Rotate a key", "Diagnose"] {
             trial.follow_and_check(heading);
         }
         trial.follow_and_check("Certificates and tokens");
@@ -44,8 +44,8 @@ fn only_a_restore_loses_answered_writes() {
         trial.lose_the_majority();
         assert_eq!(voters(site), [1, 2, 3]);
 
-        // Each script begins with the first of these. The next test follows the other one.
-        trial.followed.extend(["Prepare", "Full disks"]);
+        // Each script begins with the first of these. The next tests follow the others.
+        trial.followed.extend(["Prepare", "Full disks", "Keys"]);
         assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
     });
 }
@@ -64,6 +64,24 @@ fn deleting_keys_cures_full_disks() {
         warnings::await_warning(site, "no_space");
         trial.follow_and_check("Full disks");
         warnings::await_no_warnings(site);
+    });
+}
+
+#[test]
+fn a_cluster_without_keys_can_get_them() {
+    Site::with(|site| {
+        site.run(
+            r#"for pid in $(pids); do
+                set_up_machine $pid
+                sed -i 's/--secret-key secret.key/--insecure-peers/' server-$pid/etc/systemd/system/$name.service
+                ssh server-$pid "systemctl daemon-reload && systemctl start $name"
+            done
+            for pid in $(pids); do await $pid ready; done"#,
+        );
+        let mut trial = Trial::new(site);
+        trial.check();
+        trial.follow_and_check("Keys");
+        trial.follow_and_check("Rotate a key");
     });
 }
 
@@ -109,6 +127,12 @@ impl<'a> Trial<'a> {
         self.site.lose_disk(1);
         self.site.lose_disk(3);
         self.follow("After the loss of a majority");
+        // The keys of the lost machines are gone too.
+        self.site.run(
+            "jq 'del(.object.Servers[].public_key)' config.json >config.new
+            mv config.new config.json
+            create_keys",
+        );
         self.restore();
     }
 

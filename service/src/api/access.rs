@@ -1,14 +1,11 @@
 //! Decides who may call a service.
 
 use std::net::IpAddr;
-use std::path::Path;
-use std::{fmt, fs};
 
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use subtle::ConstantTimeEq;
 
-use crate::error::{Context, Error};
+use super::tokens::Tokens;
 use crate::failure::{Code, Failure};
 
 /// Who may call an [`Api`](crate::Api). The probes `/ready` and `/live` are open to all.
@@ -25,14 +22,6 @@ pub enum Access {
     Tokens(Tokens),
     /// Everybody who reaches the port, under any name.
     Anyone,
-}
-
-/// The bearer tokens of a service. `Debug` does not show them.
-pub struct Tokens(Vec<Token>);
-
-struct Token {
-    secret: String,
-    right: Right,
 }
 
 /// What a request needs, or what a token allows. A greater right includes the lesser one.
@@ -52,7 +41,7 @@ impl Access {
     ) -> Result<(), Failure> {
         match self {
             Self::Loopback => check_site(headers, own_hosts),
-            Self::Tokens(tokens) => tokens.check(headers, needed),
+            Self::Tokens(tokens) => check_token(headers, needed, tokens),
             Self::Anyone => Ok(()),
         }
     }
@@ -86,58 +75,14 @@ fn is_own(header: &HeaderValue, own_hosts: &[String], is_own_address: fn(IpAddr)
         || host.trim_matches(['[', ']']).parse().is_ok_and(is_own_address)
 }
 
-impl Tokens {
-    /// Reads a file with one token per line. A line `TOKEN read` allows only queries and metrics. Empty lines and lines
-    /// that begin with `#` are skipped.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be read, has another kind of line, or has no token.
-    pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
-        let file = file.as_ref();
-        let failed = format!("cannot use the tokens in {}", file.display());
-        let text = fs::read_to_string(file).context(&failed)?;
-        Self::parse(&text).context(&failed)
-    }
-
-    fn parse(text: &str) -> Result<Self, Error> {
-        let mut tokens = Vec::new();
-        for (number, line) in (1..).zip(text.lines()) {
-            let words: Vec<_> = line.split_whitespace().collect();
-            let (secret, right) = match words[..] {
-                [] => continue,
-                [first, ..] if first.starts_with('#') => continue,
-                [secret] => (secret, Right::Write),
-                [secret, "read"] => (secret, Right::Read),
-                _ => {
-                    return Err(Error::new(format!(
-                        "line {number} must be `TOKEN` or `TOKEN read`"
-                    )));
-                }
-            };
-            tokens.push(Token { secret: secret.to_owned(), right });
+fn check_token(headers: &HeaderMap, needed: Right, tokens: &Tokens) -> Result<(), Failure> {
+    match bearer_token(headers).and_then(|secret| tokens.right_of(secret)) {
+        Some(right) if right >= needed => Ok(()),
+        Some(_) => Err(Failure::new(Code::Forbidden, "this token allows only queries")),
+        None => {
+            let detail = "send a valid token as `Authorization: Bearer TOKEN`";
+            Err(Failure::new(Code::Unauthorized, detail))
         }
-        if tokens.is_empty() {
-            return Err(Error::new("the file has no token"));
-        }
-        Ok(Self(tokens))
-    }
-
-    fn check(&self, headers: &HeaderMap, needed: Right) -> Result<(), Failure> {
-        match bearer_token(headers).and_then(|secret| self.right_of(secret)) {
-            Some(right) if right >= needed => Ok(()),
-            Some(_) => Err(Failure::new(Code::Forbidden, "this token allows only queries")),
-            None => {
-                let detail = "send a valid token as `Authorization: Bearer TOKEN`";
-                Err(Failure::new(Code::Unauthorized, detail))
-            }
-        }
-    }
-
-    /// Compares with all tokens, in a time that depends only on the lengths.
-    fn right_of(&self, secret: &str) -> Option<Right> {
-        let is_equal = |token: &&Token| token.secret.as_bytes().ct_eq(secret.as_bytes()).into();
-        self.0.iter().filter(is_equal).map(|token| token.right).min()
     }
 }
 
@@ -147,22 +92,9 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("Bearer").then_some(token.trim())
 }
 
-impl fmt::Debug for Tokens {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tokens").finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_mistake_in_the_file_grants_nothing_and_shows_no_token() {
-        let error = Tokens::parse("# clients\n\nsecret readonly").unwrap_err();
-        assert_eq!(error.to_string(), "line 3 must be `TOKEN` or `TOKEN read`");
-        assert!(Tokens::parse("# secret\n").is_err());
-    }
 
     #[test]
     fn only_names_that_a_web_page_cannot_own_are_accepted() {

@@ -1,103 +1,163 @@
 //! The certificate for HTTPS, which may be renewed while the server runs.
 
-use std::fs;
+mod pem;
+mod x509;
+
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::RwLock;
+use raft_process::{Reloadable, Source};
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
+use rustls::sign::{CertifiedKey, SigningKey};
 
+use self::x509::Fields;
 use crate::error::{Context, Error};
 
-/// How often the files are read. Notifications would miss the ways in which tools replace links and volumes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The certificate that is in use. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Certificate(pub Arc<Reloadable<CertificateFiles>>);
 
-#[derive(Debug)]
-pub(crate) struct Certificate {
-    chain_file: PathBuf,
-    key_file: PathBuf,
-    current: RwLock<Arc<CertifiedKey>>,
+pub(crate) struct CertificateFiles {
+    chain: PathBuf,
+    key: PathBuf,
+}
+
+/// A certificate chain with the key of its first certificate.
+pub(crate) struct Chain {
+    certified: Arc<CertifiedKey>,
+    /// The fields of each certificate, in the order of the file.
+    fields: Vec<Fields>,
 }
 
 impl Certificate {
-    pub(crate) fn load(chain_file: &Path, key_file: &Path) -> Result<Self, Error> {
-        let current = certify(read_chain(chain_file)?, key_file)?;
-        Ok(Self {
-            chain_file: chain_file.to_owned(),
-            key_file: key_file.to_owned(),
-            current: RwLock::new(Arc::new(current)),
-        })
+    /// Accepts a certificate that is not valid now. All servers share the file, so a refusal would keep all of them from
+    /// starting, and so would a wrong clock.
+    pub(crate) fn load(chain: &Path, key: &Path) -> Result<Self, Error> {
+        let files = CertificateFiles { chain: chain.to_owned(), key: key.to_owned() };
+        Reloadable::load(files).map(Self)
     }
 
-    pub(super) fn acceptor(self: Arc<Self>) -> Result<TlsAcceptor, Error> {
+    pub(super) fn server_config(self) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(Arc::new(provider()));
         let builder = builder.with_safe_default_protocol_versions().context("cannot set up TLS")?;
-        let mut config = builder.with_no_client_auth().with_cert_resolver(self);
+        let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(self));
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(TlsAcceptor::from(Arc::new(config)))
-    }
-
-    /// Runs forever. A renewal replaces two files, so the old certificate stays until the new one matches its key.
-    pub(super) async fn follow_renewals(self: Arc<Self>) {
-        let mut last_error = None;
-        loop {
-            sleep(RELOAD_INTERVAL).await;
-            let certificate = Arc::clone(&self);
-            let Ok(result) = spawn_blocking(move || certificate.reload()).await else {
-                return;
-            };
-            let error = result.err().map(|error| format!("{error:?}"));
-            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-                tracing::warn!("the server keeps its old certificate: {error}");
-            }
-            last_error = error;
-        }
-    }
-
-    fn reload(&self) -> Result<(), Error> {
-        let chain = read_chain(&self.chain_file)?;
-        if chain == self.current.read().cert {
-            return Ok(());
-        }
-        let renewed = certify(chain, &self.key_file)?;
-        *self.current.write() = Arc::new(renewed);
-        tracing::info!("the server uses the renewed certificate in {}", self.chain_file.display());
-        Ok(())
+        Ok(Arc::new(config))
     }
 }
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current.read()))
+        Some(Arc::clone(&self.0.current().certified))
     }
 }
 
-fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let failed = format!("cannot read a certificate in PEM from {}", file.display());
-    let pem = fs::read(file).context(&failed)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let chain = chain.context(&failed)?;
-    if chain.is_empty() {
-        return Err(Error::new(failed));
+impl Source for CertificateFiles {
+    type Value = Chain;
+    type Error = Error;
+
+    fn load(&self) -> Result<Chain, Error> {
+        let bad_chain = format!("cannot use the certificate in {}", self.chain.display());
+        let bad_key = format!("cannot use the private key in {}", self.key.display());
+        let certificates = pem::read_chain(&self.chain).context(&bad_chain)?;
+        let fields = parse_chain(&certificates).context(&bad_chain)?;
+        let key = pem::read_key(&self.key).and_then(|key| signing_key(&key)).context(&bad_key)?;
+        self.check_pair(&fields, key.as_ref()).context(&bad_chain)?;
+        Ok(Chain { certified: Arc::new(CertifiedKey::new(certificates, key)), fields })
+    }
+
+    fn check_replacement(old: &Chain, new: &Chain) -> Result<(), Error> {
+        old.check_successor(new, UnixTime::now())
+    }
+}
+
+impl CertificateFiles {
+    fn check_pair(&self, chain: &[Fields], key: &dyn SigningKey) -> Result<(), Error> {
+        let public_key = key.public_key();
+        let has_key = |fields: &Fields| public_key.as_deref() == Some(&fields.public_key[..]);
+        let key_file = self.key.display();
+        match chain.iter().position(has_key) {
+            Some(0) if chain[0].is_version_1 => Err(Error::new(
+                "it has X.509 version 1, which cannot list the names of a server; issue it again with a subjectAltName",
+            )),
+            Some(0) => Ok(()),
+            Some(position) => Err(Error::new(format!(
+                "the key in {key_file} belongs to certificate {} of the chain; put the server's own certificate \
+                 first, followed by its issuers",
+                position + 1
+            ))),
+            None => Err(Error::new(format!("it does not match the key in {key_file}"))),
+        }
+    }
+}
+
+impl fmt::Display for CertificateFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the certificate in {}", self.chain.display())
+    }
+}
+
+impl Chain {
+    /// Returns when the first of the certificates expires, in seconds since 1970.
+    pub(crate) fn expiry_seconds(&self) -> u64 {
+        let ends = self.fields.iter().map(|fields| fields.not_after.unix_duration().as_secs());
+        ends.min().unwrap_or(u64::MAX)
+    }
+
+    /// Fails if a certificate of the chain has expired, or is not valid yet.
+    pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), Error> {
+        for (number, Fields { not_before, not_after, .. }) in (1..).zip(&self.fields) {
+            if now.as_secs() < not_before.unix_duration().as_secs() {
+                let message =
+                    format!("certificate {number} of the chain is not valid until {not_before}");
+                return Err(Error::new(message));
+            }
+            if now.as_secs() > not_after.unix_duration().as_secs() {
+                let message = format!("certificate {number} of the chain expired at {not_after}");
+                return Err(Error::new(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Protects a chain that clients accept. If they reject this one anyway, the files decide, as they do at a start.
+    fn check_successor(&self, new: &Self, now: UnixTime) -> Result<(), Error> {
+        if self.check_validity(now).is_err() {
+            return Ok(());
+        }
+        new.check_validity(now)
+    }
+}
+
+/// The first certificate determines the key.
+impl PartialEq for Chain {
+    fn eq(&self, other: &Self) -> bool {
+        self.certified.cert == other.certified.cert
+    }
+}
+
+fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<Fields>, Error> {
+    let mut chain = Vec::new();
+    for (number, certificate) in (1..).zip(certificates) {
+        let malformed = format!("certificate {number} of the chain is malformed");
+        chain.push(Fields::parse(certificate).context(malformed)?);
     }
     Ok(chain)
 }
 
-fn certify(chain: Vec<CertificateDer<'static>>, key_file: &Path) -> Result<CertifiedKey, Error> {
-    let name = key_file.display();
-    let key = PrivateKeyDer::from_pem_file(key_file)
-        .context(format_args!("cannot read a private key in PEM from {name}"))?;
-    CertifiedKey::from_der(chain, key, &provider())
-        .context(format_args!("the key in {name} does not fit the certificate"))
+fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
+    // rustls has one error for all keys that it cannot use, so it does not help the operator.
+    provider().key_provider.load_private_key(key.clone_key()).map_err(|_| {
+        let found = x509::unsupported_kind(key);
+        let found = found.as_deref().unwrap_or("corrupt, or of an unsupported kind");
+        Error::new(format!(
+            "it is {found}; use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits"
+        ))
+    })
 }
 
 #[expect(
@@ -107,3 +167,6 @@ fn certify(chain: Vec<CertificateDer<'static>>, key_file: &Path) -> Result<Certi
 fn provider() -> CryptoProvider {
     ring::default_provider()
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::http::{command, get, post, query};
-use harness::{Site, wait_until};
+use harness::{Process, Site, example, free_address, loopback_host, wait_until};
 use raft_service::Server;
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ fn install_certificate(site: &Site, name: &str) {
 #[test]
 fn a_token_allows_what_its_line_says() {
     let site = Site::with_clients(1);
-    site.write("tokens", "writer\n\n# for dashboards\nreader read\n");
+    site.write("tokens", "token-of-a-writer\n\n# for dashboards\ntoken-of-a-reader read\n");
     let mut options = options(&site, 1);
     options.tokens = Some(site.path("tokens"));
     let server = Running::start(&options);
@@ -34,12 +34,12 @@ fn a_token_allows_what_its_line_says() {
         get("/live"),
     ];
     for (authorization, expected) in [
-        ("Bearer writer", [200, 200, 200, 200, 200]),
-        ("bearer reader", [403, 403, 200, 200, 200]),
-        ("Bearer write", [401, 401, 401, 401, 200]),
+        ("Bearer token-of-a-writer", [200, 200, 200, 200, 200]),
+        ("bearer token-of-a-reader", [403, 403, 200, 200, 200]),
+        ("Bearer token-of-a-write", [401, 401, 401, 401, 200]),
         ("Bearer read", [401, 401, 401, 401, 200]),
         ("Bearer ", [401, 401, 401, 401, 200]),
-        ("Basic writer", [401, 401, 401, 401, 200]),
+        ("Basic token-of-a-writer", [401, 401, 401, 401, 200]),
     ] {
         let requests =
             requests.clone().map(|request| request.header("authorization", authorization));
@@ -101,8 +101,7 @@ fn an_address_beyond_loopback_needs_tls_and_tokens_or_the_option_insecure() {
     let site = Site::with_clients(1);
     site.set_info("clients", |_| json!("0.0.0.0:0"));
     create_certificate(&site, "server");
-    create_certificate(&site, "other");
-    site.write("tokens", "secret");
+    site.write("tokens", "token-of-a-writer");
     // No server accepts a connection, since none runs.
     let refusal = |options| {
         Server::start(options, Tally::default()).map(|server| server.replica().shutdown()).err()
@@ -126,8 +125,24 @@ fn an_address_beyond_loopback_needs_tls_and_tokens_or_the_option_insecure() {
     for options in [&both, &insecure] {
         assert!(refusal(options).is_none());
     }
+}
 
-    let mut wrong_key = both.clone();
-    wrong_key.tls_key = Some(site.path("other.key"));
-    assert!(refusal(&wrong_key).unwrap().to_string().contains("does not fit"));
+#[test]
+fn a_url_beyond_loopback_needs_keys_or_the_option_insecure_peers() {
+    let site = Site::with_clients(1);
+    let port = free_address().port();
+    site.edit_entries(|_, entry| {
+        entry["url"] = json!(format!("server-1.test:{port}"));
+        entry["listen"] = json!(format!("{}:{port}", loopback_host()));
+    });
+    let start = |site: &Site, options| site.server_command(example("bookings"), 1, options);
+
+    for options in [&[][..], &["--insecure"]] {
+        let refused = Process::spawn(&mut start(&site, options)).finish();
+        assert_eq!(refused.code, Some(1));
+        assert!(refused.text().contains("--insecure-peers"), "{refused:?}");
+    }
+    harness::Server::start(start(&site, &["--insecure-peers"])).await_ready();
+    let site = site.with_keys();
+    harness::Server::start(start(&site, &[])).await_ready();
 }

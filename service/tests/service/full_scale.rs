@@ -76,7 +76,7 @@ impl Target {
 }
 
 fn authorized(request: Request) -> Request {
-    request.header("authorization", "Bearer secret")
+    request.header("authorization", "Bearer token-of-a-writer")
 }
 
 fn slow_headers() -> Vec<u8> {
@@ -108,7 +108,7 @@ fn an_open_server_survives_stalled_clients() {
 fn a_server_with_tls_survives_clients_without_a_token() {
     let site = Site::with_clients(1);
     create_certificate(&site, "server");
-    site.write("tokens", "secret");
+    site.write("tokens", "token-of-a-writer");
     let options = ["--tls-cert", "server.pem", "--tls-key", "server.key", "--tokens", "tokens"];
     let target = Target::start(&site, &options);
     let wrong_token = restock("seat", 1).header("authorization", "Bearer wrong").to_bytes();

@@ -67,7 +67,7 @@ fn after_sigterm_a_server_ends_its_watches_and_answers_what_has_arrived() {
 fn the_address_for_monitoring_needs_no_token_and_has_no_api() {
     let site = Site::with_clients(1);
     site.set_info("metrics", |_| json!("127.0.0.1:0"));
-    site.write("tokens", "secret");
+    site.write("tokens", "token-of-a-writer");
     let mut bookings = site.server_command(example("bookings"), 1, &["--tokens", "tokens"]);
     let process = Process::spawn(&mut bookings);
     let url = process.stdout.after("the metrics are also at ");

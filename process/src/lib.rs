@@ -1,0 +1,38 @@
+//! What the server programs of this project share, so that they behave alike under a supervisor.
+//!
+//! This package is a part of `raft-service`, `raft-kv` and `node`. Its API may change in any version.
+//!
+//! - [`main`] frames a program. It prints the log, panics and the last error through [`STDOUT`] and [`STDERR`], which
+//!   never block.
+//! - A [`Reloader`] keeps a [`Reloadable`] value, such as a certificate, up to date with its files.
+//! - [`secrets`] has the rules for files with tokens or passwords, and [`require_keys`] the rule for the peers' port.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod keys;
+mod printer;
+mod program;
+mod reload;
+pub mod secrets;
+
+use std::error::Error;
+
+pub use keys::{MissingKeys, require_keys};
+pub use printer::{Printer, STDERR, STDOUT};
+pub use program::{LogError, main, print_panics, start_log};
+pub use reload::{Reloadable, Reloader, Source, Trigger, Watcher, survive_sighup};
+
+/// Any error. The programs have different error types, and this package only prints them.
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Returns an error and its causes in one line.
+fn describe(error: impl Into<BoxError>) -> String {
+    let error = error.into();
+    let mut line = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        line = format!("{line}: {cause}");
+        next = cause.source();
+    }
+    line
+}

@@ -1,0 +1,96 @@
+//! The beginning and the end of a server program.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::env::{self, VarError};
+use std::process::ExitCode;
+use std::{panic, thread};
+
+use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{fmt, registry};
+
+use crate::printer::{STDERR, STDOUT};
+use crate::reload::survive_sighup;
+use crate::{BoxError, describe};
+
+/// The exit code for a wrong command line.
+const WRONG_USE: u8 = 2;
+
+/// Parses the command line, calls `run`, and prints its error. Returns 0, 1 after an error, or 2 for wrong use.
+///
+/// SIGHUP does not end the program, and a blocked stdout or stderr does not keep it from ending.
+pub fn main<A: clap::Parser, E: Into<BoxError>>(run: impl FnOnce(A) -> Result<(), E>) -> ExitCode {
+    let result = prepare().and_then(|()| match A::try_parse() {
+        Ok(args) => run(args).map(|()| ExitCode::SUCCESS).map_err(describe),
+        Err(error) if error.use_stderr() => {
+            STDERR.print(error.to_string().trim_end());
+            Ok(ExitCode::from(WRONG_USE))
+        }
+        Err(help) => help.exit(),
+    });
+    // The error follows the log if both streams go to the same place.
+    STDOUT.drain();
+    let code = result.unwrap_or_else(|error| {
+        STDERR.print(format_args!("error: {error}"));
+        ExitCode::FAILURE
+    });
+    STDERR.drain();
+    code
+}
+
+fn prepare() -> Result<(), String> {
+    survive_sighup().map_err(|error| format!("cannot handle SIGHUP: {error}"))?;
+    for printer in [&STDERR, &STDOUT] {
+        printer.start().map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
+    print_panics();
+    Ok(())
+}
+
+/// Replaces the panic hook with one that prints through [`STDERR`].
+///
+/// The default hook blocks while stderr is full. A thread that panics, for example in `apply`, would then never unwind,
+/// and the server would neither work nor exit.
+pub fn print_panics() {
+    panic::set_hook(Box::new(|panic| {
+        let thread = thread::current();
+        let name = thread.name().unwrap_or("<unnamed>");
+        let mut report = format!("thread '{name}' {panic}");
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            report = format!("{report}\n{backtrace}");
+        }
+        STDERR.print(report);
+        // The process may end as soon as this hook returns.
+        STDERR.drain();
+    }));
+}
+
+/// Why `RUST_LOG` is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// It is not Unicode.
+    #[error("cannot read RUST_LOG")]
+    Unreadable(#[source] VarError),
+    /// It has a syntax error.
+    #[error("RUST_LOG is not a filter, such as raft_replica=warn")]
+    Invalid(#[source] ParseError),
+}
+
+/// Logs to [`STDOUT`], with the filter in `RUST_LOG`. A subscriber that the program has installed stays in charge.
+///
+/// # Errors
+///
+/// If `RUST_LOG` is not a filter.
+pub fn start_log(default_filter: &str) -> Result<(), LogError> {
+    let filter = match env::var("RUST_LOG") {
+        Err(VarError::NotPresent) => default_filter.to_owned(),
+        filter => filter.map_err(LogError::Unreadable)?,
+    };
+    let filter: Targets = filter.parse().map_err(LogError::Invalid)?;
+    let format = fmt::layer().with_ansi(false).log_internal_errors(false).with_writer(|| &STDOUT);
+    // This fails only if there is a subscriber already.
+    let _ = registry().with(filter).with(format).try_init();
+    Ok(())
+}

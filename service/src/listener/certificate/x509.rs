@@ -1,0 +1,93 @@
+//! Reads the few fields of certificates and keys that rustls does not expose. Nothing here verifies a certificate: that
+//! is the job of the clients.
+
+use der::asn1::{AnyRef, GeneralizedTime, UintRef, UtcTime};
+use der::{DateTime, Decode, Encode, ErrorKind, Reader, SliceReader, Tag, Tagged};
+use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
+
+/// The elliptic curves that operators meet, but that `ring` cannot sign with.
+const UNSUPPORTED_CURVES: [(AlgorithmIdentifier, &str); 3] =
+    [(alg_id::ECDSA_P521, "P-521"), (alg_id::ECDSA_P256K1, "secp256k1"), (alg_id::ED448, "Ed448")];
+
+const SUPPORTED_RSA_BITS: [usize; 3] = [2_048, 3_072, 4_096];
+
+/// Some fields of a certificate (RFC 5280, §4.1).
+pub(super) struct Fields {
+    pub is_version_1: bool,
+    pub not_before: DateTime,
+    pub not_after: DateTime,
+    /// The `SubjectPublicKeyInfo` in DER.
+    pub public_key: Vec<u8>,
+}
+
+impl Fields {
+    pub(super) fn parse(certificate: &[u8]) -> der::Result<Self> {
+        let [signed, _algorithm, _signature] = elements(AnyRef::from_der(certificate)?)?[..] else {
+            return Err(ErrorKind::Failed.into());
+        };
+        let fields = elements(signed)?;
+        // Version 1 is the default, so such a certificate begins with its serial number.
+        let is_version_1 = fields.first().is_some_and(|first| first.tag() == Tag::Integer);
+        let fields = if is_version_1 { &fields[..] } else { fields.get(1..).unwrap_or_default() };
+        let [_serial, _algorithm, _issuer, validity, _subject, public_key, ..] = *fields else {
+            return Err(ErrorKind::Failed.into());
+        };
+        let [not_before, not_after] = elements(validity)?[..] else {
+            return Err(ErrorKind::Failed.into());
+        };
+        Ok(Self {
+            is_version_1,
+            not_before: time(not_before)?,
+            not_after: time(not_after)?,
+            public_key: public_key.to_der()?,
+        })
+    }
+}
+
+/// Describes a key if its size or its curve is known to be unsupported, such as `an RSA key with 1024 bits`.
+pub(super) fn unsupported_kind(key: &PrivateKeyDer<'_>) -> Option<String> {
+    let fields = AnyRef::from_der(key.secret_der()).and_then(elements).ok()?;
+    match (key, &fields[..]) {
+        // RFC 8017, appendix A.1.2
+        (PrivateKeyDer::Pkcs1(_), [_version, modulus, ..]) => unsupported_size(*modulus),
+        // RFC 5915, §3
+        (PrivateKeyDer::Sec1(_), [_version, _secret, curve, ..]) => unsupported_curve(*curve),
+        // RFC 5208, §5
+        (PrivateKeyDer::Pkcs8(_), [_version, algorithm, inner, ..]) => {
+            if algorithm.value() != alg_id::RSA_ENCRYPTION.as_ref() {
+                return unsupported_curve(*algorithm);
+            }
+            unsupported_kind(&PrivateKeyDer::Pkcs1(inner.value().into()))
+        }
+        _ => None,
+    }
+}
+
+fn unsupported_size(modulus: AnyRef<'_>) -> Option<String> {
+    let bits = 8 * modulus.decode_as::<UintRef<'_>>().ok()?.as_bytes().len();
+    (!SUPPORTED_RSA_BITS.contains(&bits)).then(|| format!("an RSA key with {bits} bits"))
+}
+
+/// `identifier` is a whole algorithm identifier, or only the curve with which one ends.
+fn unsupported_curve(identifier: AnyRef<'_>) -> Option<String> {
+    let mut curves = UNSUPPORTED_CURVES.iter();
+    let (_, name) = curves.find(|(known, _)| known.ends_with(identifier.value()))?;
+    Some(format!("a key on the curve {name}"))
+}
+
+fn elements(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
+    sequence.tag().assert_eq(Tag::Sequence)?;
+    let mut reader = SliceReader::new(sequence.value())?;
+    let mut elements = Vec::new();
+    while !reader.is_finished() {
+        elements.push(reader.decode()?);
+    }
+    Ok(elements)
+}
+
+fn time(field: AnyRef<'_>) -> der::Result<DateTime> {
+    match field.tag() {
+        Tag::UtcTime => Ok(field.decode_as::<UtcTime>()?.to_date_time()),
+        _ => Ok(field.decode_as::<GeneralizedTime>()?.to_date_time()),
+    }
+}
