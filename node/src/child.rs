@@ -1,17 +1,19 @@
 //! Runs a server in a child process.
 
+use std::env;
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{self, ChildStdin, ExitStatus, Stdio};
-use std::{env, thread};
 
 use anyhow::{Context, Result};
 use crossbeam_channel::Sender;
 use raft_cluster::Pid;
+use raft_process::STDERR;
 
-use crate::console::{print_to_stderr, warn};
+use crate::console::warn;
 use crate::input::Command;
+use crate::threads;
 
 /// The stdout of a child.
 pub enum Output {
@@ -48,14 +50,14 @@ impl Child {
         let stdout = process.stdout.take().context("the child has no stdout")?;
         let stderr = process.stderr.take().context("the child has no stderr")?;
 
-        let errors = thread::Builder::new().name(format!("stderr of {pid}")).spawn(move || {
+        let errors = threads::spawn(&format!("stderr of {pid}"), move || {
             for line in lines(stderr) {
                 // A line of the JSON log names its server itself, and must remain JSON.
                 let label = if line.starts_with('{') { "" } else { &label };
-                print_to_stderr(format_args!("{label}{line}"));
+                STDERR.print(format_args!("{label}{line}"));
             }
         })?;
-        thread::Builder::new().name(format!("stdout of {pid}")).spawn(move || {
+        threads::spawn(&format!("stdout of {pid}"), move || {
             for line in lines(stdout) {
                 output.send(Output::Line(pid, line))?;
             }

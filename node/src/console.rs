@@ -4,6 +4,8 @@ use std::env;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
+use raft_process::STDERR;
+
 /// The exit status, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
@@ -45,14 +47,9 @@ impl Stdout {
     }
 }
 
-/// Prints a message of the program on stderr.
+/// Prints a message of the program on stderr, without blocking.
 pub fn warn(message: impl Display) {
-    print_to_stderr(format_args!("node: {message}"));
-}
-
-pub fn print_to_stderr(line: impl Display) {
-    // There is nowhere else to report an error.
-    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+    STDERR.print(format_args!("node: {message}"));
 }
 
 pub fn has_colors(stream: &impl IsTerminal) -> bool {

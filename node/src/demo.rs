@@ -23,11 +23,14 @@ const BROADCASTS: usize = 1000;
 /// The time to read each step.
 const PAUSE: Duration = Duration::from_millis(1100);
 
+/// How long the servers of an interrupted demo may take to end.
+const LINGER: Duration = Duration::from_secs(5);
+
 /// Runs the demo. It succeeds if every message arrives as guaranteed.
 pub fn run() -> Result<Exit> {
     let interrupt = Trigger::new();
     // There are no files to reload, so SIGHUP also ends the demo.
-    signals::watch(interrupt.clone(), interrupt.clone())?;
+    signals::watch(interrupt.clone(), interrupt.clone(), LINGER)?;
     let cluster = Cluster::new(interrupt.clone())?;
     let mut screen = Screen { stdout: Stdout::default(), started: Instant::now(), interrupt };
     let exit = match play(cluster, &mut screen) {

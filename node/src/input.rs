@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, IsTerminal};
 use std::{process, str, thread};
 
+use anyhow::Result;
 use raft_cluster::Pid;
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::Args;
 use crate::console::{Exit, warn};
+use crate::threads;
 
 /// A command to a server. A parent writes it as JSON, since a signal would kill a starting child.
 #[derive(Serialize, Deserialize)]
@@ -27,9 +29,9 @@ pub fn start(
     args: &Args,
     hint: &'static str,
     mut execute: impl FnMut(Command) + Send + 'static,
-) -> io::Result<()> {
+) -> Result<()> {
     let Args { supervised, stay, linger, .. } = *args;
-    thread::Builder::new().name("stdin".into()).spawn(move || {
+    threads::spawn("stdin", move || {
         let stdin = io::stdin().lock();
         if supervised {
             let commands = serde_json::Deserializer::from_reader(stdin).into_iter();

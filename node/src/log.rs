@@ -4,6 +4,7 @@ use std::env::{self, VarError};
 use std::io;
 
 use anyhow::{Context, Result, anyhow};
+use raft_process::STDERR;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{fmt, registry};
@@ -23,7 +24,7 @@ pub fn start(format: Option<LogFormat>) -> Result<()> {
         anyhow!("RUST_LOG is not a filter, such as raft_cluster=debug: {error}")
     })?;
     // Errors of stderr could only be reported on stderr.
-    let layer = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
+    let layer = fmt::layer().with_writer(|| &STDERR).log_internal_errors(false);
     let layer = match format {
         Some(LogFormat::Json) => layer.json().flatten_event(true).with_span_list(false).boxed(),
         Some(LogFormat::Text) | None => layer.with_ansi(has_colors(&io::stderr())).boxed(),

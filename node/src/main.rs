@@ -12,12 +12,14 @@ mod log;
 mod server;
 mod signals;
 mod supervisor;
+mod threads;
 
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Parser;
 use raft_keygen::{NextStep, OutputError};
+use raft_process::STDERR;
 
 use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
@@ -34,10 +36,14 @@ fn main() -> ExitCode {
         }
         Err(help) => help.print().map_or(Exit::Incomplete, |()| Exit::Success),
     };
+    STDERR.drain();
     ExitCode::from(exit as u8)
 }
 
 fn run(args: &Args) -> Result<Exit> {
+    raft_process::survive_sighup().context("cannot handle SIGHUP")?;
+    STDERR.start().context("cannot start a thread")?;
+    raft_process::print_panics();
     log::start(args.log)?;
     match args.mode() {
         Mode::Server(pid) => server::run(args, pid),

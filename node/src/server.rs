@@ -6,7 +6,7 @@
 mod files;
 mod printer;
 
-use std::{io, panic, thread};
+use std::panic;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
@@ -21,6 +21,7 @@ use crate::args::Args;
 use crate::console::{Exit, list, warn};
 use crate::input::{self, Command, split_pid};
 use crate::signals::{self, Trigger};
+use crate::threads;
 
 const HINT: &str = "a line typed goes to all, `@3 text` to server 3; Ctrl-D quits";
 
@@ -29,7 +30,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let settings = files.load()?;
     let shutdown = Trigger::new();
     let reload = Trigger::new();
-    signals::watch(shutdown.clone(), reload.clone())?;
+    signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
@@ -48,7 +49,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
     let (sender, results) = bounded(0);
-    let control = thread::Builder::new().name("control".into()).spawn({
+    let control = threads::spawn("control", {
         let shutdown = shutdown.clone();
         move || control(server, &shutdown, &reloads, &sender)
     })?;
@@ -107,7 +108,7 @@ fn read_input(
     monitor: Monitor,
     shutdown: Trigger,
     reload: Trigger,
-) -> io::Result<()> {
+) -> Result<()> {
     let mut outbox = Some(outbox);
     input::start(args, HINT, move |command| match command {
         Command::Send(line) => match parse_line(line, &monitor.peers()) {
@@ -192,6 +193,6 @@ fn exit_status(pid: Pid, report: Report) -> Exit {
 #[test]
 fn a_failure_sets_the_exit_status() {
     let mut report = Report::default();
-    report.failure = Some(io::Error::other("this failure is part of a test"));
+    report.failure = Some(std::io::Error::other("this failure is part of a test"));
     assert_eq!(exit_status(Pid::new(1), report), Exit::Incomplete);
 }

@@ -1,15 +1,22 @@
 //! SIGINT and SIGTERM shut the program down. SIGHUP reloads its files.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{io, process, thread};
+use std::{process, thread};
 
+use anyhow::Result;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use raft_process::STDERR;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 use crate::console::{Exit, warn};
+use crate::threads;
 
-const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an interrupted program waits for stdout after the linger time.
+const STDOUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request that any thread can make without blocking. One thread waits for it.
 #[derive(Clone)]
@@ -36,35 +43,30 @@ impl Trigger {
 
 /// Starts the thread that handles signals.
 ///
-/// The thread itself exits at the second interrupt, since the main thread may block on a full pipe.
-pub fn watch(shutdown: Trigger, reload: Trigger) -> io::Result<()> {
+/// The main thread may block on a full pipe. The program therefore ends without it at the second
+/// interrupt, or when the shutdown has taken much longer than `linger`.
+pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()> {
+    let is_leaving = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        let status = Exit::Interrupted as i32;
+        flag::register_conditional_shutdown(signal, status, Arc::clone(&is_leaving))?;
+    }
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
-    thread::Builder::new().name("signals".into()).spawn(move || {
+    threads::spawn("signals", move || {
         for signal in signals.forever() {
             if signal != SIGHUP {
                 break;
             }
             reload.fire();
         }
-        announce_shutdown();
+        is_leaving.store(true, Ordering::SeqCst);
+        warn("leaving; interrupt again to end at once");
         shutdown.fire();
-        for signal in signals.forever() {
-            if signal != SIGHUP {
-                break;
-            }
-        }
-        process::exit(Exit::Interrupted as i32)
+
+        thread::sleep(linger.saturating_add(STDOUT_TIMEOUT));
+        warn("the shutdown takes too long, probably because nothing reads stdout");
+        STDERR.drain();
+        process::exit(Exit::Incomplete as i32)
     })?;
     Ok(())
-}
-
-/// Writes in a thread of its own, so that a blocked stderr cannot prevent the shutdown.
-fn announce_shutdown() {
-    let (done, is_done) = bounded(1);
-    // The shutdown goes on, whether or not the message is written.
-    let _ = thread::Builder::new().spawn(move || {
-        warn("leaving; interrupt again to end at once");
-        done.send(())
-    });
-    let _ = is_done.recv_timeout(STDERR_TIMEOUT);
 }

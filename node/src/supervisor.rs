@@ -28,7 +28,7 @@ pub fn run(args: &Args) -> Result<Exit> {
     }
     let shutdown = Trigger::new();
     let reload = Trigger::new();
-    signals::watch(shutdown.clone(), reload.clone())?;
+    signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
     let label = |pid: Pid| format!("[{:>width$}] ", pid.as_u32());

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{io, thread};
 
 use anyhow::Result;
 use crossbeam_channel::{Receiver, after, bounded, never, select};
@@ -11,6 +10,7 @@ use raft_cluster::{Config, Pid, PublicKey, SecretKey};
 use crate::args::Args;
 use crate::console::warn;
 use crate::signals::Trigger;
+use crate::threads;
 
 /// How often `--watch-config` reads the files. Notifications would miss changes: Kubernetes
 /// replaces a link on the path, and network file systems send none.
@@ -43,14 +43,10 @@ impl Files {
     }
 
     /// Reloads the files in a thread of its own, since a file system can hang.
-    pub fn watch(
-        self,
-        initial: Settings,
-        reload: Trigger,
-    ) -> io::Result<Receiver<Result<Settings>>> {
+    pub fn watch(self, initial: Settings, reload: Trigger) -> Result<Receiver<Result<Settings>>> {
         let (sender, reloads) = bounded(0);
         let mut applied = fingerprint(&Ok(initial));
-        thread::Builder::new().name("reload".into()).spawn(move || {
+        threads::spawn("reload", move || {
             loop {
                 let current = self.wait_for_change(applied, &reload);
                 applied = fingerprint(&current);

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
 use harness::http::get;
-use harness::{Finished, Process, Signal, Site, free_address};
+use harness::{BlockedOutput, Finished, Process, Signal, Site, free_address};
 use serde_json::Value;
 
 use crate::support::RunNode;
@@ -32,6 +32,37 @@ fn a_server_leaves_when_nobody_reads_its_output() {
     assert!(stderr.is_empty(), "{stderr:#?}");
     let Finished { stdout, .. } = other.finish();
     assert!(stdout.iter().any(|line| line == "peer 1 to all: hello there"), "{stdout:#?}");
+}
+
+#[test]
+fn a_blocked_log_does_not_stop_the_server() {
+    let site = Site::of(&[1, 2]);
+    let output = BlockedOutput::fill();
+    let mut command = site.node_command(&["--pid=1", "--log=text"]);
+    let mut blocked = Process::spawn(command.stderr(output.stdio()));
+    assert_eq!(site.node(&["--pid=2"]).finish().code, Some(0));
+    assert_eq!(blocked.finish().code, Some(0));
+}
+
+#[test]
+fn a_server_whose_stdout_is_blocked_ends_at_the_first_sigterm() {
+    let site = Site::of(&[1]);
+    let output = BlockedOutput::fill();
+    let mut command = site.node_command(&["--pid=1", "--stay", "--linger=0.1", "--log=text"]);
+    let mut blocked = Process::spawn(command.stdout(output.stdio()));
+    // The program handles signals before it starts the server, which writes the first line of the log.
+    blocked.stderr.until("INFO");
+    blocked.signal(Signal::TERM);
+    blocked.stderr.until("nothing reads stdout");
+    assert_eq!(blocked.finish().code, Some(1));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn too_few_threads_are_an_error() {
+    let site = Site::of(&[1]);
+    let limit = harness::ThreadLimit::compile();
+    limit.assert_clean_failures(site.node_command(&["--pid=1"]), "has stopped", 2);
 }
 
 #[test]
