@@ -4,10 +4,11 @@
 //! Once it is proposed, the server keeps its response, which may be the only copy.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft_replica::RequestId;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::admission::{Admission, Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT};
 use super::concurrency::{ConcurrencyLimit, InFlight};
@@ -16,6 +17,12 @@ use crate::backend::Backend;
 use crate::failure::{Applied, Failure};
 use crate::format::Payload;
 use crate::pool::Pool;
+
+/// A server that finishes none of its commands for this long is not merely slow. Its disk or its `apply` may hang.
+const MAX_STALL: Duration = REQUEST_TIMEOUT.saturating_sub(MAX_QUEUE_TIME);
+
+/// How long a command waits even though other commands finish. Its own decoding or its `check` may hang.
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(60);
 
 /// Commands share no limit and no thread with queries, so that readers cannot keep out writers.
 pub(super) struct Commands {
@@ -53,9 +60,19 @@ impl Commands {
         };
         // The cluster keeps working on a command whose client has given up, so it must keep counting.
         let execution = self.pool.spawn_to_completion(self.execution(id, command, in_flight));
-        match timeout_at(arrival + REQUEST_TIMEOUT, execution).await {
-            Ok(result) => result,
-            Err(_) => Err(Failure::timed_out().applied(Applied::Unknown)),
+        tokio::select! {
+            biased;
+            result = execution => result,
+            () = self.give_up(arrival) => Err(Failure::timed_out().applied(Applied::Unknown)),
+        }
+    }
+
+    /// Waits until a proposed command has no prospect of a response. As long as earlier commands finish, its turn will
+    /// come. Giving up then would discard its response, and the retry would add to the load.
+    async fn give_up(&self, arrival: Instant) {
+        sleep_until(arrival + REQUEST_TIMEOUT).await;
+        while self.concurrency.stall() < MAX_STALL && arrival.elapsed() < MAX_RESPONSE_TIME {
+            sleep(MAX_STALL.saturating_sub(self.concurrency.stall())).await;
         }
     }
 
@@ -66,10 +83,9 @@ impl Commands {
         self.concurrency.start()
     }
 
-    /// Explains why a command has not got its turn. A server that finishes nothing is more than busy: its disk or its
-    /// `apply` may hang, and its clients should move to another one.
+    /// Explains why a command has not got its turn. The clients of a stalled server should move to another one.
     fn refusal(&self) -> Failure {
-        if self.concurrency.stall() >= REQUEST_TIMEOUT {
+        if self.concurrency.stall() >= MAX_STALL {
             return Failure::timed_out();
         }
         Failure::overloaded()

@@ -109,7 +109,7 @@ async fn a_burst_of_large_responses_takes_bounded_memory_and_loses_none() {
 async fn abandoned_commands_still_count_and_a_hanging_server_sends_its_clients_away() {
     let server = Server::start(3_600 * SECOND, 10);
     for _ in 0..100 {
-        timeout(Duration::from_millis(10), server.execute()).await.unwrap_err();
+        timeout(Duration::from_millis(1), server.execute()).await.unwrap_err();
     }
     let submitted = server.submitted();
     assert!(submitted < 100);
@@ -122,10 +122,25 @@ async fn abandoned_commands_still_count_and_a_hanging_server_sends_its_clients_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proposed_command_outlasts_the_timeout_while_earlier_ones_finish() {
+    let server = Server::start(SECOND, 10);
+    let mut clients = JoinSet::new();
+    for _ in 0..2 * REQUEST_TIMEOUT.as_secs() {
+        let server = Arc::clone(&server);
+        clients.spawn(async move { server.execute().await });
+    }
+    for result in clients.join_all().await {
+        result.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_command_that_was_proposed_and_times_out_may_have_been_applied() {
     let server = Server::start(2 * REQUEST_TIMEOUT, 10);
+    let begun = Instant::now();
     let failure = server.execute().await.unwrap_err();
     assert_eq!((failure.code, failure.applied), (Code::Unavailable, Applied::Unknown));
+    assert_eq!(begun.elapsed(), REQUEST_TIMEOUT);
 }
 
 /// A command needs only `submit`.
