@@ -1,4 +1,6 @@
-//! `promtool` checks the metrics, the alert rules of `docs/operations.md`, and `docs/grafana.json`.
+//! `promtool` checks the metrics, the alert rules in `docs/`, and `docs/grafana.json`.
+
+mod alerts;
 
 use std::fs;
 use std::io::{self, Write};
@@ -47,7 +49,7 @@ fn the_rules_are_valid() -> Result<()> {
 
 #[test]
 fn the_expressions_of_the_dashboard_are_valid() -> Result<()> {
-    let dashboard: Value = serde_json::from_str(include_str!("../../docs/grafana.json"))?;
+    let dashboard: Value = serde_json::from_str(include_str!("../../../docs/grafana.json"))?;
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let rule = |(number, target): (usize, &Value)| {
@@ -112,7 +114,7 @@ fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
         json!({"series": series, "values": values})
     });
     let expected = culprit.map(|labels| json!({"labels": format!("{{{labels}}}"), "value": 1}));
-    let test = json!({"rule_files": ["rules"], "evaluation_interval": "15s", "tests": [{
+    let test = json!({
         "interval": "15s",
         "input_series": input.collect::<Vec<_>>(),
         "promql_expr_test": [{
@@ -120,13 +122,27 @@ fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
             "eval_time": "2m",
             "exp_samples": expected.as_slice(),
         }],
-    }]});
-    let rules = rules().find(|block| block.contains("raft-cluster-culprit")).unwrap();
-    promtool("test rules test", &[("rules", rules), ("test", &test.to_string())])
+    });
+    test_rules("15s", &[test])
 }
 
+/// Runs unit tests of `promtool` with all rules, which are evaluated at this interval.
+fn test_rules(interval: &str, tests: &[Value]) -> Result<()> {
+    let mut all_rules = "groups:\n".to_owned();
+    for block in rules() {
+        all_rules += block.strip_prefix("groups:\n").unwrap();
+    }
+    let file = json!({"rule_files": ["rules"], "evaluation_interval": interval, "tests": tests});
+    promtool("test rules tests", &[("rules", &all_rules), ("tests", &file.to_string())])
+}
+
+/// Returns each block of rules in the documentation.
 fn rules() -> impl Iterator<Item = &'static str> {
-    let blocks = include_str!("../../docs/operations.md").split("```yaml\n").skip(1);
+    let pages = [
+        include_str!("../../../docs/operations.md"),
+        include_str!("../../../docs/operating-a-replica.md"),
+    ];
+    let blocks = pages.into_iter().flat_map(|page| page.split("```yaml\n").skip(1));
     blocks.map(|block| {
         let (rules, _) = block.split_once("```").unwrap();
         rules
