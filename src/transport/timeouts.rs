@@ -13,7 +13,7 @@ pub(crate) const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Timeouts {
     /// Limits the handshake of TCP, which takes one round trip.
     pub(crate) connect: Duration,
-    /// Limits the rest, which takes two round trips with TLS, and three with libzmq.
+    /// Limits the rest, which takes two round trips with TLS, and three to four with libzmq.
     pub(crate) handshake: Duration,
 }
 

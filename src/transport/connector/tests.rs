@@ -364,13 +364,13 @@ fn connected_at(
 #[test]
 fn attempts_get_longer_until_they_reach_a_distant_peer() {
     const TLS: u32 = 2;
-    const LIBZMQ: u32 = 3;
+    const LIBZMQ: u32 = 4;
     for (round_trip, handshake_trips, expected) in [
         (700, TLS, 2_100),
         (1_300, TLS, 1_000 + 3_900),
-        (1_400, LIBZMQ, 1_000 + 5_600),
-        (2_500, TLS, 1_000 + 2_000 + 7_500),
-        (2_500, LIBZMQ, 1_000 + 2_000 + 10_000),
+        (1_300, LIBZMQ, 1_000 + 6_500),
+        (3_500, TLS, 1_000 + 2_000 + 10_500),
+        (2_000, LIBZMQ, 1_000 + 10_000),
     ] {
         let (mut connector, _attempts) = Distant::connector(at(round_trip), handshake_trips);
         let connected = connected_at(&mut connector, at(0), 0..60_000);
