@@ -6,14 +6,11 @@ use std::time::Duration;
 use crate::transport::ACCEPT_TIMEOUT;
 use crate::transport::net::keepalive;
 
-/// The longest time for the handshake of a connection, in milliseconds.
-const HANDSHAKE_MS: i32 = ACCEPT_TIMEOUT.as_millis() as i32;
-
 /// Sets the options that the sockets of both directions share.
 pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
     socket.set_linger(0)?;
     socket.set_ipv6(url.starts_with("tcp://["))?;
-    socket.set_handshake_ivl(HANDSHAKE_MS)?;
+    socket.set_handshake_ivl(i32::try_from(ACCEPT_TIMEOUT.as_millis()).unwrap_or(i32::MAX))?;
     socket.set_tcp_keepalive(1)?;
     socket.set_tcp_keepalive_idle(keepalive::IDLE_SECONDS.into())?;
     socket.set_tcp_keepalive_intvl(keepalive::INTERVAL_SECONDS.into())?;
