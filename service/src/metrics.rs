@@ -1,4 +1,4 @@
-//! The metrics of the HTTP layer. The README lists them.
+//! The metrics of the HTTP layer. The README lists them, and `docs/grafana.json` shows them.
 
 use std::time::Duration;
 
@@ -94,5 +94,74 @@ impl Default for Latencies {
         Self(Family::new_with_constructor(|| {
             Histogram::new(exponential_buckets(1.0 / 2_048.0, 2.0, 15))
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use raft_replica::prometheus::prometheus_client::encoding::text;
+
+    use super::*;
+
+    const RULES: &str = include_str!("../tests/docs/operating-a-replica.md");
+
+    /// Returns a scrape in which each metric has a series.
+    fn scrape() -> String {
+        let metrics = Metrics::default();
+        metrics.count_response("/v1/query", "ok");
+        metrics.observe_latency("/v1/query", Duration::ZERO);
+        metrics.undelivered_bytes("/v1/query").set(0);
+        metrics.count_disconnect("idle");
+        metrics.certificate_expiry.get_or_create(&[]).set(0);
+        metrics.reload_failed.get_or_create(&[("file", "tokens")]).set(0);
+        let mut registry = Registry::default();
+        metrics.register(&mut registry);
+        let mut scrape = String::new();
+        text::encode(&mut scrape, &registry).unwrap();
+        scrape
+    }
+
+    /// Returns the names of the metrics in a text. A histogram has three series with one name.
+    fn names(text: &str) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        // The comments of a scrape name each counter without its `_total`.
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        let is_separator = |letter: char| !letter.is_ascii_lowercase() && letter != '_';
+        let words = lines.flat_map(|line| line.split(is_separator));
+        for word in words.filter(|word| word.starts_with("raft_service_")) {
+            let suffixes = ["_bucket", "_sum", "_count"];
+            let histogram = suffixes.iter().find_map(|suffix| word.strip_suffix(suffix));
+            names.insert(histogram.unwrap_or(word));
+        }
+        names
+    }
+
+    #[test]
+    fn the_readme_and_the_dashboard_name_every_metric_and_no_others() {
+        let scrape = scrape();
+        assert_eq!(names(include_str!("../README.md")), names(&scrape));
+        assert_eq!(names(include_str!("../tests/docs/grafana.json")), names(&scrape));
+    }
+
+    #[test]
+    fn the_alert_rules_use_only_metrics_that_exist() {
+        let scrape = scrape();
+        let used = names(RULES);
+        assert!(!used.is_empty());
+        assert!(used.is_subset(&names(&scrape)), "{used:?}");
+    }
+
+    #[test]
+    fn the_alert_rules_count_each_code_with_a_status_of_500_or_more() {
+        let rows = include_str!("../HTTP.md").lines().filter(|line| line.starts_with("| 5"));
+        let documented =
+            rows.filter_map(|row| row.split(" | ").nth(1)?.strip_prefix('`')?.strip_suffix('`'));
+        let (_, rule) = RULES.split_once("code=~\"").unwrap();
+        let (errors, _) = rule.split_once('"').unwrap();
+        // An overload has an alert of its own.
+        let counted: BTreeSet<_> = errors.split('|').chain(["busy"]).collect();
+        assert_eq!(counted, documented.collect());
     }
 }
