@@ -17,7 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::bounded;
 use mio::Poll;
 
 use self::connection::TlsOpener;
@@ -30,7 +30,7 @@ use crate::key::Keyring;
 use crate::link::Limits;
 use crate::open_files;
 use crate::trace::log;
-use crate::transport::net::{Attempt, NetOutlet};
+use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::tls::{Acceptor, PeerAddresses};
 use crate::transport::{Binding, Dialer, Outlet, Waker};
 
@@ -57,7 +57,8 @@ pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io:
     let lookup = Lookup::new(addresses.clone());
     let inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher))?;
     let waker = inlet.waker();
-    let dialer = TlsDialer { watcher, addresses, notify, max_held: limits.max_held() };
+    let launcher = Launcher::new(notify)?;
+    let dialer = TlsDialer { watcher, addresses, launcher, max_held: limits.max_held() };
     Ok(Binding {
         dialer: Box::new(dialer),
         inlet: Box::new(inlet),
@@ -69,7 +70,7 @@ pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io:
 struct TlsDialer {
     watcher: Arc<Watcher>,
     addresses: PeerAddresses,
-    notify: Sender<()>,
+    launcher: Launcher,
     max_held: usize,
 }
 
@@ -84,7 +85,7 @@ impl Dialer for TlsDialer {
             max_held: self.max_held,
         };
         let attempt = Attempt::new(peer, url, Arc::new(opener), keys.cloned());
-        Box::new(NetOutlet::new(attempt, self.notify.clone()))
+        Box::new(NetOutlet::new(attempt, self.launcher.clone()))
     }
 }
 

@@ -21,7 +21,7 @@ pub use version::{Libzmq, libzmq};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::bounded;
 
 use self::connection::ZmqOpener;
 use self::inlet::ZmqInlet;
@@ -29,7 +29,7 @@ use self::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
-use crate::transport::net::{Attempt, NetOutlet};
+use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::{Binding, Dialer, Outlet};
 
 /// How many peers share one context of libzmq. A context has room for 1,023 sockets, and the crate
@@ -40,7 +40,8 @@ const PEERS_PER_CONTEXT: usize = 256;
 /// Listens on `endpoint`.
 pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
     let (notify, notified) = bounded(1);
-    let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: limits.max_held() };
+    let launcher = Launcher::new(notify)?;
+    let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: limits.max_held() };
     let context = dialer.context();
     let waker = ZmqWaker::new()?;
     let inlet = ZmqInlet::bind(context, endpoint, &waker, limits.frames.max)?;
@@ -55,7 +56,7 @@ pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
 struct ZmqDialer {
     /// The reference count of each context shows how many peers use it.
     contexts: Mutex<Vec<Arc<zmq::Context>>>,
-    notify: Sender<()>,
+    launcher: Launcher,
     max_held: usize,
 }
 
@@ -77,7 +78,7 @@ impl Dialer for ZmqDialer {
     fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
         let opener = ZmqOpener { context: self.context(), max_held: self.max_held };
         let attempt = Attempt::new(peer, url, Arc::new(opener), None);
-        Box::new(NetOutlet::new(attempt, self.notify.clone()))
+        Box::new(NetOutlet::new(attempt, self.launcher.clone()))
     }
 }
 
@@ -98,7 +99,8 @@ mod tests {
     /// Connects to this url. The receiver gets a signal when the attempt has ended.
     fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
         let (notify, notified) = bounded(1);
-        let dialer = ZmqDialer { contexts: Mutex::default(), notify, max_held: 1_000 };
+        let launcher = Launcher::new(notify).unwrap();
+        let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: 1_000 };
         let mut outlet = dialer.outlet(Pid::new(2), url, None);
         outlet.connect(Timeouts::SHORTEST);
         (outlet, notified)

@@ -69,6 +69,19 @@ mod threads {
     }
 
     #[test]
+    fn a_server_connects_to_a_peer_without_a_further_thread() {
+        for site in [Site::with_clients(2), Site::with_clients(2).with_keys()] {
+            let limit = ThreadLimit::compile();
+            let mut bookings = site.server_command(example("bookings"), 1, &[]);
+            limit.apply(&mut bookings);
+            let limited = Server::start(bookings);
+            limit.set(0);
+            let _peer = site.start_service(example("bookings"), [2], &[]);
+            limited.await_ready();
+        }
+    }
+
+    #[test]
     fn a_running_server_needs_no_further_thread() {
         let site = Site::with_clients(1);
         site.write("tokens", "the-token-of-a-writer");

@@ -7,17 +7,15 @@ use std::io;
 use std::iter;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
 use socket2::{SockAddr, Socket, Type};
 
 use super::connection::{Candidate, Connection, OpenError, Opener};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
-use crate::trace::{Scope, log};
+use crate::trace::log;
 use crate::transport::Timeouts;
 
 /// How many addresses of one name are used at most. No server has more.
@@ -26,7 +24,7 @@ const MAX_ADDRESSES: usize = 64;
 /// An attempt to connect to a peer.
 #[derive(Clone)]
 pub(crate) struct Attempt {
-    peer: Pid,
+    pub(super) peer: Pid,
     url: String,
     opener: Arc<dyn Opener>,
     /// The keys of all servers, if the cluster has keys.
@@ -50,22 +48,8 @@ impl Attempt {
         Self { peer, url: url.to_owned(), opener, keys, last: None, skipped: 0 }
     }
 
-    /// Starts the attempt on a new thread. If the thread cannot start, the channel is disconnected.
-    pub(super) fn start(self, timeouts: Timeouts, notify: Sender<()>) -> Receiver<Outcome> {
-        let (result, receiver) = bounded(1);
-        let scope = Scope::current();
-        let thread = thread::Builder::new().name(format!("connect-{}", self.peer));
-        let run = move || {
-            // The server may have ended, or have started another attempt.
-            let _ = result.send(scope.within(|| self.run(timeouts)));
-            let _ = notify.try_send(());
-        };
-        let _ = thread.spawn(run);
-        receiver
-    }
-
     /// Tries each candidate in turn. A refusal counts more than other failures.
-    fn run(&self, timeouts: Timeouts) -> Outcome {
+    pub(super) fn run(&self, timeouts: Timeouts) -> Outcome {
         let mut failure = ConnectionFailure::Name;
         // DNS may be slow, and the peer is probably still where it was.
         let others = iter::once_with(|| self.resolve()).flatten();

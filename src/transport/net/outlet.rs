@@ -5,10 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::attempt::{Attempt, Outcome};
 use super::connection::Connection;
+use super::launcher::Launcher;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
@@ -18,26 +19,25 @@ use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 /// after its timeout for retransmissions, which doubles each time.
 const MTU_PROBING: Duration = Duration::from_secs(10);
 
-/// Keeps the connection to one peer, and makes each new one on a [thread](Attempt) of its own.
+/// Keeps the connection to one peer, and makes each new one on a [thread](Launcher) of its own.
 pub(crate) struct NetOutlet {
     attempt: Attempt,
     /// Receives the result of the attempt in progress.
     result: Option<Receiver<Outcome>>,
     connection: Option<Box<dyn Connection>>,
-    /// Wakes the output thread when an attempt has ended.
-    notify: Sender<()>,
+    launcher: Launcher,
 }
 
 impl NetOutlet {
-    pub(crate) fn new(attempt: Attempt, notify: Sender<()>) -> Self {
-        Self { attempt, result: None, connection: None, notify }
+    pub(crate) fn new(attempt: Attempt, launcher: Launcher) -> Self {
+        Self { attempt, result: None, connection: None, launcher }
     }
 }
 
 impl Outlet for NetOutlet {
     fn connect(&mut self, timeouts: Timeouts) {
         self.connection = None;
-        self.result = Some(self.attempt.clone().start(timeouts, self.notify.clone()));
+        self.result = Some(self.launcher.launch(self.attempt.clone(), timeouts));
     }
 
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {

@@ -143,7 +143,8 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
     let lookup = Lookup::new(addresses.clone());
     let mut inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher)).unwrap();
-    let dialer = TlsDialer { watcher, addresses: addresses.clone(), notify, max_held: 0 };
+    let launcher = Launcher::new(notify).unwrap();
+    let dialer = TlsDialer { watcher, addresses: addresses.clone(), launcher, max_held: 0 };
     let _outlet = dialer.outlet(PEER, "tcp://localhost:1", Some(&keys));
     let is_known = || addresses.contains(own_address.ip(), &keys);
     assert!(!is_known());

@@ -12,7 +12,7 @@ use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::event::Rejection;
 use crate::transport::Rejected;
-use crate::transport::net::{PathLock, bind};
+use crate::transport::net::{PathLock, bind, explain_spawn_error};
 
 /// The longest time that a socket takes to release its address.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,9 +48,7 @@ impl Listener {
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
-        check_free_threads(THREADS).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot start a thread: {error}"))
-        })?;
+        check_free_threads(THREADS).map_err(|error| explain_spawn_error(&error))?;
         let endpoint = bind::with_zone_index(endpoint)?;
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, &endpoint)?;
