@@ -2,6 +2,7 @@
 
 mod etcd;
 mod failover;
+mod overload;
 mod store;
 mod watchers;
 mod watches;
@@ -34,6 +35,8 @@ struct Args {
     /// The duration of one measurement
     #[arg(long, value_name = "S", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     seconds: u32,
+    #[command(flatten)]
+    overload: overload::Options,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
     bench: bool,
@@ -47,6 +50,8 @@ enum Part {
     Watches,
     /// The time from SIGKILL of the leader to the response of raft-client
     Failover,
+    /// The rate at three times the load that saturates the line, the disk or the CPU. Needs root, and has no rounds
+    Overload,
 }
 
 fn main() -> Result<ExitCode> {
@@ -62,6 +67,7 @@ fn main() -> Result<ExitCode> {
             Part::Writes => repeat(args.rounds, Writes::start(wrk)?, Writes::run_round)?,
             Part::Watches => repeat(args.rounds, Watches::start(wrk)?, Watches::run_round)?,
             Part::Failover => repeat(args.rounds, Failover::start()?, Failover::run_round)?,
+            Part::Overload => overload::run(&args.overload)?,
         }
     }
     Ok(ExitCode::SUCCESS)

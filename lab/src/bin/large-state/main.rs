@@ -1,6 +1,5 @@
 //! Runs the example `documents` with a state that is much larger than its memory. `lab/README.md` describes the steps.
 
-mod cgroup;
 mod goals;
 mod raftctl;
 mod servers;

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{Process, free_address, status_field};
+use lab::cgroup::{Cgroup, Limit};
 use lab::http;
 use serde_json::{Value, json};
 
-use crate::cgroup::Cgroup;
 use crate::goals::MIB;
 
 pub const MEMORY_LIMIT: u64 = 512 * MIB;
@@ -70,7 +70,10 @@ impl Server {
             log: directory.join(format!("server-{pid}.log")),
             peak_memory: Arc::default(),
             process: None,
-            cgroup: Cgroup::create(&format!("lab-large-state-{pid}"), MEMORY_LIMIT)?,
+            cgroup: Cgroup::create(
+                &format!("lab-large-state-{pid}"),
+                Limit::Memory { bytes: MEMORY_LIMIT },
+            )?,
         })
     }
 
