@@ -74,7 +74,7 @@ mod tests {
     fn both_the_url_and_listen_must_be_local() {
         assert!(is_allowed(ServerEntry::new(PID, "localhost:4001").listen("127.0.0.2:4001")));
         assert!(!is_allowed(ServerEntry::new(PID, "localhost:4001").listen("0.0.0.0:4001")));
-        // A proxy forwards this url, whoever connects.
+        // A proxy at this url would forward connections from any machine.
         assert!(!is_allowed(ServerEntry::new(PID, "db-1:4001").listen("127.0.0.1:4001")));
     }
 

@@ -112,7 +112,7 @@ impl<S: Source> Watcher<S> {
             return;
         }
 
-        // Polls log only what is new, but the sender of a signal always gets an answer.
+        // A poll logs only changes, but the sender of a signal always gets an answer.
         let is_asked = trigger == Trigger::Signal;
         let is_changed = read != Ok(self.current());
         let refusal = read.and_then(|new| self.accept(new)).err();

@@ -40,7 +40,7 @@ pub enum SecretError {
 ///
 /// # Errors
 ///
-/// If there are none.
+/// If the file has no other lines.
 pub fn lines(file: &str) -> Result<Vec<Line<'_>>, SecretError> {
     let mut lines = Vec::new();
     for (number, text) in (1..).zip(file.lines()) {

@@ -27,6 +27,7 @@ use self::worker::Worker;
 use super::Collector;
 use crate::open_files;
 use crate::server::Monitor;
+use crate::spawn::spawn;
 use crate::trace::log;
 
 /// How many connections may be open. They take a sixteenth of the file descriptors at most.
@@ -86,7 +87,7 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     let max_connections = (open_files::limit() / 16).clamp(1, MAX_CONNECTIONS);
     let worker = Worker::start(registry)?;
     let service = Service { stopped, listener, connections: Vec::new(), max_connections, worker };
-    let thread = thread::Builder::new().name("metrics".into()).spawn(move || service.run())?;
+    let thread = spawn("metrics", move || service.run())?;
     Ok(Endpoint { address, stop: Some(stop), thread: Some(thread) })
 }
 

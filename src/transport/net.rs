@@ -19,6 +19,6 @@ pub(super) use connection::{Candidate, Connection, OpenError, Opener};
 #[cfg(any(target_os = "linux", feature = "tls"))]
 pub(super) use fork::ClosedInChildren;
 pub(super) use held::{Counted, Held};
-pub(super) use launcher::{Launcher, explain_spawn_error};
+pub(super) use launcher::Launcher;
 pub(super) use outlet::NetOutlet;
 pub(super) use path_lock::PathLock;

@@ -55,6 +55,7 @@ mod threads {
     #[test]
     fn a_server_with_too_few_threads_ends_with_an_error() {
         let site = Site::with_clients(1).with_keys();
+        site.set_info("metrics", |_| "127.0.0.1:0".into());
         let server = site.server_command(PROGRAM, 1, &[]);
         ThreadLimit::compile().assert_clean_failures(server, "waits for clients", 1);
     }

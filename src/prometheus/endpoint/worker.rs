@@ -2,13 +2,14 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use prometheus_client::registry::Registry;
 use rustix::event::{PollFd, PollFlags};
 
 use super::response::Response;
+use crate::spawn::spawn;
 
 /// The thread that owns the registry. It runs one collection at a time.
 pub(super) struct Worker {
@@ -35,7 +36,7 @@ impl Worker {
                 }
             }
         };
-        let thread = thread::Builder::new().name("metrics-worker".into()).spawn(run)?;
+        let thread = spawn("metrics-worker", run)?;
         Ok(Self {
             requests: Some(request_sender),
             responses,

@@ -1,10 +1,11 @@
 //! Runs attempts to connect in the background.
 
-use std::{io, thread};
+use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::attempt::{Attempt, Outcome};
+use crate::spawn::spawn;
 use crate::trace::Scope;
 use crate::transport::Timeouts;
 
@@ -35,25 +36,23 @@ struct Job {
 impl Launcher {
     pub(crate) fn new(notify: Sender<()>) -> io::Result<Self> {
         let (standby, jobs) = bounded::<Job>(CAPACITY);
-        let thread = thread::Builder::new().name("connect-standby".to_owned());
-        let started = thread.spawn(move || {
+        spawn("connect-standby", move || {
             for job in jobs {
                 job.run();
             }
-        });
-        started.map_err(|error| explain_spawn_error(&error))?;
+        })?;
         Ok(Self { standby, notify })
     }
 
     /// Starts an attempt. If it cannot even wait for the standby thread, the channel is disconnected.
     pub(super) fn launch(&self, attempt: Attempt, timeouts: Timeouts) -> Receiver<Outcome> {
         let (outcome, receiver) = bounded(1);
-        let thread = thread::Builder::new().name(format!("connect-{}", attempt.peer));
+        let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
         let job = Job { attempt, timeouts, scope: Scope::current(), outcome, notify };
         // A failed start drops its closure.
         let copy = job.clone();
-        if thread.spawn(move || copy.run()).is_err() {
+        if spawn(&name, move || copy.run()).is_err() {
             // A full queue drops the job, which disconnects the channel.
             let _ = self.standby.try_send(job);
         }
@@ -68,9 +67,4 @@ impl Job {
         let _ = self.outcome.send(outcome);
         let _ = self.notify.try_send(());
     }
-}
-
-/// Adds what has failed, since the system says only "Resource temporarily unavailable".
-pub(crate) fn explain_spawn_error(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot start a thread: {error}"))
 }

@@ -1,18 +1,19 @@
 //! The listening socket of the inlet.
 
 use std::fs::File;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, thread};
 
 use super::descriptors::Descriptors;
 use super::monitor::Monitor;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::event::Rejection;
+use crate::spawn::spawn;
 use crate::transport::Rejected;
-use crate::transport::net::{PathLock, bind, explain_spawn_error};
+use crate::transport::net::{PathLock, bind};
 
 /// The longest time that a socket takes to release its address.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +49,7 @@ impl Listener {
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
-        check_free_threads(THREADS).map_err(|error| explain_spawn_error(&error))?;
+        check_free_threads(THREADS)?;
         let endpoint = bind::with_zone_index(endpoint)?;
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, &endpoint)?;
@@ -147,7 +148,7 @@ fn check_free_threads(count: usize) -> io::Result<()> {
     if count == 0 {
         return Ok(());
     }
-    let thread = thread::Builder::new().spawn(move || check_free_threads(count - 1))?;
+    let thread = spawn("probe", move || check_free_threads(count - 1))?;
     thread.join().map_err(|_| io::Error::other("the thread has panicked"))?
 }
 
