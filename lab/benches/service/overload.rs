@@ -136,6 +136,10 @@ impl Measurement {
                 "the best rate is only {utilization:.2} of the limit, so something else is the bottleneck"
             );
         }
+        // These clients fill the line with the first part of each body, which no server can refuse.
+        if row == Row::LineEagerUploads {
+            return Ok(());
+        }
         let ratio = self.ratio();
         ensure!(ratio >= MIN_RATIO, "the service delivers only {ratio:.2} of its best rate");
         Ok(())

@@ -13,7 +13,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use tokio::io::{self, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -46,8 +46,16 @@ pub struct LoadReport {
     pub given_up: f64,
     /// The median time of the served requests.
     pub latency: Duration,
-    /// The longest time by which the clients have started a request too late.
+    /// The longest time by which a request has started or ended too late.
     pub max_lateness: Duration,
+}
+
+struct Finished {
+    outcome: Outcome,
+    ended: Instant,
+    /// Counts from the time at which the request was due.
+    latency: Duration,
+    lateness: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -108,27 +116,30 @@ impl Clients {
         let mut due = Instant::now();
         let window = due + warm_up..due + warm_up + time;
         let mut tasks = JoinSet::new();
-        let mut report = LoadReport::default();
         while due < window.end {
             let shared = Arc::clone(&self.0);
             tasks.spawn(async move {
+                let started = Instant::now();
                 let outcome = shared.request(due).await;
-                (outcome, due..Instant::now())
+                let ended = Instant::now();
+                let lateness = (started - due).max(ended - (due + PATIENCE));
+                Finished { outcome, ended, latency: ended - due, lateness }
             });
             due += interval;
             sleep_until(due).await;
-            report.max_lateness = report.max_lateness.max(due.elapsed());
         }
 
         let per_request = 1.0 / time.as_secs_f64();
+        let mut report = LoadReport::default();
         let mut latencies = Vec::new();
         while let Some(result) = tasks.try_join_next() {
-            let (outcome, span) = result.expect("a request does not panic");
-            if !window.contains(&span.end) {
+            let request = result.expect("a request does not panic");
+            report.max_lateness = report.max_lateness.max(request.lateness);
+            if !window.contains(&request.ended) {
                 continue;
             }
-            match outcome {
-                Outcome::Served => latencies.push(span.end - span.start),
+            match request.outcome {
+                Outcome::Served => latencies.push(request.latency),
                 Outcome::Refused => report.refused += per_request,
                 Outcome::GivenUp => report.given_up += per_request,
             }
@@ -143,11 +154,14 @@ impl Clients {
 
 impl Shared {
     async fn request(&self, due: Instant) -> Outcome {
-        let (outcome, failure) = match timeout_at(due + PATIENCE, self.status()).await {
+        let deadline = due + PATIENCE;
+        let (outcome, failure) = match timeout_at(deadline, self.status()).await {
+            // A task that runs late may find its response before it finds its timeout.
+            Ok(_) if Instant::now() > deadline => (Outcome::GivenUp, "a timeout".to_owned()),
             Ok(Ok(200)) => return Outcome::Served,
             Ok(Ok(status)) => (Outcome::Refused, format!("the status is {status}")),
             Ok(Err(error)) => (Outcome::Refused, error.to_string()),
-            Err(timeout) => (Outcome::GivenUp, timeout.to_string()),
+            Err(_) => (Outcome::GivenUp, "a timeout".to_owned()),
         };
         *self.last_failure.lock() = failure;
         outcome
@@ -176,14 +190,20 @@ impl Shared {
     async fn exchange(&self, stream: impl AsyncRead + AsyncWrite) -> Result<Exchange> {
         let (reader, mut writer) = io::split(stream);
         let mut reader = BufReader::new(reader);
-        let head = self.head();
-        let mut request = AsyncReadExt::chain(head.as_bytes(), &self.body[..]);
+        writer.write_all(self.head().as_bytes()).await?;
+        if self.kind == Kind::AnnouncedCommand {
+            let response = Message::read(&mut reader).await?;
+            if response.status()? != 100 {
+                return Ok(Exchange { response, is_reusable: false });
+            }
+        }
+
         let response = Message::read(&mut reader);
         tokio::pin!(response);
         tokio::select! {
             biased;
             response = &mut response => Ok(Exchange { response: response?, is_reusable: false }),
-            sent = io::copy_buf(&mut request, &mut writer) => {
+            sent = writer.write_all(&self.body) => {
                 sent?;
                 let response = response.await?;
                 let is_reusable = response.header("connection") != Some("close");
@@ -193,15 +213,20 @@ impl Shared {
     }
 
     fn head(&self) -> String {
-        let start = match self.kind {
-            Kind::Command => format!("/v1/command HTTP/1.1\r\nidempotency-key: {}", Uuid::now_v7()),
-            Kind::Query | Kind::Handshake => "/v1/query HTTP/1.1".to_owned(),
-        };
-        format!(
-            "POST {start}\r\nhost: {}\r\ncontent-type: application/msgpack\r\ncontent-length: {}\r\n\r\n",
+        let is_command = matches!(self.kind, Kind::Command | Kind::AnnouncedCommand);
+        let path = if is_command { "/v1/command" } else { "/v1/query" };
+        let mut head = format!(
+            "POST {path} HTTP/1.1\r\nhost: {}\r\ncontent-type: application/msgpack\r\ncontent-length: {}\r\n",
             self.address,
             self.body.len()
-        )
+        );
+        if is_command {
+            head += &format!("idempotency-key: {}\r\n", Uuid::now_v7());
+        }
+        if self.kind == Kind::AnnouncedCommand {
+            head += "expect: 100-continue\r\n";
+        }
+        head + "\r\n"
     }
 }
 

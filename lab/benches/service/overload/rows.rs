@@ -1,4 +1,4 @@
-//! What each row requests, and which resource it saturates.
+//! Defines the requests of each row, and the resource that they saturate.
 
 use std::fmt;
 
@@ -10,14 +10,16 @@ pub const LINE_BYTES_PER_SECOND: u64 = 12_500_000;
 pub const DISK_BYTES_PER_SECOND: u64 = 5_000_000;
 pub const CPU_CORES: f64 = 0.5;
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub enum Row {
     /// Queries with answers of 250 kB
     LineAnswers,
     /// Commands with responses of 250 kB
     LineResponses,
-    /// Commands of 1 MB
+    /// Commands of 1 MB, with `Expect: 100-continue`
     LineUploads,
+    /// The same without `Expect`. This row has no goal
+    LineEagerUploads,
     /// Commands of 100 kB
     Disk,
     /// Commands that compute for 10 ms
@@ -45,6 +47,8 @@ pub enum Bottleneck {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Kind {
     Command,
+    /// A command whose body waits for `100 Continue`.
+    AnnouncedCommand,
     Query,
     /// A query on a new TLS connection.
     Handshake,
@@ -66,7 +70,10 @@ impl Row {
         let (bottleneck, kind, job) = match self {
             Self::LineAnswers => (Bottleneck::LineToClients, Kind::Query, download),
             Self::LineResponses => (Bottleneck::LineToClients, Kind::Command, download),
-            Self::LineUploads => (Bottleneck::LineToServers, Kind::Command, upload(1_000_000)),
+            Self::LineUploads => {
+                (Bottleneck::LineToServers, Kind::AnnouncedCommand, upload(1_000_000))
+            }
+            Self::LineEagerUploads => (Bottleneck::LineToServers, Kind::Command, upload(1_000_000)),
             Self::Disk => (Bottleneck::Disk, Kind::Command, upload(100_000)),
             Self::CpuApply => (Bottleneck::Cpu, Kind::Command, computation),
             Self::CpuQuery => (Bottleneck::Cpu, Kind::Query, computation),
