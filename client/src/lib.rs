@@ -78,8 +78,8 @@
 //! slowest response of the last 30 to 60 s, but for at least 1 s and at most 16 s. Commands and queries are measured
 //! separately. If calls normally take milliseconds, for example, a frozen server delays a call by 1 s.
 //!
-//! After a timeout, attempts wait for at least 6 s, until a call succeeds without one. Since a working server responds
-//! within 5 s, an unexpectedly slow command is repeated only once, and the following ones are not repeated at all.
+//! After a timeout, attempts wait for at least 6 s, until a call succeeds without one. Since a working server normally
+//! responds within 5 s, an unexpectedly slow command is repeated only once, and the following ones are not repeated at all.
 //!
 //! Bodies of 16 KiB or more are measured separately for each size. They begin with enough time for an upload at
 //! 16 KiB/s, and get it again after a timeout. Once a response has begun, the client abandons it only if it stalls

@@ -6,8 +6,8 @@
 //!
 //! - The estimate is the slowest recent response, not a smoothed mean and variance. A client may receive thousands of
 //!   responses per second, so a moving average would forget a slow one within milliseconds.
-//! - The first timeout backs off to the longest time that a working server needs, instead of merely doubling. A call
-//!   therefore abandons a working server at most once.
+//! - The first timeout backs off to the time within which a working server responds, instead of merely doubling. A
+//!   call therefore rarely abandons a working server twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::transport::{Attempt, Reply, Request, Timeouts, Timing};
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// A working server responds within 5 s after it has received a request, if only with 503.
+/// A working server responds within 5 s after it has received a request, if only with 503. The exception is a proposed
+/// command that waits behind unusually slow ones, which the further doubling covers.
 const WORKING_SERVER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Slow responses suggest a slow link, on which connecting also takes longer, but only up to this time.
