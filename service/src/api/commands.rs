@@ -24,6 +24,10 @@ const MAX_STALL: Duration = REQUEST_TIMEOUT.saturating_sub(MAX_QUEUE_TIME);
 /// How long a command waits even though other commands finish. Its own decoding or its `check` may hang.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(60);
 
+/// How long a command waits for its turn while others are being refused. A queue absorbs a burst, but under lasting
+/// overload it never drains, and every command would spend [`MAX_QUEUE_TIME`] of its client's patience in it.
+const OVERLOAD_QUEUE_TIME: Duration = Duration::from_millis(500);
+
 /// Commands share no limit and no thread with queries, so that readers cannot keep out writers.
 pub(super) struct Commands {
     backend: Arc<dyn Backend>,
@@ -31,6 +35,8 @@ pub(super) struct Commands {
     admission: Admission,
     /// The waiting commands take this lock in the order of their arrival.
     queue: Mutex<()>,
+    /// When a command has last got no turn.
+    last_refusal: parking_lot::Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
     responses: Arc<ResponseBudget>,
 }
@@ -42,6 +48,7 @@ impl Commands {
             pool,
             admission: Admission::new(REQUEST_LIMITS),
             queue: Mutex::new(()),
+            last_refusal: parking_lot::Mutex::new(None),
             concurrency: Arc::new(ConcurrencyLimit::new()),
             responses: Arc::new(responses),
         }
@@ -55,7 +62,8 @@ impl Commands {
     ) -> Result<Content, Failure> {
         let arrival = Instant::now();
         let command = self.admission.admit(command)?;
-        let Ok(in_flight) = timeout_at(arrival + MAX_QUEUE_TIME, self.take_turn()).await else {
+        let Ok(in_flight) = timeout_at(arrival + self.max_wait(), self.take_turn()).await else {
+            *self.last_refusal.lock() = Some(Instant::now());
             return Err(self.refusal());
         };
         // The cluster keeps working on a command whose client has given up, so it must keep counting.
@@ -73,6 +81,13 @@ impl Commands {
         sleep_until(arrival + REQUEST_TIMEOUT).await;
         while self.concurrency.stall() < MAX_STALL && arrival.elapsed() < MAX_RESPONSE_TIME {
             sleep(MAX_STALL.saturating_sub(self.concurrency.stall())).await;
+        }
+    }
+
+    fn max_wait(&self) -> Duration {
+        match *self.last_refusal.lock() {
+            Some(refused) if refused.elapsed() < MAX_QUEUE_TIME => OVERLOAD_QUEUE_TIME,
+            _ => MAX_QUEUE_TIME,
         }
     }
 

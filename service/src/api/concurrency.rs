@@ -22,6 +22,10 @@ const MAX_LIMIT: usize = 256;
 /// The lowest limit for a slow cluster. A few commands must overlap, or they would share no write to the disk.
 const MIN_LIMIT: usize = 4;
 
+/// How large the responses to all commands in flight should be. They come on top of a full budget, because any free
+/// space in it admits all of these commands at once.
+const MAX_EXPECTED_BYTES: usize = BUDGET_BYTES / 4;
+
 /// How long a command should be in flight at most.
 const TARGET_LATENCY: Duration = Duration::from_millis(1_500);
 
@@ -117,8 +121,7 @@ impl Sample {
         let scaled_load = self.load as u128 * TARGET_LATENCY.as_micros();
         let for_latency = scaled_load / self.latency.as_micros().max(1);
         let for_latency = usize::try_from(for_latency).unwrap_or(MAX_LIMIT).max(MIN_LIMIT);
-        // The responses to all commands in flight should fit into the budget.
-        let for_memory = (BUDGET_BYTES / self.response_bytes.max(1)).max(1);
+        let for_memory = (MAX_EXPECTED_BYTES / self.response_bytes.max(1)).max(1);
         // A limit that is never used is untested, and would let a sudden burst through (RFC 7661).
         let for_demand = (2 * self.load).clamp(INITIAL_LIMIT, MAX_LIMIT);
         for_latency.min(for_memory).min(for_demand)
@@ -176,7 +179,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_responses_lower_the_limit_until_they_fit_into_the_budget() {
         let limit = saturated_limit().await;
-        run_batch(&limit, 10_000, QUICK, BUDGET_BYTES / 8).await;
+        run_batch(&limit, 10_000, QUICK, MAX_EXPECTED_BYTES / 8).await;
         assert_eq!(run_batch(&limit, 10_000, QUICK, 2 * BUDGET_BYTES).await, 8);
         assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, 1);
     }

@@ -20,7 +20,9 @@ use crate::metrics::Metrics;
 use crate::pool::Pool;
 
 /// How long a handshake may wait for a thread. The server then closes the connection without signing anything.
-const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
+///
+/// The client's reply waits in the same queue again, so a handshake can take more than twice this time.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(1);
 
 /// How many encrypted bytes a connection keeps while its socket is full.
 const SEND_BUFFER_BYTES: usize = 8 << 10;

@@ -81,6 +81,33 @@ async fn a_cluster_under_three_times_its_load_answers_every_command_that_it_appl
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_line_under_three_times_its_load_delivers_each_response_well_before_its_client_gives_up()
+{
+    // A line of 100 Mbit/s needs this time for each response.
+    let transfer = Duration::from_millis(20);
+    let server = Server::start(Duration::from_micros(100), 250_000);
+    let line = Arc::new(Mutex::new(()));
+    let mut clients = JoinSet::new();
+    for _ in 0..4_500 {
+        let server = Arc::clone(&server);
+        let line = Arc::clone(&line);
+        clients.spawn(async move {
+            let begun = Instant::now();
+            let _content = server.execute().await.ok()?;
+            let _turn = line.lock().await;
+            sleep(transfer).await;
+            Some(begun.elapsed())
+        });
+        sleep(transfer / 3).await;
+    }
+
+    let times: Vec<_> = clients.join_all().await.into_iter().flatten().collect();
+    assert!(times.len() >= 1_500, "the line was idle: it has delivered {} responses", times.len());
+    let slowest_in_steady_state = times[500..].iter().max().unwrap();
+    assert!(*slowest_in_steady_state < 4 * SECOND, "{slowest_in_steady_state:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_burst_of_large_responses_takes_bounded_memory_and_loses_none() {
     let server = Server::start(Duration::from_micros(100), 1 << 20);
     let mut clients = JoinSet::new();
