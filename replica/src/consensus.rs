@@ -393,7 +393,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         action(leader, &mut self.node);
         if leader.must_step_down(&self.node) {
-            if let Some(successor) = self.successor() {
+            if let Some(successor) = leader.successor(&self.node) {
                 self.node.send(successor, Body::TimeoutNow);
             }
             self.become_follower(self.term());
@@ -590,19 +590,6 @@ impl Raft {
         if let Some(leader) = self.leader() {
             self.send_to_leader(leader, Body::TransferLeader { to });
         }
-    }
-
-    /// Returns the voter that should lead when this leader stops.
-    pub(crate) fn successor(&self) -> Option<MemberId> {
-        self.successor_among(|_| true)
-    }
-
-    /// Returns the best successor of this leader among the members that satisfy a condition.
-    pub(crate) fn successor_among(
-        &self,
-        is_suitable: impl Fn(MemberId) -> bool,
-    ) -> Option<MemberId> {
-        self.as_leader()?.successor(&self.node, is_suitable)
     }
 
     fn request_read_index(&mut self) {

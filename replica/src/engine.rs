@@ -13,6 +13,7 @@ mod deadlines;
 mod divergence;
 mod faults;
 mod inquiries;
+mod leadership;
 mod lifecycle;
 mod membership;
 pub(crate) mod output;
@@ -49,6 +50,7 @@ use self::faults::Faults;
 pub(crate) use self::faults::TransportFault;
 use self::inquiries::Inquiries;
 pub(crate) use self::inquiries::Question;
+use self::leadership::Leadership;
 use self::lifecycle::Lifecycle;
 pub(crate) use self::lifecycle::Stop;
 pub(crate) use self::membership::Link;
@@ -57,7 +59,7 @@ pub(crate) use self::output::{Answer, CallError, CallId};
 use self::output::{ApplyJob, LogJob, LogWrite, Output, Receipt, Report, SnapshotReport};
 pub(crate) use self::packet::InquiryId;
 use self::packet::{
-    Baseline, Chunk, ChunkResult, Content, Eviction, Goal, Packet, PeerIdentity, Proposal,
+    Baseline, Chunk, ChunkResult, Content, Eviction, Fitness, Goal, Packet, PeerIdentity, Proposal,
     Retransmit, SetTarget, StatusRequest, StatusResponse, Versions,
 };
 use self::problems::Problems;
@@ -94,6 +96,7 @@ pub(crate) struct Engine {
     members: Members,
     snapshots: Snapshots,
     space: Space,
+    leadership: Leadership,
     proposer: Proposer,
     admission: Admission,
     calls: Calls,
@@ -156,11 +159,12 @@ impl Engine {
             members: Members::new(&setup, &raft, random),
             snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
             space: Space::new(settings.clone()),
+            leadership: Leadership::new(settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: Admission::default(),
             calls: Calls::new(settings.heartbeat_interval()),
             deadlines: Deadlines::new(settings.heartbeat_interval()),
-            divergence: Divergence::new(session, settings.peer_timeout()),
+            divergence: Divergence::new(session),
             violations: Violations::default(),
             problems: Problems::new(settings.clone()),
             faults: Faults::new(&settings),
@@ -259,6 +263,7 @@ impl Engine {
         self.members.tick(elapsed);
         self.snapshots.tick(elapsed);
         self.space.tick(elapsed);
+        self.leadership.tick(elapsed);
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
@@ -305,13 +310,9 @@ impl Engine {
 
     /// Stops the engine. A leader first transfers its leadership.
     pub(crate) fn shutdown(&mut self) {
-        if self.lifecycle != Lifecycle::Running {
-            return;
-        }
-        self.lifecycle = Lifecycle::Transferring(Timer::after(self.settings.election_timeouts(1)));
-        match self.raft.successor() {
-            Some(successor) => self.raft.transfer_leadership(successor),
-            None => self.lifecycle.end_waiting(),
+        if self.lifecycle == Lifecycle::Running {
+            let timer = Timer::after(self.settings.election_timeouts(1));
+            self.lifecycle = Lifecycle::Transferring(timer);
         }
     }
 }
@@ -376,10 +377,11 @@ impl Engine {
     }
 
     fn dispatch(&mut self, packet: Packet) {
-        let Packet { cluster, from, clock, applied, content, .. } = packet;
+        let Packet { cluster, from, clock, applied, fitness, content, .. } = packet;
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
             self.members.handle_applied(from.member, applied, &self.raft);
+            self.leadership.handle_fitness(from.member, fitness, &self.raft);
         }
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
@@ -428,19 +430,9 @@ impl Engine {
             Body::AppendEntries { .. } if !compaction.accepts_entries(self.raft.log()) => {
                 self.problems.handle_entries_dropped();
             }
-            Body::TimeoutNow if !self.has_room_to_lead() => {}
+            // The leader may have seen an older fitness. It tries another voter then.
+            Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
-        }
-    }
-
-    /// A full log is no obstacle if it only waits for commits, since a new leader can commit its entries.
-    fn has_room_to_lead(&self) -> bool {
-        let compaction = self.snapshots.compaction();
-        // A short server can lead with its reserve.
-        if self.space.is_short() {
-            compaction.has_reserve_for_commands(self.raft.log())
-        } else {
-            !compaction.blocks(self.raft.log())
         }
     }
 
@@ -663,13 +655,7 @@ impl Engine {
             let decision = self.deadlines.poll(&self.raft, &mut self.clock);
             self.follow_deadline(decision);
         }
-        if let Some(successor) = self.problems.poll_successor(&self.raft) {
-            self.raft.transfer_leadership(successor);
-        }
-        let sessions = self.applying.sessions();
-        if let Some(successor) = self.divergence.poll_successor(&self.raft, sessions) {
-            self.raft.transfer_leadership(successor);
-        }
+        self.poll_leadership();
 
         // No later step appends, so all new entries share one write and one packet for each follower.
         self.flush_raft();
@@ -734,11 +720,52 @@ impl Engine {
         if let Some(room) = self.space.poll_report(&self.raft) {
             self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));
         }
-        let sessions = self.applying.sessions();
-        let compaction = self.snapshots.compaction();
-        if let Some(successor) = self.space.poll_successor(&self.raft, sessions, compaction) {
+    }
+
+    fn poll_leadership(&mut self) {
+        let fitness = self.fitness();
+        self.router.handle_fitness(fitness);
+        if let Some(successor) = self.leadership.poll_successor(fitness, &self.raft) {
             self.raft.transfer_leadership(successor);
         }
+    }
+
+    /// Returns how well this server could lead.
+    fn fitness(&self) -> Fitness {
+        if self.lifecycle != Lifecycle::Running {
+            Fitness::Stopping
+        } else if !self.has_room_to_lead() {
+            Fitness::LogFull
+        } else if self.applying.sessions().has_diverged(self.session()) {
+            Fitness::Diverged
+        } else if self.is_stalled() {
+            Fitness::Stalled
+        } else if self.space.is_short() {
+            Fitness::LowOnSpace
+        } else {
+            Fitness::Fit
+        }
+    }
+
+    /// A full log is no obstacle if it only waits for commits, since a new leader can commit its entries.
+    fn has_room_to_lead(&self) -> bool {
+        let compaction = self.snapshots.compaction();
+        // A server that is low on space can still lead, because it may use its reserve.
+        if self.space.is_short() {
+            compaction.has_reserve_for_commands(self.raft.log())
+        } else {
+            !compaction.blocks(self.raft.log())
+        }
+    }
+
+    /// Any problem of its own makes a follower a poor successor. A leader keeps leading with most of them: a slow `apply`
+    /// delays only its own callers, and the consensus deposes it if its disk is slower than the others.
+    fn is_stalled(&self) -> bool {
+        if self.raft.is_leader() {
+            return self.problems.is_snapshot_overdue();
+        }
+        let Self { raft, applying, snapshots, space, .. } = self;
+        self.problems.own_problem(raft, applying, snapshots, space).is_some()
     }
 
     /// Tells the log how many old segments stay. They go first when space is scarce.
@@ -834,7 +861,8 @@ impl Engine {
             // The responses would belong to the commands of the other process.
             self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
-        } else if !self.raft.is_leader() {
+        } else if !self.raft.is_leader() || self.raft.accepts_proposals() {
+            // A stopping server has handed over, or has found no successor.
             self.lifecycle.end_waiting();
         }
     }

@@ -93,14 +93,9 @@ impl Leader {
         is_removed || !has_quorum || node.writes.lags_behind_quorum(limit)
     }
 
-    /// Returns the suitable active voter with the most entries.
-    pub(super) fn successor(
-        &self,
-        node: &Node,
-        is_suitable: impl Fn(MemberId) -> bool,
-    ) -> Option<MemberId> {
-        let eligible =
-            self.progress().filter(|(id, _)| self.is_eligible(node, *id) && is_suitable(*id));
+    /// Returns the active voter with the most entries. It is the most likely to win an election at once.
+    pub(super) fn successor(&self, node: &Node) -> Option<MemberId> {
+        let eligible = self.progress().filter(|(id, _)| self.is_eligible(node, *id));
         eligible.max_by_key(|(_, progress)| progress.matched()).map(|(id, _)| id)
     }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::timer::Timer;
-use crate::consensus::Raft;
 use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
@@ -25,9 +24,6 @@ pub(super) struct Divergence {
     /// The checksums of this process, and of the current session of each other member.
     histories: BTreeMap<SessionId, History>,
     next_report: Timer,
-    /// The time between two attempts to transfer the leadership.
-    transfer_pause: Duration,
-    next_transfer: Timer,
 }
 
 #[derive(Debug, Default)]
@@ -39,19 +35,16 @@ struct History {
 }
 
 impl Divergence {
-    pub(super) fn new(session: SessionId, transfer_pause: Duration) -> Self {
+    pub(super) fn new(session: SessionId) -> Self {
         Self {
             session,
             histories: BTreeMap::from([(session, History::default())]),
             next_report: Timer::default(),
-            transfer_pause,
-            next_transfer: Timer::default(),
         }
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.next_report.tick(elapsed);
-        self.next_transfer.tick(elapsed);
     }
 
     pub(super) fn handle_applied(&mut self, Checksums { complete, current }: Checksums) {
@@ -128,17 +121,6 @@ impl Divergence {
             .map(|(id, _)| id.member)
             .collect()
     }
-
-    /// Returns a successor while this process leads although it has diverged. Its snapshots would spread its state.
-    pub(super) fn poll_successor(&mut self, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
-        if !raft.is_leader() || !sessions.has_diverged(self.session) {
-            return None;
-        }
-        let successor =
-            raft.successor_among(|id| !sessions.diverged().any(|marked| marked == id))?;
-        let is_due = self.next_transfer.fire(self.transfer_pause);
-        is_due.then_some(successor)
-    }
 }
 
 impl History {
@@ -185,7 +167,7 @@ mod tests {
 
     /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
     fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
-        let mut divergence = Divergence::new(session(1), Duration::ZERO);
+        let mut divergence = Divergence::new(session(1));
         let mut checksums = Checksums::after(Index(first - 1));
         for index in first..=last {
             checksums.add_entry(

@@ -61,6 +61,8 @@ pub(crate) struct Packet {
     pub clock: Timestamp,
     /// The last entry that the sender has applied.
     pub applied: Index,
+    /// How well the sender could lead.
+    pub fitness: Fitness,
     /// The servers that have got the packet to forward it.
     pub relays: Vec<Pid>,
     /// The keys that the relays accept from the servers that gave them the packet.
@@ -72,6 +74,29 @@ pub(crate) struct Packet {
 pub(crate) struct PeerIdentity {
     pub pid: Pid,
     pub member: MemberId,
+}
+
+/// How well a server could lead, from worst to best. A server has the worst level that applies to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Fitness {
+    /// The process is shutting down.
+    Stopping,
+    /// The log takes no commands until a snapshot succeeds.
+    LogFull,
+    /// The state is probably wrong, and a leader would spread it by its snapshots.
+    Diverged,
+    /// A leader's snapshot is overdue, or a follower has a problem with its own disk or state machine.
+    Stalled,
+    /// The server has only its reserve left, which the commands of the other servers would use up.
+    LowOnSpace,
+    Fit,
+}
+
+impl Fitness {
+    /// Returns whether the server could append commands. Otherwise it refuses to take over.
+    pub(super) fn can_lead(self) -> bool {
+        self > Self::LogFull
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

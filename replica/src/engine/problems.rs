@@ -10,7 +10,6 @@ use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
 use super::space::Space;
-use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::event::Event;
 use crate::id::MemberId;
@@ -32,9 +31,6 @@ pub(super) struct Problems {
     write_error: Option<String>,
     /// This follower has dropped entries, and its log still has no room for them.
     lacks_entries: bool,
-    /// The last follower that was asked to take over.
-    successor: Option<MemberId>,
-    next_transfer: Timer,
 }
 
 /// Measures how long a stage has not moved although it has work.
@@ -76,10 +72,9 @@ impl Problems {
         let is_commit_awaited = commit < raft.log().last().index || pending > 0;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
-        // A short server has a warning instead, and chooses its successor by the room of the others.
+        // A server that is low on space has a warning instead.
         let awaited = if space.is_short() { None } else { snapshots.awaited(raft) };
         self.snapshot.tick(elapsed, awaited);
-        self.next_transfer.tick(elapsed);
         if snapshots.compaction().accepts_entries(raft.log()) {
             self.lacks_entries = false;
         }
@@ -115,25 +110,6 @@ impl Problems {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some(Event::DiskFull(cause)),
             _ => Some(Event::WriteFailed(cause)),
         }
-    }
-
-    /// Returns each follower in turn, while the snapshot of this leader is overdue. Without a leadership transfer,
-    /// its state machine or its disk would stop the others.
-    pub(super) fn poll_successor(&mut self, raft: &Raft) -> Option<MemberId> {
-        // A leader ignores the request during another transfer, so that follower would miss its turn.
-        if !self.is_snapshot_overdue() || !raft.accepts_proposals() {
-            return None;
-        }
-        if !self.next_transfer.fire(self.settings.peer_timeout()) {
-            return None;
-        }
-        // A follower that waits for the files of this server cannot take over.
-        let start = raft.log().start().index;
-        let followers =
-            || raft.progress().filter(|(_, peer)| peer.matched() >= start).map(|(id, _)| id);
-        self.successor =
-            followers().filter(|id| Some(*id) > self.successor).min().or(followers().min());
-        self.successor
     }
 
     /// Returns a problem of this server's own disk, log or state machine.
@@ -189,7 +165,7 @@ impl Problems {
         Some(Problem::NoMajority(membership.pids(behind.map(|(id, _)| id))))
     }
 
-    fn is_snapshot_overdue(&self) -> bool {
+    pub(super) fn is_snapshot_overdue(&self) -> bool {
         self.snapshot.time >= self.snapshot_limit
     }
 

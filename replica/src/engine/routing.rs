@@ -8,7 +8,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use self::routes::Routes;
-use super::packet::{Content, Eviction, JoinResponse, Packet, PeerIdentity};
+use super::packet::{Content, Eviction, Fitness, JoinResponse, Packet, PeerIdentity};
 use super::settings::Settings;
 use crate::consensus::{Body, Message, Raft};
 use crate::entry::Timestamp;
@@ -26,6 +26,7 @@ pub(super) struct Router {
     has_data: bool,
     wall_clock: Timestamp,
     applied: Index,
+    fitness: Fitness,
     /// The pid of each member that the log names, or that has sent a packet.
     pids: BTreeMap<MemberId, Pid>,
     routes: Routes,
@@ -47,6 +48,8 @@ impl Router {
             has_data: false,
             wall_clock: Timestamp::default(),
             applied: Index::ZERO,
+            // The first turn finds out whether the server works.
+            fitness: Fitness::Stalled,
             pids: BTreeMap::from([(me.member, me.pid)]),
             routes: Routes::new(settings),
             outgoing: Vec::new(),
@@ -99,6 +102,10 @@ impl Router {
 
     pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
+    }
+
+    pub(super) fn handle_fitness(&mut self, fitness: Fitness) {
+        self.fitness = fitness;
     }
 
     pub(super) fn handle_connected(&mut self, pid: Pid) {
@@ -224,6 +231,7 @@ impl Router {
             to_member,
             clock: self.wall_clock,
             applied: self.applied,
+            fitness: self.fitness,
             relays: Vec::new(),
             relayed_keys: Vec::new(),
             content,

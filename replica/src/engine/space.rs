@@ -18,15 +18,11 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
 use crate::id::{MachineKind, MemberId};
-use crate::machine::Sessions;
 use crate::status::Warning;
 use crate::storage::DiskSpace;
 
 /// For how many election timeouts a full log only delays commands, while its snapshot is under way.
 const MAX_LOG_WAIT: u32 = 10;
-
-/// How many election timeouts a short leader waits between two transfers, since each attempt delays commands.
-const TRANSFER_PAUSE: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Space {
@@ -41,9 +37,6 @@ pub(super) struct Space {
     /// The last report of this server.
     reported: Room,
     next_report: Timer,
-    next_transfer: Timer,
-    /// The voter that this leader has last asked to take over.
-    last_successor: Option<MemberId>,
 }
 
 #[derive(Debug)]
@@ -62,8 +55,6 @@ impl Space {
             reports: BTreeMap::new(),
             reported: Room::Enough,
             next_report: Timer::default(),
-            next_transfer: Timer::default(),
-            last_successor: None,
         }
     }
 
@@ -120,7 +111,6 @@ impl Space {
         }
         self.compacting.tick(elapsed);
         self.next_report.tick(elapsed);
-        self.next_transfer.tick(elapsed);
         self.reports.retain(|_, report| {
             report.lifetime.tick(elapsed);
             !report.lifetime.has_expired()
@@ -206,48 +196,6 @@ impl Space {
         self.reported = room;
         self.next_report = Timer::after(self.settings.heartbeat_interval());
         raft.log().membership().is_voter(raft.id()).then_some(room)
-    }
-
-    /// Returns a voter with room, while this server leads and is short. Otherwise the others would use up the reserve
-    /// of this leader, and then stall.
-    ///
-    /// A server may also be elected after it has used up the reserve of its log. It could not even append a deletion.
-    /// So it asks the short voters in turn. A voter takes over only if its own log has reserve left.
-    pub(super) fn poll_successor(
-        &mut self,
-        raft: &Raft,
-        sessions: &Sessions,
-        compaction: &Compaction,
-    ) -> Option<MemberId> {
-        if !self.is_short() {
-            // The others often become short at the same time, and then a transfer is useless.
-            self.next_transfer = Timer::after(2 * self.settings.heartbeat_interval());
-            return None;
-        }
-        if !raft.accepts_proposals() {
-            return None;
-        }
-        let mut successor = self.next_voter_with(Room::Enough, raft, sessions);
-        if successor.is_none() && !compaction.has_reserve_for_commands(raft.log()) {
-            successor = self.next_voter_with(Room::Short, raft, sessions);
-        }
-        let pause = self.settings.election_timeouts(TRANSFER_PAUSE);
-        if successor.is_none() || !self.next_transfer.fire(pause) {
-            return None;
-        }
-        self.last_successor = successor;
-        successor
-    }
-
-    /// Returns each voter in turn that has reported this room, and could take over at once.
-    fn next_voter_with(&self, room: Room, raft: &Raft, sessions: &Sessions) -> Option<MemberId> {
-        let fit = raft.progress().filter(|(id, progress)| {
-            // A diverged server would hand the leadership back.
-            let has_diverged = sessions.diverged().any(|marked| marked == *id);
-            let is_current = progress.matched() >= raft.commit();
-            self.room_of(*id, raft) == Some(room) && !has_diverged && is_current
-        });
-        fit.map(|(id, _)| id).min_by_key(|&id| (Some(id) <= self.last_successor, id))
     }
 
     fn knows_of_shortage(&self) -> bool {

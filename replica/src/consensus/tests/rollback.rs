@@ -41,7 +41,7 @@ fn a_rolled_back_follower_counts_for_nothing() {
     let leader = cluster.at(1);
     assert_eq!(leader.commit(), Index(2));
     assert_eq!(leader.confirmed_read().number, ReadNumber(0));
-    assert_eq!(leader.successor(), None);
+    assert_eq!(leader.as_leader().unwrap().successor(&leader.node), None);
     assert_eq!(cluster.progress(1, 3).matched(), Index(0));
     assert_eq!(cluster.at(3).log().last().index, Index(1));
     cluster.pass(SECOND / 4);

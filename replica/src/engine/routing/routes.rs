@@ -122,7 +122,7 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::packet::{Content, JoinResponse};
+    use crate::engine::packet::{Content, Fitness, JoinResponse};
     use crate::engine::tests::{peer, pids};
     use crate::entry::Timestamp;
     use crate::id::Index;
@@ -146,6 +146,7 @@ mod tests {
             to_member: None,
             clock: Timestamp(0),
             applied: Index(0),
+            fitness: Fitness::Fit,
             relays: pids(relays),
             relayed_keys: Vec::new(),
             content: Content::JoinResponse(JoinResponse::Pending),

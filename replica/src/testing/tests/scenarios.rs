@@ -15,6 +15,7 @@ mod failed_snapshots;
 mod fixture;
 mod identity;
 mod keys;
+mod leadership;
 mod learners;
 mod load;
 mod membership;

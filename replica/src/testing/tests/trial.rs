@@ -14,6 +14,7 @@ mod durability;
 mod faults;
 mod history;
 mod interceptor;
+mod leadership;
 mod machines;
 mod members;
 mod operator;
@@ -166,7 +167,7 @@ fn exercise(
     check_determinism(site);
     match random.u8(..32) {
         0 | 1 => destroy_a_majority(site, random),
-        2 if victim.is_none() && is_in_memory => machines::diverge(site, random.u64(..), random),
+        2..5 if victim.is_none() && is_in_memory => machines::diverge(site, random.u64(..), random),
         _ => {}
     }
     check_reports(site);

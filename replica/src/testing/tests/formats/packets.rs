@@ -17,7 +17,11 @@ const ID: LogId = LogId { term: Term(7), index: Index(300) };
 #[test]
 fn packets_keep_their_encoding() {
     let mut lines = String::new();
-    for content in contents() {
+    let levels = {
+        use Fitness::*;
+        all_variants([Stopping, LogFull, Diverged, Stalled, LowOnSpace, Fit])
+    };
+    for (content, fitness) in contents().into_iter().zip(levels.into_iter().cycle()) {
         let packet = Packet {
             cluster: Some(CLUSTER),
             from: PeerIdentity { pid: PID, member: MEMBER },
@@ -25,6 +29,7 @@ fn packets_keep_their_encoding() {
             to_member: Some(MemberId(0xa2)),
             clock: Timestamp(400),
             applied: Index(500),
+            fitness,
             relays: vec![Pid::new(3)],
             relayed_keys: vec![Key("k".into())],
             content,

@@ -121,7 +121,11 @@ fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
 
 #[test]
 fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
-    let mut cluster = Scenario::with_small_log(3);
+    // As in production, the reserve covers the commands in flight.
+    let mut settings = small_log();
+    settings.raft.max_append_bytes = settings.reserve_bytes_per_member;
+    settings.raft.max_inflight_bytes = settings.reserve_bytes_per_member;
+    let mut cluster = Scenario::with(3, settings, Recorder::default);
     for server in cluster.pids() {
         cluster.server(server).snapshot_delay = seconds(20);
     }

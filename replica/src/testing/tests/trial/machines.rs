@@ -1,5 +1,6 @@
 //! State machines that cannot load a snapshot, or that are not deterministic.
 
+use super::leadership::{CrowdedDisks, elect_unfit_servers};
 use super::*;
 use crate::status::Problem;
 use crate::testing::tests::journal::{self, Quirk};
@@ -38,7 +39,8 @@ impl SmallMachines {
     }
 }
 
-/// Lets some servers respond differently, during faults. Only these may be marked, and the cluster must recover.
+/// Lets some servers respond differently, during faults and while some disks are almost full. Only these servers may be
+/// marked, and the cluster must recover.
 pub(super) fn diverge(site: &mut Site, seed: u64, random: &mut Rng) {
     let membership = site.membership().unwrap();
     let mut faulty = membership.pids(membership.members.keys().copied());
@@ -46,8 +48,10 @@ pub(super) fn diverge(site: &mut Site, seed: u64, random: &mut Rng) {
     faulty.truncate(if random.bool() { 1 } else { random.usize(1..=faulty.len()) });
     trace(&site.cluster, format_args!("operator: lets {faulty:?} diverge"));
 
+    let disks = CrowdedDisks::new(&site.cluster, random);
     let mut faults = Faults::new(seed);
     for _ in 0..40 {
+        disks.step(&site.cluster);
         for &pid in &faulty {
             set_quirk(&site.cluster, pid, Quirk::Responds(pid));
         }
@@ -57,6 +61,10 @@ pub(super) fn diverge(site: &mut Site, seed: u64, random: &mut Rng) {
         check_marks(site, &faulty);
     }
     Faults::end(&mut site.cluster);
+    disks.step(&site.cluster);
+    site.cluster.run(DETECTION);
+    elect_unfit_servers(site, &disks);
+    disks.end(&mut site.cluster);
     // A faulty single voter has marked the correct learners too.
     let all = site.cluster.pids();
     restart(&mut site.cluster, &all);

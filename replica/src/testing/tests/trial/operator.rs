@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::damage::{check_read_error, damage_a_file};
 use super::durability::recover;
 use super::*;
-use crate::engine::packet::{Content, Eviction, Packet, PeerIdentity};
+use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::entry::Timestamp;
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
@@ -343,6 +343,7 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             to_member,
             clock: Timestamp(0),
             applied: Index(0),
+            fitness: Fitness::Fit,
             relays: Vec::new(),
             relayed_keys: Vec::new(),
             content: Content::Evict(Eviction::Removed),

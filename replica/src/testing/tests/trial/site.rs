@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::durability::Durability;
 use super::history::History;
 use super::interceptor::Interceptor;
+use super::leadership::Handovers;
 use super::members::Members;
 use super::promotions::Promotions;
 use super::protocol::Protocol;
@@ -38,6 +39,7 @@ pub(super) struct Checks {
     pub history: History,
     pub retries: Retries,
     durability: Durability,
+    handovers: Handovers,
     promotions: Promotions,
     protocol: Protocol,
     /// The server whose snapshot is damaged on purpose.
@@ -64,6 +66,7 @@ impl Checks {
         }
         self.members.check(cluster, pid, self.safety.memberships());
         self.promotions.check(cluster, pid, raft);
+        self.handovers.check(cluster);
         self.history.check(cluster, pid);
         self.retries.check(cluster, &mut self.history, pid);
     }

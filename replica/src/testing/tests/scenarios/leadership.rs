@@ -1,0 +1,78 @@
+//! A leader that hands over chooses a server that can lead, whatever its reason is.
+
+use super::*;
+
+/// Long enough for all servers to send their checksums.
+const DETECTION: Duration = Duration::from_secs(6);
+
+/// The command to which a faulty server responds wrongly.
+const WRONG: u64 = 1_000_000;
+
+fn diverging() -> Recorder {
+    Recorder { diverges_at: Some(WRONG), ..Recorder::default() }
+}
+
+#[test]
+fn a_stopping_leader_does_not_hand_over_to_a_diverged_server() {
+    for_seeds(20, |seed| {
+        let mut cluster = Scenario::with_seed(3, seed);
+        cluster.deploy(THREE, diverging);
+        cluster.write(ONE, [WRONG]);
+        cluster.run(2 * DETECTION);
+        assert_eq!(cluster.problem(THREE), Some(Problem::Diverged));
+        assert_eq!(cluster.leader(), Some(ONE));
+
+        cluster.shutdown(ONE);
+        cluster.until(|it| it.leader().is_some_and(|leader| leader != ONE));
+        assert_eq!(cluster.leader(), Some(TWO));
+    });
+}
+
+/// Lets the leader diverge, while the snapshots of server 3 fail and its log has this size. Server 2 is healthy, but it is
+/// the last to acknowledge each entry.
+fn assert_healthy_follower_takes_over(seed: u64, log_bytes: usize) {
+    let mut cluster = Scenario(Cluster::with_settings(3, seed, small_log(), Recorder::default));
+    cluster.run(seconds(1));
+    cluster.deploy(ONE, diverging);
+    cluster.deploy(THREE, || Recorder { panics_in_snapshot: true, ..Recorder::default() });
+    cluster.run(seconds(3));
+    cluster.elect(ONE);
+    while cluster.log_size(THREE) < log_bytes {
+        cluster.write(TWO, [0]);
+        cluster.run(millis(10));
+    }
+    // The next command is in a window of checksums that all processes have seen completely.
+    cluster.run(2 * DETECTION);
+    cluster.server(TWO).disk_delay = millis(10);
+    cluster.write(TWO, [WRONG]);
+    cluster.until(|it| it.status(ONE).unwrap().problem == Some(Problem::Diverged));
+
+    cluster.run(seconds(1));
+    assert_ne!(cluster.leader(), Some(ONE), "{cluster:#?}");
+    assert!(cluster.write(TWO, [0]) < millis(100), "{cluster:#?}");
+}
+
+#[test]
+fn a_diverged_leader_hands_over_beside_a_follower_with_a_half_full_log() {
+    for_seeds(12, |seed| assert_healthy_follower_takes_over(seed, 6_000));
+}
+
+#[test]
+fn a_diverged_leader_hands_over_beside_a_follower_without_reserve() {
+    // With `small_log`, a follower refuses to lead from 13,000 bytes on, and takes entries up to 15,000.
+    for_seeds(12, |seed| assert_healthy_follower_takes_over(seed, 13_100));
+}
+
+#[test]
+fn a_stopping_leader_avoids_a_follower_whose_state_machine_hangs() {
+    for (hanging, working) in [(TWO, THREE), (THREE, TWO)] {
+        let mut cluster = Scenario::new(3);
+        cluster.server(hanging).apply_delay = seconds(1_000);
+        cluster.write(ONE, [0]);
+        cluster.run(seconds(2));
+
+        cluster.shutdown(ONE);
+        cluster.run(millis(100));
+        assert_eq!(cluster.leader(), Some(working), "{cluster:#?}");
+    }
+}
