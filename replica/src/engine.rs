@@ -159,7 +159,7 @@ impl Engine {
             members: Members::new(&setup, &raft, random),
             snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
             space: Space::new(settings.clone()),
-            leadership: Leadership::new(settings.clone()),
+            leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: Admission::default(),
             calls: Calls::new(settings.heartbeat_interval()),
@@ -743,7 +743,7 @@ impl Engine {
         } else if self.space.is_short() {
             Fitness::LowOnSpace
         } else {
-            Fitness::Fit
+            Fitness::Fit { priority: self.leadership.priority(&self.raft) }
         }
     }
 

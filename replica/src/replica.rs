@@ -431,6 +431,8 @@ impl<M: Machine> Replica<M> {
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
     ///
+    /// The new leader hands over again if another voter is healthier, or has a higher [priority](Builder::leader_priority).
+    ///
     /// # Errors
     ///
     /// If the server does not lead within the [timeout](Builder::timeout). The old leader then continues.

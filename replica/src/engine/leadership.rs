@@ -6,6 +6,10 @@
 //! A handover can fail, for example because the successor has lost its connection to the other voters. The leader then
 //! tries each other candidate before it returns to the first. It pauses between the attempts, because it accepts no
 //! commands during one.
+//!
+//! A *preferred leader* is a fit server with a higher priority. Such a handover is never urgent, so two rules keep a server
+//! that crashes again and again from disturbing the cluster. It announces its priority only after it has been fit for a
+//! while, and each leader doubles its pause after each attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,24 +22,53 @@ use crate::id::{Index, MemberId};
 /// How many election timeouts a leader that can still serve commands waits after a failed attempt.
 const RETRY_PAUSE: u32 = 10;
 
+/// For how many election timeouts a follower must be fit before it announces its priority.
+const PROBATION: u32 = 20;
+
+/// How often the pause before a handover to a preferred leader doubles at most.
+const MAX_DOUBLINGS: u32 = 6;
+
+/// After how many election timeouts under one leader a follower forgets its own attempts.
+const STABLE: u32 = 1_200;
+
 #[derive(Debug)]
 pub(super) struct Leadership {
     settings: Settings,
+    priority: u8,
     /// The fitness in the last packet of each member.
     members: BTreeMap<MemberId, Fitness>,
     /// The voters that this leader has asked to take over, in the current round of attempts.
     asked: BTreeSet<MemberId>,
     /// How long this leader has had a reason to hand over, since the end of its last attempt.
     waited: Duration,
+    /// How long this server has been fit, and has followed a leader without a break.
+    followed: Duration,
+    /// How often this server has handed over to a preferred leader, or tried to, since the cluster was last stable.
+    preferred_attempts: u32,
 }
 
 impl Leadership {
-    pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, members: BTreeMap::new(), asked: BTreeSet::new(), waited: Duration::ZERO }
+    pub(super) fn new(priority: u8, settings: Settings) -> Self {
+        Self {
+            settings,
+            priority,
+            members: BTreeMap::new(),
+            asked: BTreeSet::new(),
+            waited: Duration::ZERO,
+            followed: Duration::ZERO,
+            preferred_attempts: 0,
+        }
+    }
+
+    /// Returns the priority that counts for this server now, provided that it is fit.
+    pub(super) fn priority(&self, raft: &Raft) -> u8 {
+        let has_passed_probation = self.followed >= self.settings.election_timeouts(PROBATION);
+        if raft.is_leader() || has_passed_probation { self.priority } else { 0 }
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.waited += elapsed;
+        self.followed += elapsed;
     }
 
     /// Notes the fitness in a packet.
@@ -48,7 +81,9 @@ impl Leadership {
 
     /// Returns the voter to which this server should transfer its leadership now.
     pub(super) fn poll_successor(&mut self, own: Fitness, raft: &Raft) -> Option<MemberId> {
-        if !raft.is_leader() || own == Fitness::Fit {
+        self.track_stability(own, raft);
+        let candidate = self.best_candidate(own, raft);
+        if !raft.is_leader() || own.is_fit() && candidate.is_none() {
             self.asked.clear();
             self.waited = Duration::ZERO;
             return None;
@@ -61,12 +96,25 @@ impl Leadership {
         if self.waited < self.pause(own) {
             return None;
         }
-        let successor = self.best_candidate(own, raft)?;
+        let successor = candidate?;
         if self.asked.contains(&successor) {
             self.asked.clear();
         }
         self.asked.insert(successor);
+        if own.is_fit() {
+            self.preferred_attempts = self.preferred_attempts.saturating_add(1);
+        }
         Some(successor)
+    }
+
+    fn track_stability(&mut self, own: Fitness, raft: &Raft) {
+        let follows = raft.leader().is_some() && !raft.is_leader();
+        if !follows || !own.is_fit() {
+            self.followed = Duration::ZERO;
+        }
+        if self.followed >= self.settings.election_timeouts(STABLE) {
+            self.preferred_attempts = 0;
+        }
     }
 
     /// Returns how long a leader waits before its next attempt.
@@ -75,6 +123,10 @@ impl Leadership {
             Fitness::Stopping => Duration::ZERO,
             // A burst of commands can fill the log for a moment. If it stays full, an attempt delays no command further.
             Fitness::LogFull => self.settings.peer_timeout(),
+            Fitness::Fit { .. } if self.preferred_attempts > 0 => {
+                let doublings = (self.preferred_attempts - 1).min(MAX_DOUBLINGS);
+                self.settings.election_timeouts(PROBATION << doublings)
+            }
             // The same cause, such as a growing state, often hits the other voters a moment later.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
@@ -111,6 +163,8 @@ mod tests {
     use crate::id::LogId;
     use crate::membership::tests::voters;
 
+    const FIT: Fitness = Fit { priority: 0 };
+
     /// Member 1, which leads.
     struct Leader {
         raft: Raft,
@@ -122,7 +176,7 @@ mod tests {
         fn of(followers: &[Fitness]) -> Self {
             let pids: Vec<u32> = (1..).take(followers.len() + 1).collect();
             let mut raft = leader(voters(&pids));
-            let mut leadership = Leadership::new(Settings::default());
+            let mut leadership = Leadership::new(0, Settings::default());
             for (id, &fitness) in (2..).map(MemberId).zip(followers) {
                 // The first response ends the probing, so that the leader sends its entry.
                 for durable in [LogId::default(), raft.log().last()] {
@@ -144,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_leader_asks_the_fittest_voter_first_and_then_each_other_one_that_is_fitter() {
-        let mut leader = Leader::of(&[LowOnSpace, Fit, Diverged, Stalled]);
+        let mut leader = Leader::of(&[LowOnSpace, FIT, Diverged, Stalled]);
         let asked = [(); 4].map(|()| leader.asks_after(RETRY_PAUSE, Diverged));
         assert_eq!(asked, [3, 2, 5, 3].map(Some));
     }
@@ -163,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_still_serves_pauses_longer_after_a_failed_attempt() {
-        let mut leader = Leader::of(&[Fit]);
+        let mut leader = Leader::of(&[FIT]);
         assert_eq!(leader.asks_after(0, LowOnSpace), None);
         assert_eq!(leader.asks_after(1, LowOnSpace), Some(2));
         assert_eq!(leader.asks_after(RETRY_PAUSE - 1, LowOnSpace), None);
@@ -171,8 +225,19 @@ mod tests {
     }
 
     #[test]
+    fn the_pause_before_a_preferred_leader_doubles_up_to_a_limit() {
+        let mut leader = Leader::of(&[FIT, Fit { priority: 1 }]);
+        assert_eq!(leader.asks_after(1, FIT), Some(3));
+        for pause in [20, 40, 80, 160, 320, 640, 1_280, 1_280] {
+            assert_eq!(leader.asks_after(pause - 1, FIT), None);
+            assert_eq!(leader.asks_after(pause, FIT), Some(3));
+        }
+        assert_eq!(leader.asks_after(RETRY_PAUSE, Diverged), Some(2), "this reason is urgent");
+    }
+
+    #[test]
     fn a_silent_voter_is_no_candidate() {
-        let mut leader = Leader::of(&[Fit, Fit]);
+        let mut leader = Leader::of(&[FIT, FIT]);
         leader.raft.tick(election_timeouts(1));
         assert!(leader.raft.is_leader());
         assert_eq!(leader.asks_after(0, Stopping), None);

@@ -89,13 +89,18 @@ pub(crate) enum Fitness {
     Stalled,
     /// The server has only its reserve left, which the commands of the other servers would use up.
     LowOnSpace,
-    Fit,
+    /// The server has none of these faults. Among such servers, a higher priority is better.
+    Fit { priority: u8 },
 }
 
 impl Fitness {
     /// Returns whether the server could append commands. Otherwise it refuses to take over.
     pub(super) fn can_lead(self) -> bool {
         self > Self::LogFull
+    }
+
+    pub(super) fn is_fit(self) -> bool {
+        matches!(self, Self::Fit { .. })
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Setup {
     pub listed: Servers,
     /// The server never helps to bootstrap a cluster.
     pub is_join_only: bool,
+    /// A leader hands over to a fit voter with a higher priority.
+    pub leader_priority: u8,
     pub settings: Settings,
     /// A random number. All random ids of the process follow from it.
     pub seed: u64,

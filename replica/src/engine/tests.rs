@@ -31,7 +31,16 @@ pub(super) fn peer(pid: u32, member: u64) -> PeerIdentity {
 pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
     let pid = Pid::new(pid);
     let settings = Settings::default();
-    Setup { pid, key: None, version: 0, listed, is_join_only: false, settings, seed: 0 }
+    Setup {
+        pid,
+        key: None,
+        version: 0,
+        listed,
+        is_join_only: false,
+        leader_priority: 0,
+        settings,
+        seed: 0,
+    }
 }
 
 /// Returns one key for each letter.

@@ -62,6 +62,7 @@ pub struct Builder<M> {
     listen: Option<String>,
     idle: Idle,
     is_join_only: bool,
+    leader_priority: u8,
     settings: Settings,
     snapshot_check: CheckPolicy,
     timeout: Duration,
@@ -78,6 +79,7 @@ impl<M: Machine> Builder<M> {
             listen: None,
             idle: Idle::default(),
             is_join_only: false,
+            leader_priority: 0,
             settings: Settings::for_machine(M::Host::KIND),
             snapshot_check: CheckPolicy::IfItFits(Memory::measure),
             timeout: Duration::from_secs(10),
@@ -105,6 +107,20 @@ impl<M: Machine> Builder<M> {
     /// other would start a second, empty cluster.
     pub fn join_only(mut self) -> Self {
         self.is_join_only = true;
+        self
+    }
+
+    /// Makes this server a preferred leader, for example because it is close to the clients. The default priority is 0.
+    ///
+    /// A healthy leader hands over to the voter with the highest priority, if that is higher than its own. That voter
+    /// must have been healthy for ten seconds. If it fails to take over, or soon loses the leadership again, the next
+    /// attempt waits another ten seconds. That pause doubles each time, up to about ten minutes. These times scale with
+    /// the [election timeout](Self::election_timeout).
+    ///
+    /// A priority does not affect elections, so the cluster fails over just as quickly without the preferred server. Health
+    /// comes first too: a leader that is low on space hands over whatever its priority is.
+    pub fn leader_priority(mut self, priority: u8) -> Self {
+        self.leader_priority = priority;
         self
     }
 
@@ -208,7 +224,7 @@ impl<M: Machine> Builder<M> {
     }
 
     fn open(&self, machine: M, new_member: MemberId, seed: u64) -> Result<Unstarted<M>, OpenError> {
-        let Self { pid, is_join_only, .. } = *self;
+        let Self { pid, is_join_only, leader_priority, .. } = *self;
         let listed = servers_of(&self.config);
         let cluster_name = self.config.cluster().map(str::to_owned);
         let owner = Owner {
@@ -221,8 +237,16 @@ impl<M: Machine> Builder<M> {
         let (directory, opened) = open_directory(&self.directory, &owner)?;
         let key = self.secret_key.as_ref().map(|key| Key::from(&key.public_key()));
         let settings = self.settings.clone();
-        let setup =
-            Setup { pid, key, version: M::Host::VERSION, listed, is_join_only, settings, seed };
+        let setup = Setup {
+            pid,
+            key,
+            version: M::Host::VERSION,
+            listed,
+            is_join_only,
+            leader_priority,
+            settings,
+            seed,
+        };
         let (parts, machine) = Parts::new(setup, opened, machine, self.snapshot_check)?;
         Ok(Unstarted { directory, parts, machine })
     }

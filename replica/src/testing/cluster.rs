@@ -195,6 +195,7 @@ impl<M: Machine> Cluster<M> {
             version: program.version,
             listed: server.file.clone(),
             is_join_only: server.is_join_only,
+            leader_priority: server.leader_priority,
             settings: self.settings.clone(),
             seed: self.random.u64(..),
         };

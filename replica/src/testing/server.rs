@@ -23,6 +23,8 @@ pub(super) struct Server {
     /// The key of the next process.
     pub key: Option<Key>,
     pub is_join_only: bool,
+    /// The priority of the next process.
+    pub leader_priority: u8,
     /// The program of the next process, if it is not that of the cluster.
     pub program: Option<Program>,
     /// The wall clock at the beginning of the simulation.
@@ -55,6 +57,7 @@ impl Server {
             key: file.get(&pid).and_then(|address| address.keys.first().cloned()),
             file,
             is_join_only: false,
+            leader_priority: 0,
             program: None,
             clock_offset: EPOCH,
             disk_delay: DISK_DELAY,

@@ -146,7 +146,7 @@ mod tests {
             to_member: None,
             clock: Timestamp(0),
             applied: Index(0),
-            fitness: Fitness::Fit,
+            fitness: Fitness::Fit { priority: 0 },
             relays: pids(relays),
             relayed_keys: Vec::new(),
             content: Content::JoinResponse(JoinResponse::Pending),

@@ -19,7 +19,7 @@ fn packets_keep_their_encoding() {
     let mut lines = String::new();
     let levels = {
         use Fitness::*;
-        all_variants([Stopping, LogFull, Diverged, Stalled, LowOnSpace, Fit])
+        all_variants([Stopping, LogFull, Diverged, Stalled, LowOnSpace, Fit { priority: 9 }])
     };
     for (content, fitness) in contents().into_iter().zip(levels.into_iter().cycle()) {
         let packet = Packet {

@@ -76,3 +76,71 @@ fn a_stopping_leader_avoids_a_follower_whose_state_machine_hangs() {
         assert_eq!(cluster.leader(), Some(working), "{cluster:#?}");
     }
 }
+
+/// Returns a cluster that server 1 leads, and whose servers have just restarted with these priorities.
+fn with_priorities(priorities: [u8; 3]) -> Scenario {
+    let mut cluster = Scenario::new(3);
+    for (pid, priority) in ALL.into_iter().zip(priorities) {
+        cluster.server(pid).leader_priority = priority;
+    }
+    cluster.restart(&ALL);
+    cluster.run(seconds(2));
+    cluster.elect(ONE);
+    cluster
+}
+
+#[test]
+fn a_preferred_leader_takes_over_after_its_restart_once_it_has_been_healthy_for_a_while() {
+    let mut cluster = with_priorities([0, 1, 2]);
+    cluster.run(seconds(11));
+    assert_eq!(cluster.leader(), Some(THREE));
+
+    // After this long, the other servers have forgotten their attempts.
+    cluster.run(seconds(601));
+    cluster.shutdown(THREE);
+    cluster.run(millis(100));
+    assert_eq!(cluster.leader(), Some(TWO));
+    cluster.start(THREE);
+    cluster.run(seconds(9));
+    assert_eq!(cluster.leader(), Some(TWO));
+    cluster.assert_available(&ALL, seconds(3), millis(150));
+    assert_eq!(cluster.leader(), Some(THREE));
+}
+
+#[test]
+fn a_leader_keeps_leading_beside_a_voter_with_the_same_priority() {
+    let mut cluster = with_priorities([1, 1, 0]);
+    let term = cluster.term(ONE);
+    cluster.run(seconds(60));
+    assert_eq!(cluster.term(ONE), term);
+}
+
+#[test]
+fn a_preferred_leader_that_diverges_hands_over_for_good() {
+    let mut cluster = with_priorities([0, 0, 1]);
+    cluster.deploy(THREE, diverging);
+    cluster.until(|it| it.leader() == Some(THREE));
+    cluster.write(ONE, [WRONG]);
+    cluster.run(2 * DETECTION);
+    let term = cluster.term(ONE);
+    cluster.run(seconds(60));
+    assert_ne!(cluster.leader(), Some(THREE));
+    assert_eq!(cluster.term(ONE), term);
+}
+
+#[test]
+fn a_preferred_leader_that_keeps_crashing_causes_no_loop_of_handovers() {
+    let mut cluster = with_priorities([0, 0, 1]);
+    let mut takeovers = Vec::new();
+    for round in 0..30 {
+        if cluster.run_until(seconds(60), |it| it.leader() == Some(THREE)) {
+            takeovers.push(round);
+        }
+        cluster.restart(&[THREE]);
+        // A priority does not keep the server from winning an election, which is no handover.
+        cluster.suspend(THREE, seconds(3));
+        cluster.run(seconds(3));
+    }
+    // Each of the two other servers tries after 10, 20, 30 and 50 seconds, and would then wait for 90.
+    assert!((4..=8).contains(&takeovers.len()), "{takeovers:?}");
+}

@@ -24,9 +24,11 @@ enum Fault {
     SlowStateMachine,
     ClockJump,
     LeadershipTransfer,
+    /// A server restarts with another priority as a leader.
+    NewPriority,
 }
 
-const ALL: [Fault; 15] = [
+const ALL: [Fault; 16] = [
     Fault::Shutdown,
     Fault::InterruptedStart,
     Fault::OneWayRepair,
@@ -42,6 +44,7 @@ const ALL: [Fault; 15] = [
     Fault::SlowStateMachine,
     Fault::ClockJump,
     Fault::LeadershipTransfer,
+    Fault::NewPriority,
 ];
 
 /// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times.
@@ -119,6 +122,20 @@ impl Faults {
             Fault::LeadershipTransfer => {
                 _ = cluster.transfer_leadership(victim, pids[self.random.usize(..pids.len())]);
             }
+            Fault::NewPriority => self.change_priority(cluster, anyone),
+        }
+    }
+
+    /// Sometimes waits until a handover begins, so that the next faults and commands hit it.
+    fn change_priority(&mut self, cluster: &mut Journals, pid: Pid) {
+        cluster.server(pid).leader_priority = self.random.u8(..4);
+        cluster.kill(pid);
+        cluster.supervise(pid);
+        if self.random.u8(..3) == 0 {
+            let is_handing_over = |cluster: &Journals| {
+                cluster.rafts().any(|(_, raft)| raft.is_leader() && !raft.accepts_proposals())
+            };
+            cluster.run_until(cluster.settings.election_timeouts(24), is_handing_over);
         }
     }
 

@@ -343,7 +343,7 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             to_member,
             clock: Timestamp(0),
             applied: Index(0),
-            fitness: Fitness::Fit,
+            fitness: Fitness::Fit { priority: 0 },
             relays: Vec::new(),
             relayed_keys: Vec::new(),
             content: Content::Evict(Eviction::Removed),
