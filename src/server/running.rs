@@ -44,7 +44,7 @@ impl Threads {
         let of_input = scope.clone();
         let of_output = scope.clone();
         let run_input = move || {
-            let ending = input.run(clock, idle);
+            let ending = input.run(clock);
             match &ending {
                 Ok(cause) => log!(info, "server", "the server has ended", cause = %cause),
                 Err(cause) => log!(error, "server", "the server has failed", cause = %cause),

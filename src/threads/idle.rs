@@ -2,14 +2,12 @@
 
 mod back_off;
 mod moderation;
-mod polling;
 
 use std::thread;
 use std::time::Duration;
 
 pub(crate) use self::back_off::back_off;
 use self::moderation::Moderation;
-pub(crate) use self::polling::InputPolling;
 
 /// How the threads of a server wait for work. Less latency costs more CPU time. See
 /// [`Builder::idle`](crate::Builder::idle).
@@ -21,10 +19,6 @@ pub enum Idle {
     /// in up to 10,000 turns per second.
     #[default]
     Adaptive,
-    /// Like `Adaptive`, but the input thread polls too: for 500 µs after each envelope, while envelopes
-    /// arrive less than 1 ms apart. That can keep a core busy, so choose it only if each server has one
-    /// to spare. On a busy machine, the thread sleeps instead.
-    Poll,
     /// The threads sleep as soon as there is no work. If messages are frequent, the output thread
     /// takes several at a time, in up to 5,000 turns per second.
     Sleep,
@@ -40,7 +34,7 @@ const SLOW_YIELD: Duration = Duration::from_micros(150);
 /// How long a thread does not poll after it has found the machine busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
-/// The average time between frequent turns, for [`Idle::Adaptive`] and [`Idle::Poll`].
+/// The average time between frequent turns, for [`Idle::Adaptive`].
 const GAP: Duration = Duration::from_micros(100);
 /// The average time between frequent turns, for [`Idle::Sleep`].
 const LONG_GAP: Duration = Duration::from_micros(200);
@@ -62,7 +56,7 @@ pub(crate) struct IdleStrategy {
 impl IdleStrategy {
     pub(crate) fn new(idle: Idle) -> Self {
         let gap = match idle {
-            Idle::Adaptive | Idle::Poll => GAP,
+            Idle::Adaptive => GAP,
             Idle::Sleep => LONG_GAP,
         };
         Self {
@@ -86,7 +80,7 @@ impl IdleStrategy {
     /// Notes that there is no work. Yields and returns `true` if the thread should stay awake.
     pub(crate) fn stays_awake(&mut self, now: Duration) -> bool {
         let awake = match self.idle {
-            Idle::Adaptive | Idle::Poll => self.should_poll(now),
+            Idle::Adaptive => self.should_poll(now),
             Idle::Sleep => false,
         };
         if awake {

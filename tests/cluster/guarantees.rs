@@ -56,7 +56,7 @@ fn messages_arrive_in_the_order_they_were_sent() {
 
 #[test]
 fn messages_arrive_with_every_idle_strategy() {
-    for idle in [Idle::Adaptive, Idle::Sleep, Idle::Poll] {
+    for idle in [Idle::Adaptive, Idle::Sleep] {
         for cluster in [Cluster::new(2), Cluster::new(2).with_keys()] {
             let [(one, _server_one), (two, _server_two)] =
                 cluster.start_all_with(|builder| builder.idle(idle));

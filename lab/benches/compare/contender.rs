@@ -24,7 +24,6 @@ pub enum Contender {
     Library,
     WithKeys,
     Sleep,
-    Poll,
     /// A DEALER socket for each peer, and a loop that sends.
     Libzmq,
 }
@@ -58,7 +57,6 @@ impl Contender {
             Self::Library => "no keys",
             Self::WithKeys => "keys",
             Self::Sleep => "no keys, `Idle::Sleep`",
-            Self::Poll => "no keys, `Idle::Poll`",
             Self::Libzmq => "raw libzmq",
         }
     }
@@ -69,7 +67,6 @@ impl Contender {
             Self::Library => library(layout, &servers, Idle::default()),
             Self::WithKeys => library(layout, &servers.with_keys(), Idle::default()),
             Self::Sleep => library(layout, &servers, Idle::Sleep),
-            Self::Poll => library(layout, &servers, Idle::Poll),
             Self::Libzmq => (0..layout.servers).map(|at| libzmq(layout, &servers, at)).collect(),
         }
     }

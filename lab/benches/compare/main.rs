@@ -99,13 +99,8 @@ fn throughput_rows() -> Vec<Row> {
 }
 
 fn latency_rows() -> Vec<Row> {
-    let contenders = &[
-        Contender::Library,
-        Contender::Sleep,
-        Contender::Poll,
-        Contender::WithKeys,
-        Contender::Libzmq,
-    ];
+    let contenders =
+        &[Contender::Library, Contender::Sleep, Contender::WithKeys, Contender::Libzmq];
     let paced = [1_000, 20_000, 200_000].map(|per_second| Row {
         name: format!("{per_second} round trips per second"),
         traffic: Traffic::Paced { per_second },

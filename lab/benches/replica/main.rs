@@ -148,8 +148,7 @@ fn contenders() -> Vec<Contender> {
     let ours = |name, options| Contender { name, library: Library::RaftReplica, options };
     vec![
         ours("no keys", Options::default()),
-        ours("keys", Options { keys: true, poll: false }),
-        ours("keys and polling", Options { keys: true, poll: true }),
+        ours("keys", Options { keys: true }),
         #[cfg(feature = "openraft")]
         Contender { name: "openraft", library: Library::Openraft, options: Options::default() },
     ]

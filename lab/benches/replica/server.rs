@@ -9,7 +9,7 @@ use clap::Args;
 use lab::BOUND;
 use lab::servers::{Servers, secret_key};
 use lab::worker::{self, respond};
-use raft_replica::{Bytes, Entry, Idle, Pid, Replica, Role, StateMachine};
+use raft_replica::{Bytes, Entry, Pid, Replica, Role, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::load::{Load, Service};
@@ -27,9 +27,6 @@ pub struct Options {
     /// Give the servers keys, so that they use TLS. Only for wan, followers and zones
     #[arg(long)]
     pub keys: bool,
-    /// Set `Idle::Poll`. Only for wan, followers and zones
-    #[arg(long)]
-    pub poll: bool,
 }
 
 /// The settings of openraft. They do not change `raft-replica`.
@@ -83,9 +80,6 @@ fn start_replica(setup: &Setup) -> Result<Replica<Counter>> {
     let mut builder = Replica::builder(&servers.config()?, pid, &setup.directory);
     if setup.options.keys {
         builder = builder.secret_key(secret_key(pid));
-    }
-    if setup.options.poll {
-        builder = builder.idle(Idle::Poll);
     }
     Ok(builder.start(Counter(0))?)
 }

@@ -167,8 +167,6 @@ impl<M: Machine> Builder<M> {
     }
 
     /// Sets how the two network threads wait for packets. The default is [`Idle::Adaptive`].
-    ///
-    /// [`Idle::Poll`] shortens reads and writes while they follow each other closely, and can keep one more core busy.
     pub fn idle(mut self, idle: Idle) -> Self {
         self.idle = idle;
         self
