@@ -118,7 +118,7 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 ///
 /// Give the new cluster another [name](Config::cluster) if a pid moves to another machine. Otherwise the old machine may
 /// return as a second process with that pid. The others hear only the one that has started last, and
-/// [name the old machine](crate::Warning::Survivor).
+/// report the pid as [cloned](crate::PeerFault::Cloned).
 ///
 /// # Fencing tokens
 ///

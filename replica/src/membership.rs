@@ -29,8 +29,6 @@ pub(crate) struct Membership {
     /// Keys that a committed change has dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
-    /// The urls in the backup that the cluster was restored from. They only help an operator to find a survivor.
-    pub former_urls: BTreeMap<Pid, String>,
     /// The cluster was restored, and a majority of the listed voters have not been voters yet. Commands and deadlines
     /// wait, since too few disks would have them. Reads wait, since the others may still run the old cluster.
     pub awaits_voters: bool,

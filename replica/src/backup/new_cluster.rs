@@ -109,7 +109,6 @@ impl NewCluster {
             RestoreTime::Check | RestoreTime::Keep => self.wall_clock.max(old.time),
             RestoreTime::Reset => self.wall_clock,
         };
-        let former_urls = old.membership.addresses().map(|(pid, old)| (pid, old.url.clone()));
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
             cluster: self.id,
@@ -118,7 +117,6 @@ impl NewCluster {
             target: self.target.clone(),
             revoked: old.membership.revoked.clone(),
             origin: self.origin(id.index, old.membership.origin),
-            former_urls: former_urls.collect(),
             ..Membership::default()
         };
         membership.awaits_voters = membership.lacks_listed_majority();

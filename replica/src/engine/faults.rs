@@ -11,7 +11,7 @@ use super::settings::Settings;
 use crate::id::{ClusterId, MemberId};
 use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
-use crate::status::{Fault, PeerFault, Warning};
+use crate::status::{Fault, PeerFault};
 
 /// A rejected peer connects again after about a second, whatever the election timeout is.
 const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
@@ -114,17 +114,6 @@ impl Faults {
     pub(super) fn contacts(&self) -> BTreeMap<Pid, Duration> {
         let peers = self.peers.iter();
         peers.filter_map(|(pid, peer)| Some((*pid, self.now - peer.last_contact?))).collect()
-    }
-
-    /// Names the old machine of a pid that a restore has moved, while two processes run with that pid.
-    ///
-    /// The survivor itself cannot be asked. Packets go to the new machine, so it hears nothing and sends no packet.
-    pub(super) fn survivor(&self, membership: &Membership) -> Option<Warning> {
-        membership.former_urls.iter().find_map(|(&pid, url)| {
-            let has_moved = membership.address(pid)?.url != *url;
-            let is_cloned = self.rejections.contains_key(&Fault::Peer(pid, PeerFault::Cloned));
-            (has_moved && is_cloned).then(|| Warning::Survivor { pid, url: url.clone() })
-        })
     }
 
     /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.

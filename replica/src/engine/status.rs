@@ -153,9 +153,6 @@ impl Parts<'_> {
         if let Some(warning) = self.clock.warning(self.raft) {
             warnings.push(warning);
         }
-        if let Some(warning) = self.faults.survivor(committed) {
-            warnings.push(warning);
-        }
         let different = self.divergence.unexplained(self.applying.sessions());
         if !different.is_empty() {
             warnings.push(Warning::DifferentResponses(committed.pids(different)));

@@ -50,15 +50,6 @@ pub enum Warning {
         /// How far the time is ahead, rounded to minutes.
         minutes: u64,
     },
-    /// Two processes run with a pid that had another url before the last [restore of a backup](crate::backup::restore).
-    /// Probably
-    /// the old machine has returned. If its process has started last, the member with this pid is not heard.
-    Survivor {
-        /// The pid of both processes.
-        pid: Pid,
-        /// The url of the old machine.
-        url: String,
-    },
 }
 
 impl Warning {
@@ -76,7 +67,6 @@ impl Warning {
             Self::LogFull => "log_full",
             Self::NoSpace(_) => "no_space",
             Self::TimeAhead { .. } => "time_ahead",
-            Self::Survivor { .. } => "survivor",
         }
     }
 }
@@ -113,11 +103,6 @@ impl fmt::Display for Warning {
                 f,
                 "the time of the log is {minutes} min ahead of the clocks of a majority: check these clocks; if they \
                  are right, only a restore with `--reset-time` sets the time back"
-            ),
-            Self::Survivor { pid, url } => write!(
-                f,
-                "two processes run as server {pid}, which was at {url} before the restore: stop the survivor of the \
-                 old cluster on that machine"
             ),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use raft_replica::{
-    BackupError, Config, Pid, Problem, ProposeError, SnapshotError, Warning, backup,
+    BackupError, Config, Fault, PeerFault, Pid, Problem, ProposeError, SnapshotError, backup,
 };
 
 use crate::directories::contents;
@@ -45,7 +45,7 @@ fn a_cluster_continues_from_its_last_directory() {
 }
 
 #[test]
-fn the_status_names_a_survivor_whose_pid_has_moved() {
+fn the_status_reports_a_survivor_whose_pid_has_moved_as_a_clone() {
     let old = Cluster::new(2);
     assert_eq!(old.start_all()[0].propose(vec![7]).unwrap(), 7);
     let mut file = Vec::new();
@@ -64,11 +64,11 @@ fn the_status_names_a_survivor_whose_pid_has_moved() {
     assert_eq!(servers[1].propose(vec![1]).unwrap(), 8);
 
     let survivor = old.start(2).unwrap();
-    let warning = Warning::Survivor { pid: moves, url: old.config.url(moves).unwrap().to_owned() };
-    wait_for_status(&servers[0], |status| status.warnings.contains(&warning));
+    let fault = Fault::Peer(moves, PeerFault::Cloned);
+    wait_for_status(&servers[0], |status| status.faults.contains(&fault));
     drop(survivor);
     assert_eq!(servers[1].propose(vec![1]).unwrap(), 9);
-    wait_for_status(&servers[0], |status| !status.warnings.contains(&warning));
+    wait_for_status(&servers[0], |status| !status.faults.contains(&fault));
 }
 
 #[test]

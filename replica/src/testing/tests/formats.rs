@@ -69,7 +69,6 @@ fn membership() -> Membership {
         former_keys: [(PID, [Key("former".into())].into())].into(),
         revoked: [Key("revoked".into())].into(),
         origin: Origin { index: Index(1), offset: 1_000 },
-        former_urls: [(PID, "former:1".into())].into(),
         awaits_voters: false,
     }
 }
