@@ -68,7 +68,7 @@ pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::Snapshots;
-use self::space::Space;
+use self::space::{Space, Work};
 use self::status::Parts;
 use self::timer::Timer;
 use self::violations::Violations;
@@ -425,9 +425,8 @@ impl Engine {
     }
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
-        let compaction = self.snapshots.compaction();
         match message.body {
-            Body::AppendEntries { .. } if !compaction.accepts_entries(self.raft.log()) => {
+            Body::AppendEntries { .. } if !self.has_room_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
             // The leader may have seen an older fitness. It tries another voter then.
@@ -437,7 +436,7 @@ impl Engine {
     }
 
     fn handle_reminder(&mut self, deadline: Deadline) {
-        if !self.has_room_for_commands() {
+        if !self.has_room_for(Work::Commands) {
             return;
         }
         let decision = self.deadlines.handle_reminder(deadline, &self.raft, &mut self.clock);
@@ -637,7 +636,7 @@ impl Engine {
         }
         let timeout = longest.min(self.raft.poll_timeout());
         match self.deadlines.poll_timeout(&self.raft, self.clock.now()) {
-            Some(deadline) if self.has_room_for_commands() => timeout.min(deadline),
+            Some(deadline) if self.has_room_for(Work::Commands) => timeout.min(deadline),
             _ => timeout,
         }
     }
@@ -651,7 +650,7 @@ impl Engine {
         self.output.gate = self.proposer.poll_gate(self.refusal());
         self.send_proposals();
         self.poll_inquiries();
-        if self.has_room_for_commands() {
+        if self.has_room_for(Work::Commands) {
             let decision = self.deadlines.poll(&self.raft, &mut self.clock);
             self.follow_deadline(decision);
         }
@@ -734,7 +733,7 @@ impl Engine {
     fn fitness(&self) -> Fitness {
         if self.lifecycle != Lifecycle::Running {
             Fitness::Stopping
-        } else if !self.has_room_to_lead() {
+        } else if !self.has_room_for(Work::Leadership) {
             Fitness::LogFull
         } else if self.applying.sessions().has_diverged(self.session()) {
             Fitness::Diverged
@@ -744,17 +743,6 @@ impl Engine {
             Fitness::LowOnSpace
         } else {
             Fitness::Fit { priority: self.leadership.priority(&self.raft) }
-        }
-    }
-
-    /// A full log is no obstacle if it only waits for commits, since a new leader can commit its entries.
-    fn has_room_to_lead(&self) -> bool {
-        let compaction = self.snapshots.compaction();
-        // A server that is low on space can still lead, because it may use its reserve.
-        if self.space.is_short() {
-            compaction.has_reserve_for_commands(self.raft.log())
-        } else {
-            !compaction.blocks(self.raft.log())
         }
     }
 
@@ -788,7 +776,7 @@ impl Engine {
         if self.applying.sessions().has_diverged(self.session()) {
             return Some(Refusal::Diverged);
         }
-        self.space.refuses_commands(&self.raft, &self.router).then_some(Refusal::NoSpace)
+        self.space.refusal(&self.raft, &self.router)
     }
 
     fn send_proposals(&mut self) {
@@ -893,26 +881,19 @@ impl Engine {
 
     /// Returns whether this server leads, and can append a canary or the opening of a session.
     fn accepts_proposals(&self) -> bool {
-        let log = self.raft.log();
-        let has_room = self.snapshots.compaction().has_reserve(log);
-        self.raft.accepts_proposals() && !log.membership().awaits_voters && has_room
+        let awaits_voters = self.raft.log().membership().awaits_voters;
+        self.raft.accepts_proposals() && !awaits_voters && self.has_room_for(Work::Bookkeeping)
     }
 
     fn accepts_commands(&self) -> bool {
-        self.accepts_proposals() && self.has_room_for_commands()
+        self.accepts_proposals() && self.has_room_for(Work::Commands)
     }
 
     fn accepts_own_proposal(&self) -> bool {
         if self.proposer.is_opening() { self.accepts_proposals() } else { self.accepts_commands() }
     }
 
-    /// The reserve of the log opens only when this server is short, since the proposers then spare it.
-    fn has_room_for_commands(&self) -> bool {
-        let compaction = self.snapshots.compaction();
-        if self.space.is_short() {
-            compaction.has_reserve_for_commands(self.raft.log())
-        } else {
-            !compaction.is_log_full(self.raft.log())
-        }
+    fn has_room_for(&self, work: Work) -> bool {
+        self.space.pressure(self.snapshots.compaction(), &self.raft).admits(work)
     }
 }

@@ -117,8 +117,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// Returns whether a command makes the state smaller, or repairs a state whose snapshots fail.
     ///
     /// All disks tend to fill up together, and a deletion is a write too. So each server keeps a reserve, on its disk
-    /// and in the limit of its log. A server that has reached it is *short*. If a voter is short, and the answering
-    /// voters with room are no quorum, other commands fail with [`NoSpace`](crate::ProposeError::NoSpace).
+    /// and in the limit of its log. A server that has reached it is *short*. If a quorum responds, but too few
+    /// of those voters have free space, other commands fail with [`NoSpace`](crate::ProposeError::NoSpace).
     ///
     /// These commands still pass. A short server tries a snapshot soon afterwards, and so normal work resumes by itself.
     ///

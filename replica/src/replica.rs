@@ -101,8 +101,8 @@ impl<M: Machine> Replica<M> {
     /// `Busy`, `NoSpace`, `Diverged`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy,
     /// wait for an earlier command before you repeat the call.
     ///
-    /// A command that still waits in this server can get `NoSpace` later, instead of its response. Later commands may
-    /// be applied without it.
+    /// A command that still waits in this server can get `Busy` or `NoSpace` later, instead of its response. Later commands
+    /// may be applied without it.
     ///
     /// # Panics
     ///

@@ -122,15 +122,18 @@ pub(crate) enum Content {
     Evict(Eviction),
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
-    /// The voters repeat this while any of them is short.
+    /// The voters repeat this while any of them has reached its reserve.
     Room(Room),
 }
 
-/// Whether a server has reached its reserve, on its disk or in the limit of its log.
+/// Whether a server has reached its reserve, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Room {
     Enough,
+    /// The disk is almost full, or the log is full and snapshots fail. That lasts until an operator or a command cures it.
     Short,
+    /// The log has been full for a while, because a snapshot is slow. That ends by itself.
+    Overloaded,
 }
 
 /// Asks the leader to append entries.

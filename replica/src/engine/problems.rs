@@ -9,7 +9,7 @@ use super::apply_queue::ApplyQueue;
 use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
-use super::space::Space;
+use super::space::{Space, Work};
 use crate::consensus::Raft;
 use crate::event::Event;
 use crate::id::MemberId;
@@ -73,13 +73,16 @@ impl Problems {
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
         // A server that is low on space has a warning instead.
-        let awaited = if space.is_short() { None } else { snapshots.awaited(raft) };
-        self.snapshot.tick(elapsed, awaited);
-        if snapshots.compaction().accepts_entries(raft.log()) {
+        let is_snapshot_awaited =
+            !space.is_short() && (space.awaits_snapshot() || snapshots.are_awaited(raft));
+        self.snapshot.tick(elapsed, is_snapshot_awaited.then(|| snapshots.completed_reads()));
+        let pressure = space.pressure(snapshots.compaction(), raft);
+        if pressure.admits(Work::Replication) {
             self.lacks_entries = false;
         }
-        let is_log_full = snapshots.compaction().is_log_full(raft.log());
-        self.snapshot_limit = if is_log_full || self.is_stalled(self.commit.time) {
+        let do_commands_wait =
+            !pressure.admits(Work::Commands) || self.is_stalled(self.commit.time);
+        self.snapshot_limit = if do_commands_wait {
             self.settings.peer_timeout()
         } else {
             self.settings.election_timeouts(MAX_SNAPSHOT_WAIT)

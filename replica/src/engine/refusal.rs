@@ -6,6 +6,8 @@ use crate::machine::SpaceUse;
 /// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
+    /// Too many voters wait for slow snapshots.
+    Busy,
     NoSpace,
     /// The cluster has marked this process. It refuses linearizable reads too.
     Diverged,
@@ -15,7 +17,7 @@ impl Refusal {
     /// Returns whether such a command fails. Each refusal applies to commands that may grow the state.
     pub(crate) fn applies_to(self, space_use: SpaceUse) -> bool {
         match self {
-            Self::NoSpace => space_use == SpaceUse::MayGrow,
+            Self::Busy | Self::NoSpace => space_use == SpaceUse::MayGrow,
             Self::Diverged => true,
         }
     }

@@ -107,15 +107,17 @@ impl Snapshots {
         warnings
     }
 
-    /// Tells whether a full log or a follower waits until this server has written or read its files. If so, returns a
-    /// number that changes with each progress.
-    pub(super) fn awaited(&self, raft: &Raft) -> Option<u64> {
+    /// Returns whether a follower waits until this server has written or read its files.
+    pub(super) fn are_awaited(&self, raft: &Raft) -> bool {
         let is_busy = self.sendable().is_none() || self.sender.is_reading();
-        let is_awaited = is_busy && self.followers(raft).any(Progress::needs_snapshot)
+        is_busy && self.followers(raft).any(Progress::needs_snapshot)
             || self.history.is_reading()
-            || self.compaction.blocks(raft.log())
-            || raft.log().begins_before_origin();
-        is_awaited.then(|| self.sender.chunks_read() + self.history.completed())
+            || raft.log().begins_before_origin()
+    }
+
+    /// Returns how many reads for followers have ended. A wait is no stall while this grows.
+    pub(super) fn completed_reads(&self) -> u64 {
+        self.sender.chunks_read() + self.history.completed()
     }
 
     /// Returns how many old segments stay, if this server has enough space.

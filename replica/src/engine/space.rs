@@ -4,13 +4,16 @@
 //! gone. The log has no flag for that: a leader cannot drop a command that was sent, since later ones wait behind it.
 
 mod disk;
+mod pressure;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::disk::{Disk, Level, Needs};
+pub(super) use self::pressure::{Pressure, Work};
 use super::output::LogJob;
 use super::packet::Room;
+use super::refusal::Refusal;
 use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::{Compaction, Snapshots};
@@ -30,6 +33,7 @@ pub(super) struct Space {
     disk: Disk,
     /// Runs while the log is full, and waits for a snapshot.
     log_wait: Option<Timer>,
+    log_room: Room,
     /// Runs during a snapshot and shortly after it, until the measurements show the deletion of the old files.
     compacting: Timer,
     /// The recent reports of the other voters.
@@ -51,6 +55,7 @@ impl Space {
             settings,
             disk: Disk::default(),
             log_wait: None,
+            log_room: Room::Enough,
             compacting: Timer::default(),
             reports: BTreeMap::new(),
             reported: Room::Enough,
@@ -58,30 +63,50 @@ impl Space {
         }
     }
 
+    pub(super) fn pressure(&self, compaction: &Compaction, raft: &Raft) -> Pressure {
+        Pressure::of(raft.log(), compaction, self.own_room(), &self.settings)
+    }
+
     /// Returns whether this server has reached its reserve, on its disk or in the limit of its log.
     pub(super) fn is_short(&self) -> bool {
-        self.is_disk_short() || self.is_log_short()
+        self.own_room() != Room::Enough
     }
 
     pub(super) fn is_disk_short(&self) -> bool {
         self.disk.level() == Level::Short
     }
 
-    fn is_log_short(&self) -> bool {
-        self.log_wait.is_some_and(Timer::has_expired)
+    /// Returns whether the log has reached its limit, and a snapshot is due.
+    pub(super) fn awaits_snapshot(&self) -> bool {
+        self.log_wait.is_some()
     }
 
-    /// Returns whether a voter is short, and the answering voters with room are no quorum.
-    pub(super) fn refuses_commands(&self, raft: &Raft, router: &Router) -> bool {
-        if !self.knows_of_shortage() || self.short_voters(raft).next().is_none() {
-            return false;
+    /// Returns why this server fails the commands that free no space.
+    ///
+    /// A client takes `NoSpace` as final, and tries no other server. A server that does not hear a quorum therefore refuses
+    /// nothing, whatever its own disk looks like: its commands wait, as they do during any partition.
+    pub(super) fn refusal(&self, raft: &Raft, router: &Router) -> Option<Refusal> {
+        if !self.knows_of_shortage() {
+            return None;
         }
-        let has_room = |id| match self.room_of(id, raft) {
-            Some(room) => room == Room::Enough,
-            // A voter with room reports only after it has heard of the shortage.
-            None => router.reaches_member(id),
+        let room_of = |id| {
+            // A voter with enough room reports only after it has heard of the shortage.
+            self.room_of(id, raft).or_else(|| router.reaches_member(id).then_some(Room::Enough))
         };
-        !raft.log().membership().has_quorum(has_room)
+        let has_quorum_with = |rooms: &[Room]| {
+            raft.log()
+                .membership()
+                .has_quorum(|id| room_of(id).is_some_and(|it| rooms.contains(&it)))
+        };
+        if has_quorum_with(&[Room::Enough]) {
+            None
+        } else if has_quorum_with(&[Room::Enough, Room::Overloaded]) {
+            Some(Refusal::Busy)
+        } else if has_quorum_with(&[Room::Enough, Room::Overloaded, Room::Short]) {
+            Some(Refusal::NoSpace)
+        } else {
+            None
+        }
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {
@@ -95,10 +120,10 @@ impl Space {
             Level::Low => warnings.push(Warning::DiskLow),
             Level::Short => warnings.push(Warning::DiskShort),
         }
-        if self.is_log_short() {
+        if self.log_room != Room::Enough {
             warnings.push(Warning::LogFull);
         }
-        if self.refuses_commands(raft, router) {
+        if self.refusal(raft, router) == Some(Refusal::NoSpace) {
             let membership = raft.log().membership();
             warnings.push(Warning::NoSpace(membership.pids(self.short_voters(raft))));
         }
@@ -150,13 +175,20 @@ impl Space {
     }
 
     fn check_log(&mut self, snapshots: &Snapshots, raft: &Raft) {
-        if !snapshots.compaction().blocks(raft.log()) {
+        let compaction = snapshots.compaction();
+        let without_reserve = Pressure::of(raft.log(), compaction, Room::Enough, &self.settings);
+        if without_reserve.admits(Work::Commands) || !compaction.is_due() {
             self.log_wait = None;
-        } else if snapshots.are_failing() {
-            self.log_wait = Some(Timer::default());
-        } else if self.log_wait.is_none() {
-            // A burst can outrun a sound snapshot. It needs backpressure, and no errors.
-            self.log_wait = Some(Timer::after(self.settings.election_timeouts(MAX_LOG_WAIT)));
+            self.log_room = Room::Enough;
+            return;
+        }
+        // A burst can outrun a sound snapshot. It needs backpressure, and no errors.
+        let patience = Timer::after(self.settings.election_timeouts(MAX_LOG_WAIT));
+        let wait = self.log_wait.get_or_insert(patience);
+        if snapshots.are_failing() {
+            self.log_room = Room::Short;
+        } else if wait.has_expired() || self.log_room == Room::Short {
+            self.log_room = Room::Overloaded;
         }
     }
 
@@ -199,7 +231,7 @@ impl Space {
     }
 
     fn knows_of_shortage(&self) -> bool {
-        self.is_short() || self.reports.values().any(|report| report.room == Room::Short)
+        self.is_short() || self.reports.values().any(|report| report.room != Room::Enough)
     }
 
     fn short_voters(&self, raft: &Raft) -> impl Iterator<Item = MemberId> {
@@ -215,7 +247,7 @@ impl Space {
     }
 
     fn own_room(&self) -> Room {
-        if self.is_short() { Room::Short } else { Room::Enough }
+        if self.is_disk_short() { Room::Short } else { self.log_room }
     }
 }
 
@@ -248,8 +280,8 @@ mod tests {
             self.space.handle_report(MemberId(member), Room::Short, &self.raft);
         }
 
-        fn refuses_commands(&self) -> bool {
-            self.space.refuses_commands(&self.raft, &self.router)
+        fn refusal(&self) -> Option<Refusal> {
+            self.space.refusal(&self.raft, &self.router)
         }
     }
 
@@ -257,9 +289,17 @@ mod tests {
     fn commands_are_refused_only_without_a_quorum_that_has_room() {
         let mut server = Server::new();
         server.hear_of_shortage(2);
-        assert!(!server.refuses_commands());
+        assert_eq!(server.refusal(), None);
         server.hear_of_shortage(3);
-        assert!(server.refuses_commands());
+        assert_eq!(server.refusal(), Some(Refusal::NoSpace));
+    }
+
+    #[test]
+    fn a_quorum_that_only_needs_a_snapshot_to_end_is_busy() {
+        let mut server = Server::new();
+        server.hear_of_shortage(2);
+        server.space.handle_report(MemberId(3), Room::Overloaded, &server.raft);
+        assert_eq!(server.refusal(), Some(Refusal::Busy));
     }
 
     #[test]
@@ -267,9 +307,9 @@ mod tests {
         let mut server = Server::new();
         server.router.handle_disconnected(Pid::new(3));
         server.hear_of_shortage(2);
-        assert!(server.refuses_commands());
+        assert_eq!(server.refusal(), Some(Refusal::NoSpace));
         server.space.tick(Settings::default().peer_timeout());
-        assert!(!server.refuses_commands(), "the report has expired");
+        assert_eq!(server.refusal(), None, "the report has expired");
     }
 
     #[test]

@@ -82,10 +82,12 @@ impl<R> fmt::Debug for Pending<R> {
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError<R> {
-    /// Too many commands wait for their responses. Nothing was proposed. Try again later.
-    #[error("too many commands wait for their responses; nothing was proposed")]
+    /// Too many commands wait for their responses, or the logs are full until a slow snapshot ends. Nothing was proposed.
+    /// Try again later.
+    #[error("the server or the cluster is overloaded; nothing was proposed, so try again later")]
     Busy,
-    /// Too many voters are short of space, on their disks or in their logs. Nothing was proposed.
+    /// A quorum of the voters responds, but too few of them have free disk space and working snapshots. Nothing was
+    /// proposed, and another server would refuse the command too.
     ///
     /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership changes still work.
     /// [`Replica::status`](crate::Replica::status) names the servers.
@@ -170,6 +172,7 @@ impl ProposeError<()> {
 impl<R> From<Refusal> for ProposeError<R> {
     fn from(refusal: Refusal) -> Self {
         match refusal {
+            Refusal::Busy => Self::Busy,
             Refusal::NoSpace => Self::NoSpace,
             Refusal::Diverged => Self::Diverged,
         }

@@ -40,7 +40,7 @@ pub enum Warning {
     DiskShort,
     /// The log of this server has reached its reserve, since snapshots fail or take too long.
     LogFull,
-    /// These voters are short of space, and the answering voters with room are no quorum. Commands fail with
+    /// These voters lack disk space or working snapshots, and the other responding voters are no quorum. Commands fail with
     /// [`NoSpace`](crate::ProposeError::NoSpace), unless they [free space](crate::StateMachine::frees_space).
     NoSpace(Vec<Pid>),
     /// The [time of the log](crate::Entry::time) is more than a minute ahead of the clocks of a quorum.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::consensus::Log;
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{Index, SnapshotId};
@@ -34,7 +33,7 @@ enum State {
 }
 
 impl Compaction {
-    pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
+    pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
         // A server that restarts has usually had its head start.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
@@ -83,39 +82,12 @@ impl Compaction {
         self.latest.filter(|_| !self.is_writing())
     }
 
-    /// Returns whether the log has reached its reserve. A leader then accepts commands only while it is short.
-    pub(in crate::engine) fn is_log_full(&self, log: &Log) -> bool {
-        log.size() > self.max_log_bytes()
-    }
-
-    /// Returns whether the reserve of the log has room for further commands.
-    pub(in crate::engine) fn has_reserve_for_commands(&self, log: &Log) -> bool {
-        let reserve = self.settings.reserve_bytes(log.membership());
-        log.size() <= self.max_log_bytes().saturating_add(reserve)
-    }
-
-    /// Returns whether a leader has room to open a session, or for a canary. Commands cannot use up that room.
-    pub(in crate::engine) fn has_reserve(&self, log: &Log) -> bool {
-        log.size() <= self.hard_limit_bytes(log)
-    }
-
-    /// Returns whether a follower has room for further entries. Uncommitted entries do not count, since the next
-    /// entry may be the one that commits them.
-    pub(in crate::engine) fn accepts_entries(&self, log: &Log) -> bool {
-        self.committed_bytes <= self.hard_limit_bytes(log)
-    }
-
     /// Returns the size of the committed entries that the next snapshot would replace.
     pub(in crate::engine) fn committed_bytes(&self) -> usize {
         self.committed_bytes
     }
 
-    /// Returns whether a full log waits for a snapshot. A log full of uncommitted entries waits for a quorum instead.
-    pub(in crate::engine) fn blocks(&self, log: &Log) -> bool {
-        self.is_log_full(log) && self.is_due()
-    }
-
-    fn is_due(&self) -> bool {
+    pub(in crate::engine) fn is_due(&self) -> bool {
         self.committed_bytes > self.interval_bytes() - self.head_start_bytes
     }
 
@@ -125,7 +97,7 @@ impl Compaction {
         }
     }
 
-    pub(super) fn handle_committed(&mut self, bytes: usize) {
+    pub(in crate::engine) fn handle_committed(&mut self, bytes: usize) {
         self.committed_bytes += bytes;
     }
 
@@ -167,14 +139,8 @@ impl Compaction {
         self.head_start_bytes = self.settings.head_start_bytes;
     }
 
-    /// Removed members may have used their share of the reserve. So the limit falls only with a snapshot.
-    fn hard_limit_bytes(&self, log: &Log) -> usize {
-        let reserve = self.settings.reserve_bytes(log.largest_membership());
-        self.max_log_bytes().saturating_add(reserve + reserve / 2)
-    }
-
     /// When a snapshot is due, the log has room for one more interval.
-    pub(super) fn max_log_bytes(&self) -> usize {
+    pub(in crate::engine) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes)
     }
@@ -194,37 +160,16 @@ impl Compaction {
 mod tests {
     use super::*;
     use crate::engine::tests::{INSTANT, election_timeouts};
-    use crate::entry::{LogEntry, Payload, Timestamp};
     use crate::id::{LogId, Term};
-    use crate::membership::tests::voters;
 
     fn snapshot(index: u64, size: u64) -> SnapshotId {
         SnapshotId::of_file(LogId { term: Term(1), index: Index(index) }, size)
     }
 
     fn after(latest: SnapshotId) -> Compaction {
-        let settings = Settings {
-            snapshot_after_bytes: 100,
-            trailing_bytes: 10,
-            reserve_bytes_per_member: 5,
-            ..Settings::default()
-        };
+        let settings =
+            Settings { snapshot_after_bytes: 100, trailing_bytes: 10, ..Settings::default() };
         Compaction::new(Some(latest), settings)
-    }
-
-    #[test]
-    fn the_removal_of_members_does_not_lower_the_limit_of_the_log() {
-        let seven = voters(&[1, 2, 3, 4, 5, 6, 7]);
-        let mut log = Log::after(LogId::default(), Timestamp(0), seven.into());
-        let mut compaction = after(snapshot(1, 40));
-        compaction.handle_committed(compaction.hard_limit_bytes(&log));
-        let payload = Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into());
-        log.push(LogEntry {
-            id: LogId { term: Term(1), index: Index(1) },
-            time: Timestamp(0),
-            payload,
-        });
-        assert!(compaction.accepts_entries(&log));
     }
 
     #[test]
@@ -239,14 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_with_a_full_log_accepts_no_entries_until_the_next_snapshot() {
+    fn the_entries_after_a_snapshot_count_towards_the_next_one() {
         let mut compaction = after(snapshot(1, 40));
-        for (bytes, accepts) in [(240, true), (1, false)] {
-            compaction.handle_committed(bytes);
-            assert_eq!(compaction.accepts_entries(&Log::default()), accepts);
-        }
+        compaction.handle_committed(241);
         compaction.handle_written(snapshot(2, 40), 101);
-        assert!(compaction.accepts_entries(&Log::default()) && compaction.is_due());
+        assert_eq!(compaction.committed_bytes(), 101);
+        assert!(compaction.is_due());
     }
 
     #[test]

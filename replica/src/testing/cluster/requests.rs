@@ -45,7 +45,7 @@ impl<M: Machine> Cluster<M> {
     ///
     /// # Panics
     ///
-    /// Panics if the server does not run or is [busy](ProposeError::Busy), or if the command does not survive encoding.
+    /// Panics if the server does not run or has too many waiting commands, or if the command does not survive encoding.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
         let space_use = SpaceUse::of::<M>(&command);

@@ -152,7 +152,7 @@ impl Server {
     fn submit(&self, add: Add, padding: &Bytes) -> Result<Pending<Added>, ProposeError<Added>> {
         loop {
             match self.replica.submit((add, padding.clone())) {
-                Err(ProposeError::NoSpace) => thread::sleep(WRITE_INTERVAL),
+                Err(ProposeError::Busy | ProposeError::NoSpace) => thread::sleep(WRITE_INTERVAL),
                 result => return result,
             }
         }
@@ -162,7 +162,7 @@ impl Server {
         for Write { add, pending, submitted } in writes {
             let response = match pending.wait(2 * BOUND) {
                 Err(ProposeError::Stopped) => break,
-                Err(ProposeError::NoSpace) => {
+                Err(ProposeError::Busy | ProposeError::NoSpace) => {
                     notify(&Notification::Record(Record::Refused { add }))?;
                     continue;
                 }

@@ -68,7 +68,9 @@ fn contents() -> Vec<Content> {
     for eviction in all_variants([Eviction::Removed, Eviction::LostEntries]) {
         all.push(Content::Evict(eviction));
     }
-    all.extend(all_variants([Room::Enough, Room::Short]).into_iter().map(Content::Room));
+    all.extend(
+        all_variants([Room::Enough, Room::Short, Room::Overloaded]).into_iter().map(Content::Room),
+    );
     all_variants(all.into_iter().chain(inquiries()))
 }
 

@@ -132,7 +132,7 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
     cluster.load(&[ONE], seconds(3));
     assert_eq!(cluster.problem(ONE), Some(Problem::SnapshotOverdue));
     cluster.load(&[ONE], seconds(12));
-    cluster.assert_status(ONE, "commands fail unless they free space");
+    cluster.assert_status(ONE, "snapshots fail or take too long");
     assert_eq!(cluster.problem(ONE), None);
     // One transfer may be under way at the moment when the servers become short.
     assert!(cluster.term(ONE) <= Term(2));

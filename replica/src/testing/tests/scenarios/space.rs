@@ -428,3 +428,44 @@ fn a_follower_without_reserve_names_its_own_log_as_the_problem() {
     assert_resumes(&mut cluster);
     assert_eq!(cluster.status(THREE).unwrap().problem, None);
 }
+
+/// `NoSpace` is final for a client, so it would not try the servers that accept its command.
+#[test]
+fn a_short_server_that_is_cut_off_lets_commands_wait() {
+    let mut cluster = cluster_with_small_disks(3, &[THREE]);
+    while !warnings(&cluster, THREE).contains(&Warning::DiskShort) {
+        assert!(passes(&mut cluster, TWO, grow()));
+        cluster.run(millis(20));
+    }
+    for other in [ONE, TWO] {
+        cluster.cut(other, THREE);
+        cluster.cut(THREE, other);
+    }
+    cluster.run(seconds(5));
+    let ticket = cluster.propose(THREE, grow());
+    cluster.run(seconds(5));
+    assert!(cluster.error(ticket).is_none(), "{cluster:#?}");
+    assert_eq!(warnings(&cluster, THREE), [Warning::DiskShort]);
+
+    cluster.repair();
+    assert!(has_passed(&mut cluster, ticket));
+}
+
+#[test]
+fn slow_snapshots_make_the_cluster_busy_until_they_end() {
+    let mut cluster = cluster_with_small_disks(3, &[]);
+    for server in ALL {
+        cluster.server(server).snapshot_delay = seconds(20);
+    }
+    let error = (0..400).find_map(|_| {
+        let ticket = cluster.propose(TWO, overwrite());
+        cluster.wait(ticket);
+        cluster.error(ticket)
+    });
+    assert!(matches!(error, Some(ProposeError::Busy)), "{error:?}");
+    assert_eq!(warnings(&cluster, TWO), [Warning::LogFull]);
+    assert!(passes(&mut cluster, TWO, Change::Truncate(0)));
+
+    cluster.run(seconds(15));
+    assert_resumes(&mut cluster);
+}

@@ -1,0 +1,152 @@
+//! Compares the size of the log with its limits, and says which work each level admits.
+//!
+//! ```text
+//! 0 ─────────── limit ─────────── limit + reserve ─────────── limit + 1.5 reserves
+//!   all commands     commands, but only in a shortage    the library's own entries
+//! ```
+
+use crate::consensus::Log;
+use crate::engine::packet::Room;
+use crate::engine::settings::Settings;
+use crate::engine::snapshots::Compaction;
+
+/// How full the log of a server is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Pressure {
+    /// The log is within its limit. Or it is within its reserve during a shortage, when the proposers spare that.
+    Normal,
+    /// The log is full, but too few of its entries are committed for a snapshot. Another leader could commit them,
+    /// whereas a new entry would only wait behind them.
+    AwaitingCommit,
+    /// Only a snapshot can make room for commands.
+    AwaitingSnapshot,
+    /// The log has also used up the part of the reserve that commands cannot take.
+    Exhausted,
+    /// The committed entries alone exceed the whole reserve.
+    Overflowing,
+}
+
+/// Something that makes the log grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Work {
+    /// A leader appends commands, or an entry for a deadline.
+    Commands,
+    /// A follower takes over the leadership.
+    Leadership,
+    /// A leader opens a session, marks a diverged one, or appends a canary.
+    Bookkeeping,
+    /// A follower stores entries. It does so while its uncommitted ones exceed all limits, since the next entry may be
+    /// the one that commits them.
+    Replication,
+}
+
+impl Pressure {
+    /// Returns the pressure of a server that has this much room.
+    pub(super) fn of(log: &Log, compaction: &Compaction, room: Room, settings: &Settings) -> Self {
+        let limit = compaction.max_log_bytes();
+        let reserve = settings.reserve_bytes(log.membership());
+        // Removed members may have used their share of the reserve, so this limit falls only with a snapshot.
+        let largest_reserve = settings.reserve_bytes(log.largest_membership());
+        let hard_limit = limit.saturating_add(largest_reserve + largest_reserve / 2);
+        let has_shortage = room != Room::Enough;
+        let command_limit = if has_shortage { limit.saturating_add(reserve) } else { limit };
+
+        if compaction.committed_bytes() > hard_limit {
+            Self::Overflowing
+        } else if log.size() <= command_limit {
+            Self::Normal
+        } else if !has_shortage && !compaction.is_due() {
+            Self::AwaitingCommit
+        } else if log.size() <= hard_limit {
+            Self::AwaitingSnapshot
+        } else {
+            Self::Exhausted
+        }
+    }
+
+    pub(in crate::engine) fn admits(self, work: Work) -> bool {
+        match work {
+            Work::Commands => self == Self::Normal,
+            Work::Leadership => matches!(self, Self::Normal | Self::AwaitingCommit),
+            Work::Bookkeeping => matches!(self, Self::Normal | Self::AwaitingSnapshot),
+            Work::Replication => self != Self::Overflowing,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Pressure::*;
+    use super::*;
+    use crate::entry::{INDEX_OVERHEAD, LogEntry, Payload, Timestamp};
+    use crate::id::{LogId, Term};
+    use crate::membership::tests::voters;
+
+    /// A log of empty entries. A snapshot is due after 10 of them, the limit is 20, and each member adds 2 to the reserve.
+    struct Server {
+        log: Log,
+        compaction: Compaction,
+        settings: Settings,
+    }
+
+    impl Server {
+        fn of(members: &[u32]) -> Self {
+            let settings = Settings {
+                snapshot_after_bytes: 10 * INDEX_OVERHEAD,
+                trailing_bytes: 0,
+                reserve_bytes_per_member: 2 * INDEX_OVERHEAD,
+                ..Settings::default()
+            };
+            let log = Log::after(LogId::default(), Timestamp(0), voters(members).into());
+            Self { log, compaction: Compaction::new(None, settings.clone()), settings }
+        }
+
+        fn append(&mut self, payload: Payload) {
+            let id = LogId { term: Term(1), index: self.log.last().index.next() };
+            self.log.push(LogEntry { id, time: Timestamp(0), payload });
+        }
+
+        fn pressure(&self, room: Room) -> Pressure {
+            Pressure::of(&self.log, &self.compaction, room, &self.settings)
+        }
+    }
+
+    fn pressure(entries: usize, committed: usize, room: Room) -> Pressure {
+        let mut server = Server::of(&[1, 2, 3]);
+        for _ in 0..entries {
+            server.append(Payload::Noop);
+        }
+        server.compaction.handle_committed(committed * INDEX_OVERHEAD);
+        server.pressure(room)
+    }
+
+    #[test]
+    fn a_full_log_waits_for_commits_until_a_snapshot_is_due() {
+        assert_eq!(pressure(20, 20, Room::Enough), Normal);
+        assert_eq!(pressure(21, 10, Room::Enough), AwaitingCommit);
+        assert_eq!(pressure(99, 10, Room::Enough), AwaitingCommit);
+        assert_eq!(pressure(21, 11, Room::Enough), AwaitingSnapshot);
+    }
+
+    #[test]
+    fn a_shortage_opens_one_reserve_to_commands() {
+        assert_eq!(pressure(28, 28, Room::Short), Normal);
+        assert_eq!(pressure(29, 29, Room::Short), AwaitingSnapshot);
+    }
+
+    #[test]
+    fn only_committed_entries_stop_the_replication() {
+        assert!(pressure(32, 32, Room::Short).admits(Work::Bookkeeping));
+        assert!(!pressure(33, 32, Room::Short).admits(Work::Bookkeeping));
+        assert!(pressure(99, 32, Room::Short).admits(Work::Replication));
+        assert!(!pressure(33, 33, Room::Short).admits(Work::Replication));
+    }
+
+    #[test]
+    fn the_removal_of_a_member_does_not_lower_the_limit_for_replication() {
+        let mut server = Server::of(&[1, 2, 3, 4, 5, 6, 7]);
+        server.compaction.handle_committed(44 * INDEX_OVERHEAD);
+        server.append(Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into()));
+        assert!(server.pressure(Room::Short).admits(Work::Replication));
+    }
+}
