@@ -80,6 +80,7 @@ fn settings(config: &Config, pid: Pid, socket: TcpListener, directory: &Path) ->
         pid,
         directory: directory.join(pid.to_string()),
         is_join_only: false,
+        leader_priority: 0,
         secret_key: None,
     };
     let access = Access::Loopback;

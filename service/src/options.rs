@@ -62,6 +62,8 @@ struct Info {
     clients: String,
     folder: PathBuf,
     metrics: Option<String>,
+    #[serde(default)]
+    leader_priority: u8,
 }
 
 /// All that a server needs to start. The files are read, the rules are checked, and the ports are taken.
@@ -75,6 +77,7 @@ pub(crate) struct ReplicaSettings {
     pub pid: Pid,
     pub directory: PathBuf,
     pub is_join_only: bool,
+    pub leader_priority: u8,
     pub secret_key: Option<SecretKey>,
 }
 
@@ -108,6 +111,7 @@ impl Options {
             pid,
             directory: info.folder,
             is_join_only: self.join_only,
+            leader_priority: info.leader_priority,
             secret_key: secret_key.context("cannot load the secret key")?,
         };
         Ok(Settings { replica, http })

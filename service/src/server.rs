@@ -139,6 +139,7 @@ impl<S: AnyService> fmt::Debug for Server<S> {
 
 fn start_replica<S: AnyService>(settings: &ReplicaSettings, state: S) -> Result<Replica<S>, Error> {
     let mut builder = Replica::builder(&settings.config, settings.pid, &settings.directory);
+    builder = builder.leader_priority(settings.leader_priority);
     if settings.is_join_only {
         builder = builder.join_only();
     }

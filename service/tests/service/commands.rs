@@ -49,6 +49,14 @@ fn responses_name_the_leader() {
 }
 
 #[test]
+fn the_server_with_the_highest_priority_takes_over() {
+    let site = Site::with_clients(3);
+    site.set_info("leader_priority", |pid| json!(pid));
+    let [one, _two, _three] = start(&site, [1, 2, 3]);
+    wait_until(|| one.replica.status().leader == Some(Pid::new(3)));
+}
+
+#[test]
 fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
