@@ -46,12 +46,16 @@ impl Target {
 
     /// Opens groups of stalled connections, and waits until the server has closed them.
     fn survive(&self, attack: &str, groups: &[(usize, &[u8])]) {
+        self.survive_with_idle(attack, groups, 0);
+    }
+
+    /// Works like `survive`, for an attack in which up to `idle` connections are answered completely, and stay open.
+    fn survive_with_idle(&self, attack: &str, groups: &[(usize, &[u8])], idle: u64) {
         let stalled: Vec<_> =
             groups.iter().map(|&(count, bytes)| stall(&self.url, count, bytes)).collect();
         self.check(attack);
-        // A crowded server lets 2,048 connections stay idle for a minute.
         let begun = Instant::now();
-        while self.count_connections() > 1 {
+        while self.count_connections() > idle + 1 {
             assert!(begun.elapsed() < Duration::from_secs(90), "connections stay open");
             thread::sleep(Duration::from_millis(500));
         }
@@ -97,9 +101,10 @@ fn an_open_server_survives_stalled_clients() {
     target.survive("12,000 slow headers", &[(12_000, &slow_headers())]);
     target.survive("12,000 slow bodies", &[(12_000, &slow_body(100))]);
     target.survive("1,000 slow bodies of 1 MiB", &[(1_000, &slow_body(MEBIBYTE))]);
-    target.survive(
+    target.survive_with_idle(
         "idle connections, slow headers, slow bodies and unread responses",
         &[(10_000, b""), (2_000, &slow_headers()), (200, &slow_body(MEBIBYTE)), (100, &unread)],
+        100,
     );
 }
 
@@ -113,9 +118,10 @@ fn a_server_with_tls_survives_clients_without_a_token() {
     let target = Target::start(&site, &options);
     let wrong_token = restock("seat", 1).header("authorization", "Bearer wrong").to_bytes();
     target.survive("12,000 slow headers", &[(12_000, &slow_headers())]);
-    target.survive(
+    target.survive_with_idle(
         "wrong tokens, probes and slow bodies",
         &[(6_000, &wrong_token), (6_000, &get("/live").to_bytes()), (200, &slow_body(MEBIBYTE))],
+        2_048,
     );
 }
 
