@@ -16,7 +16,7 @@ use crate::id::RequestId;
 use crate::proposal::{Proposal, ProposeError};
 use crate::routing::Routing;
 use crate::timeouts::{self, CallTimer, ResponseTimes};
-use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Transport};
+use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Timing, Transport};
 use crate::url::Url;
 
 /// The longest pause after all servers have failed. It adds to the time of a failover.
@@ -25,7 +25,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// For how long a server holds a long poll.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// The state that the clones of a client share. Only `clock_request` is held during an attempt.
+/// The state that the clones of a client share. No lock is held during an attempt.
 pub(crate) struct Caller<T> {
     transport: T,
     /// Not empty.
@@ -35,8 +35,6 @@ pub(crate) struct Caller<T> {
     routing: Mutex<Routing>,
     response_times: Mutex<ResponseTimes>,
     clock: Mutex<Option<ClockReading>>,
-    /// Held by the call that asks for the cluster's time.
-    clock_request: Mutex<()>,
 }
 
 /// The monotonic time at which a call gives up.
@@ -53,7 +51,6 @@ impl<T: Transport> Caller<T> {
             routing: Mutex::default(),
             response_times: Mutex::default(),
             clock: Mutex::new(None),
-            clock_request: Mutex::new(()),
         }
     }
 
@@ -120,14 +117,6 @@ impl<T: Transport> Caller<T> {
         if let Some(id) = self.id_from_clock() {
             return Ok(id);
         }
-        // Each request costs a log entry, so concurrent calls share one. A call that has waited for half of its time
-        // asks by itself, so that it can report why the servers fail.
-        let patience = self.time_until(deadline).unwrap_or(Duration::ZERO) / 2;
-        let _turn = self.clock_request.try_lock_for(patience);
-        if let Some(id) = self.id_from_clock() {
-            return Ok(id);
-        }
-
         let success = self.retry(&Request::NewId, deadline, |_| {})?;
         let received = self.transport.now();
         let id: RequestId =
@@ -192,10 +181,20 @@ impl<T: Transport> Caller<T> {
         timeouts: Timeouts,
     ) -> Attempt {
         let url = &self.urls[endpoint.url];
+        let started = self.now();
         let attempt = self.transport.send(url, endpoint.address, request, timeouts);
         let now = self.now();
         match &attempt.reply {
             Reply::Success(success) => {
+                if let (Some(time), Timing::Responded(delay)) =
+                    (success.cluster_time, attempt.timing)
+                {
+                    // The time is in the header, and a large body may have taken long after that.
+                    let download = now.saturating_sub(started + delay);
+                    let received = self.transport.now();
+                    let reading = ClockReading { cluster_time: time + download, received };
+                    *self.clock.lock() = Some(reading);
+                }
                 let leader = success.leader.as_deref().and_then(|url| self.index_of(url));
                 self.routing.lock().handle_success(endpoint, leader, endpoints, now);
             }

@@ -187,7 +187,10 @@ fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Rep
     if is_success {
         let digest = header(&response, ETAG.as_str()).and_then(digest_in);
         let leader = header(&response, "raft-leader").map(str::to_owned);
-        return Ok(Reply::Success(Success { body, digest, leader }));
+        // The header is only a hint. Without it, the client asks `/v1/ids` for the time.
+        let millis = header(&response, "raft-time").and_then(|millis| millis.parse().ok());
+        let cluster_time = millis.map(Duration::from_millis);
+        return Ok(Reply::Success(Success { body, digest, leader, cluster_time }));
     }
     if content_type == Some(PROBLEM) {
         // A proxy may use RFC 9457 too, with other fields.

@@ -69,8 +69,8 @@
 //!
 //! After a failure, the call goes to the next server at once. When all have failed, it pauses for at most 250 ms.
 //!
-//! The client asks a server for the cluster's time, and uses it for the ids of the next 10 s, so the local clock may
-//! be wrong. Each such question costs the cluster one log entry, so keep a client instead of making one for each command.
+//! The client takes the cluster's time from each response, and uses it for the ids of the next 10 s, so the local clock may
+//! be wrong. Without a recent response, it must first ask a server, so keep a client instead of making one for each command.
 //!
 //! # Timeouts
 //!
@@ -99,7 +99,7 @@
 //!
 //! # Limits
 //!
-//! - The service remembers the last 262,144 ids, for about an hour. Once it has forgotten an id, that one and all
+//! - The service remembers the last 262,144 ids, and the latest 32 MiB of their responses. Once it has forgotten an id, that one and all
 //!   older ones get the code `expired`. The command is then not applied again, but its outcome stays unknown.
 //! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
 //!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.

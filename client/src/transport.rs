@@ -121,6 +121,8 @@ pub(crate) enum Reply {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Success {
+    /// The cluster's time since 1970.
+    pub cluster_time: Option<Duration>,
     /// Empty if a long poll has ended without a change.
     pub body: Vec<u8>,
     /// The digest of an answer.

@@ -188,6 +188,11 @@ impl Engine {
         &self.raft
     }
 
+    /// Returns a time that the next entry will have reached.
+    pub(crate) fn cluster_time(&self) -> Timestamp {
+        self.clock.lower_bound(&self.raft)
+    }
+
     pub(crate) fn session(&self) -> SessionId {
         self.proposer.session()
     }

@@ -27,7 +27,7 @@ pub(crate) struct HardState {
 )]
 pub(crate) struct Timestamp(#[serde(with = "postcard::fixint::le")] pub u64);
 
-/// The time of the log counts as wrong if it is further ahead of a correct clock than this.
+/// The time of a backup counts as wrong if it is further ahead of a correct clock than this.
 pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(60);
 
 impl Timestamp {

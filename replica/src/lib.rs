@@ -159,7 +159,7 @@
 //! ```
 //!
 //! After one attempt without an answer, the client must keep its id: the refusal of a second attempt says nothing about the
-//! first. The cluster remembers an id for about an hour, or less under load, and then [refuses](ProposeError::Expired) it for good.
+//! first. The cluster remembers an id until 262,144 later ones have arrived, and then [refuses](ProposeError::Expired) it for good.
 //!
 //! Do not build this from ids in your state that expire. A server that was cut off proposes its copy of a command when it
 //! returns, however late, and your state would apply it again.

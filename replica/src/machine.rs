@@ -16,7 +16,6 @@ mod sessions;
 mod shared;
 mod snapshot;
 
-use std::convert::Infallible;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
@@ -308,13 +307,4 @@ pub(crate) fn encode_once<M: Machine>(
     OpenBatch::new(M::Host::required_version(command), |bytes| {
         item::encode_once(id, bytes, |bytes| codec::encode_command(command, bytes))
     })
-}
-
-/// Returns a batch that asks for the time of its entry.
-pub(crate) fn encode_time() -> OpenBatch {
-    let Ok(batch) = OpenBatch::new::<Infallible>(0, |bytes| {
-        item::encode_time(bytes);
-        Ok(())
-    });
-    batch
 }

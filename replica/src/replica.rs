@@ -9,6 +9,7 @@ mod pending;
 use std::future::poll_fn;
 use std::io::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -25,12 +26,10 @@ pub(crate) use self::pending::into_result;
 pub use self::pending::{Pending, ProposeError};
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
-use crate::entry::OpenBatch;
+use crate::entry::{OpenBatch, Timestamp};
 use crate::event::Event;
 use crate::id::Index;
-use crate::machine::{
-    Host, Machine, SpaceUse, assert_outside, encode_command, encode_once, encode_time,
-};
+use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once};
 use crate::request_id::RequestId;
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
@@ -136,8 +135,8 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Limits
     ///
-    /// The cluster remembers the latest 262,144 ids, for about an hour. It keeps the responses to the latest of
-    /// them, up to 32 MiB in all. Both are part of each snapshot. A forgotten id is refused, however late it arrives.
+    /// The cluster remembers the 262,144 ids with the latest times. It keeps their responses for a day, up to 32 MiB
+    /// in all. Both are part of each snapshot. A forgotten id is refused, however late it arrives.
     ///
     /// The time of an id must be about right. It may be 2 s ahead of the cluster. An id that is behind expires earlier,
     /// and on a busy cluster at once. [`cluster_time`](Self::cluster_time) helps a client with a wrong clock.
@@ -147,12 +146,12 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired) and
-    /// [`WrongClock`](ProposeError::WrongClock). The check for `Reused` compares a digest, which ignores the order within
+    /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired),
+    /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock). The check for `Reused` compares a digest, which ignores the order within
     /// maps, sequences and tuples. The check is skipped if two attempts pass through different
     /// [versions](crate::StateMachine::VERSION) of the program, so raise that with each change of the command's type.
     ///
-    /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse` and `Reused`. For
+    /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse`, `AlreadyApplied` and `Reused`. For
     /// example, a retry can get `NoSpace` although the first attempt was applied. So keep the id until you have a response.
     ///
     /// # Panics
@@ -188,31 +187,37 @@ impl<M: Machine> Replica<M> {
         self.enqueue(command, space_use)
     }
 
-    /// Asks for the [time of the log](crate::Entry::time). A client with a wrong clock makes its request ids from that.
+    /// Returns the [time of the log](crate::Entry::time), after a linearizable read. It writes nothing to disk.
     ///
-    /// This appends an entry, since the last one may be hours old. So it costs as much as a command. It also works while
-    /// the cluster is short of space, so that clients can still free some.
+    /// A request id with this time is accepted even if the client's clock, or the time of the log, is wrong.
     ///
     /// ```no_run
-    /// # use raft_replica::{Replica, RequestId, StateMachine};
-    /// # use std::time::Duration;
-    /// # fn example<M: StateMachine>(replica: &Replica<M>) -> Result<(), Box<dyn std::error::Error>> {
-    /// let now = replica.cluster_time()?.wait(Duration::from_secs(10))?;
-    /// let id = RequestId::at(now);
+    /// # use raft_replica::{ReadError, Replica, RequestId, StateMachine};
+    /// # fn example<M: StateMachine>(replica: &Replica<M>) -> Result<(), ReadError> {
+    /// let id = RequestId::at(replica.cluster_time()?);
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
     ///
-    /// `Busy`, `Diverged` or `Stopped`.
+    /// As for [`read`](Self::read).
     ///
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    pub fn cluster_time(&self) -> Result<Pending<SystemTime>, ProposeError<SystemTime>> {
-        assert_outside();
-        self.enqueue(encode_time(), SpaceUse::Frees)
+    pub fn cluster_time(&self) -> Result<SystemTime, ReadError> {
+        self.catch_up(self.timeout)?;
+        Ok(self.cluster_time_local())
+    }
+
+    /// Returns this server's estimate of the [time of the log](crate::Entry::time), without blocking. Call it after a
+    /// command or a [`barrier`](Self::barrier), because a server that is cut off or has just started may be far behind.
+    ///
+    /// The estimate is at least the time of the last entry. Between entries it advances, but not beyond this server's
+    /// wall clock, so it is a time that the next entry will have reached.
+    pub fn cluster_time_local(&self) -> SystemTime {
+        Timestamp(self.shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
     }
 
     fn enqueue<R: DeserializeOwned>(

@@ -43,6 +43,7 @@ use crate::failure::{Code, Failure};
 use crate::metrics::Metrics;
 
 const RAFT_LEADER: HeaderName = HeaderName::from_static("raft-leader");
+const RAFT_TIME: HeaderName = HeaderName::from_static("raft-time");
 
 /// The HTTP API of a service, for a program that has an axum application and a replica of its own.
 ///
@@ -176,6 +177,11 @@ impl Api {
         let mut response = result.unwrap_or_else(|failure| endpoint.failed(&failure));
         if let Some(url) = handlers.leader.pid().and_then(|pid| public_urls.get(pid)) {
             response.headers_mut().insert(RAFT_LEADER, url.clone());
+        }
+        if Endpoint::CALLS.contains(&endpoint) && failure.is_none() {
+            response
+                .headers_mut()
+                .insert(RAFT_TIME, response::unix_millis(handlers.cluster_time()));
         }
         // A client that knows only the address of a load balancer needs a new connection to reach another server.
         let should_move = failure == Some(Code::Unavailable) || handlers.drain.is_requested();

@@ -36,7 +36,8 @@ pub(crate) trait Backend: Send + Sync {
 
     fn changed_since(&self, index: u64) -> Pending<()>;
 
-    fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure>;
+    /// Returns this server's estimate, which is current after a command or a barrier.
+    fn cluster_time(&self) -> SystemTime;
 
     fn events(&self) -> Receiver<Event>;
 
@@ -95,8 +96,8 @@ impl<S: AnyService> Backend for Replica<S> {
         self.changed_since(index)
     }
 
-    fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure> {
-        Ok(self.cluster_time()?)
+    fn cluster_time(&self) -> SystemTime {
+        self.cluster_time_local()
     }
 
     fn events(&self) -> Receiver<Event> {

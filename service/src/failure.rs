@@ -89,6 +89,7 @@ impl<R> From<ProposeError<R>> for Failure {
             ProposeError::NotUpgraded(_) => (Code::NotUpgraded, Applied::No),
             ProposeError::Reused => (Code::Reused, Applied::No),
             ProposeError::InvalidResponse(_) => (Code::InvalidResponse, Applied::Yes),
+            ProposeError::AlreadyApplied => (Code::ResponseLost, Applied::Yes),
             // The lost outcome may have been a refusal.
             ProposeError::ResponseLost => (Code::ResponseLost, Applied::Unknown),
             // Another copy of the request may be applied. A client must not repeat the command under a new id.
@@ -155,7 +156,7 @@ mod tests {
     #[test]
     fn each_error_of_a_proposal_has_its_documented_status() {
         use Applied::{No, Unknown, Yes};
-        let errors: [(ProposeError<()>, _, _, _); 12] = [
+        let errors: [(ProposeError<()>, _, _, _); 13] = [
             (ProposeError::InvalidCommand(String::new()), 400, "malformed", No),
             (ProposeError::NotUpgraded(vec![Pid::new(2)]), 409, "not_upgraded", No),
             (ProposeError::Expired, 410, "expired", Unknown),
@@ -164,6 +165,7 @@ mod tests {
             (ProposeError::WrongClock, 422, "wrong_clock", Unknown),
             (ProposeError::InvalidResponse(String::new()), 500, "invalid_response", Yes),
             (ProposeError::ResponseLost, 500, "response_lost", Unknown),
+            (ProposeError::AlreadyApplied, 500, "response_lost", Yes),
             (ProposeError::Busy, 503, "busy", No),
             (ProposeError::Diverged, 503, "unavailable", No),
             (ProposeError::Stopped, 503, "unavailable", Unknown),

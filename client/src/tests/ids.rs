@@ -32,6 +32,27 @@ fn the_client_asks_for_the_time_every_ten_seconds_and_counts_on_in_between() {
 }
 
 #[test]
+fn a_busy_client_takes_the_time_from_its_responses() {
+    let world = World::new(&[Works]);
+    let client = world.client(TIMEOUT);
+    for _ in 0..30 {
+        client.propose::<u64>(&()).unwrap();
+        world.state().advance(SECOND);
+    }
+    assert_eq!(world.state().id_requests, 1);
+}
+
+#[test]
+fn a_slow_download_does_not_make_the_next_id_old() {
+    let world = World::new(&[SlowDownload(8 * SECOND)]);
+    let client = world.client(TIMEOUT);
+    client.propose::<u64>(&()).unwrap();
+    let id = client.new_id().unwrap();
+    let state = world.state();
+    assert_eq!(id.time(), state.cluster_start + state.now);
+}
+
+#[test]
 fn ids_are_current_after_the_machine_was_suspended() {
     let world = World::new(&[Works]);
     let client = world.client(TIMEOUT);

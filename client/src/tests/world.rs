@@ -344,7 +344,8 @@ impl State {
             Request::LongPoll { unless, wait, .. } => self.long_poll(unless, wait),
         };
         let digest = Some(self.counter.to_string());
-        Reply::Success(Success { body, digest, leader: self.leader_url.clone() })
+        let cluster_time = Some(self.cluster_start + self.now);
+        Reply::Success(Success { body, digest, leader: self.leader_url.clone(), cluster_time })
     }
 
     fn apply(&mut self, id: RequestId) -> u64 {

@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use super::timer::Timer;
 use crate::consensus::Raft;
-use crate::entry::{MAX_TIME_AHEAD, Timestamp};
+use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::Membership;
 use crate::status::Warning;
+
+/// The status warns if the time is further ahead of the clocks than this. A busy cluster may forget its request ids
+/// within seconds, so even a small lead can make it refuse the ids of clients with correct clocks.
+const TOLERATED_LEAD: Duration = Duration::from_secs(5);
 
 /// The time that this server gives to new entries.
 ///
@@ -70,7 +74,14 @@ impl Clock {
         Timestamp::after_epoch(self.since_epoch)
     }
 
-    /// Warns if the time is far ahead of the wall clocks of a quorum.
+    /// Returns a time that the leader's clock has reached too. On any server, that holds for the last entry. The time
+    /// since then counts only as far as both local clocks agree, since the monotonic one can drift during idle weeks.
+    pub(super) fn lower_bound(&self, raft: &Raft) -> Timestamp {
+        let wall_clock = self.samples.get(&raft.id()).map_or(Timestamp(0), |own| own.wall_clock);
+        self.now().min(wall_clock).max(raft.log().last_time())
+    }
+
+    /// Warns if the time is ahead of the wall clocks of a quorum.
     ///
     /// A follower counts only its own clock and that of its leader. It hears the others so rarely that the warning
     /// would come and go.
@@ -82,12 +93,13 @@ impl Clock {
             _ => Duration::ZERO,
         };
         let ahead = raft.log().membership().quorum_value(behind);
-        if ahead <= MAX_TIME_AHEAD {
+        if ahead <= TOLERATED_LEAD {
             return None;
         }
         // Without rounding, each status would have another warning.
-        let minutes = (ahead.as_secs() + 30) / 60;
-        Some(Warning::TimeAhead { minutes })
+        let step = TOLERATED_LEAD.as_secs();
+        let seconds = (ahead.as_secs() + step / 2) / step * step;
+        Some(Warning::TimeAhead { seconds })
     }
 }
 

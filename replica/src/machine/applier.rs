@@ -167,10 +167,10 @@ impl<M: Machine> Applier<M> {
                     let outcome = self.apply_command(writer, command, index, older, &mut buffer)?;
                     let mut requests =
                         self.machine.request_table(writer, &mut self.header.requests)?;
-                    requests.record(request, version, outcome.as_deref(), self.request_limits)?;
+                    let limits = self.request_limits;
+                    requests.record(request, version, outcome.as_deref(), now, limits)?;
                     outcome
                 }
-                Item::Time => encode_response(&now.to_system_time(), &mut buffer),
             };
             outcomes.push(outcome, max_bytes);
         }

@@ -1,6 +1,6 @@
 //! State machines whose state is in a database.
 
-mod id_map;
+mod stored_map;
 mod table;
 
 use std::fmt;
@@ -16,12 +16,12 @@ use redb::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::id_map::StoredIdMap;
+use self::stored_map::StoredMap;
 use self::table::Table;
 use super::Entry;
 use super::error::MachineError;
 use super::host::{Captured, Host, Machine};
-use super::requests::{IdMap, Record, RequestTable, Requests, Response};
+use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
 use super::shared::{Inside, Unreadable};
 use super::snapshot::{Header, StoredState};
 use crate::id::{Index, MachineKind};
@@ -327,10 +327,10 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         &'a self,
         tx: &'a WriteTransaction,
         requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError> {
+    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError> {
         Ok(RequestTable {
-            records: StoredIdMap::open(self.database(), tx, "raft_replica::requests")?,
-            responses: StoredIdMap::open(self.database(), tx, "raft_replica::responses")?,
+            records: StoredMap::open(self.database(), tx, "raft_replica::requests")?,
+            responses: StoredMap::open(self.database(), tx, "raft_replica::responses")?,
             summary: &mut requests.summary,
         })
     }

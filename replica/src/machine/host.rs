@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::MachineError;
-use super::requests::{IdMap, Record, RequestTable, Requests, Response};
+use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
 use super::shared::{SharedMachine, Unreadable};
 use super::snapshot::{CapturedSnapshot, Header, StoredState, catch_panic};
 use super::{Entry, StateMachine};
@@ -72,7 +72,7 @@ pub(crate) trait Host<M: Machine>: Sized + Send + Sync + 'static {
         &'a self,
         writer: &'a Self::Writer,
         requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError>;
+    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError>;
 
     /// Begins a snapshot of the present state, which belongs to this header.
     fn capture(&self, header: &Header) -> Result<Captured, MachineError>;
@@ -149,7 +149,7 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
         &'a self,
         _: &'a M,
         requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl IdMap<Record>, impl IdMap<Response>>, MachineError> {
+    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError> {
         Ok(requests.table())
     }
 

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | a command | its MessagePack |
 //! | a command with a request id | `0xc1`, the 16 bytes of the id, a little-endian `u64` digest, and the MessagePack |
-//! | a request for the time | `0xc1` |
 //!
 //! No MessagePack begins with `0xc1`. So a command without an id needs no further byte.
 
@@ -23,8 +22,6 @@ pub(crate) enum Item<'a> {
     Command(&'a [u8]),
     /// A command that is applied only if its request is new.
     Once(Request, &'a [u8]),
-    /// Gets the time of its entry as the response. The state machine does not see it.
-    Time,
 }
 
 impl<'a> Item<'a> {
@@ -32,7 +29,6 @@ impl<'a> Item<'a> {
     #[inline]
     pub(crate) fn parse(bytes: &'a [u8]) -> Self {
         match bytes {
-            [MARK] => Self::Time,
             [MARK, rest @ ..] => Self::parse_once(rest).unwrap_or(Self::Command(bytes)),
             _ => Self::Command(bytes),
         }
@@ -62,9 +58,4 @@ pub(super) fn encode_once(
     let digest = Digest::of(&to[command_start..])?;
     to[digest_start..command_start].copy_from_slice(&digest.0.to_le_bytes());
     Ok(())
-}
-
-/// Appends an [`Item::Time`].
-pub(super) fn encode_time(to: &mut Vec<u8>) {
-    to.push(MARK);
 }

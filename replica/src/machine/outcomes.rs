@@ -25,6 +25,8 @@ pub(crate) enum NoResponse {
     Expired,
     /// The request id is too far ahead of its entry.
     WrongClock,
+    /// An earlier attempt with the request id was applied, and the table has dropped its response.
+    AlreadyApplied,
 }
 
 /// The outcomes of the commands of a batch, in order. Missing ones count as lost.

@@ -4,6 +4,9 @@
 //! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
 //! command when it returns, however late that is. Only [`RequestTable::reset_time`] gives this up, for the ids that it drops.
 //!
+//! The table forgets ids only by their number, and never by their age. The log's time may be far ahead of correct
+//! clocks. Ids from those clocks then still work, until other clients fill the table with ids from the log's time.
+//!
 //! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
 //! differ between versions of a program. So they have a limit of their own, and never decide what is applied.
 
@@ -21,14 +24,14 @@ use super::outcomes::NoResponse;
 use crate::entry::Timestamp;
 use crate::request_id::RequestId;
 
-/// How much older than the current entry an id may be before the table forgets it.
-const RETENTION: Duration = Duration::from_secs(3_600);
+/// For how long after its entry a response is kept. Only later commands with ids drop it, so an idle cluster keeps it.
+const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// How far an id may be ahead of its entry. A busy client with later ids would lift the floor above all other clients.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
-/// How many ids one command removes at most. After an idle hour, it would otherwise have to empty the whole table.
-const MAX_FORGOTTEN: usize = 8;
+/// How many old responses one command drops at most. After an idle day, it would otherwise have to drop all of them.
+const MAX_EXPIRED: usize = 8;
 
 /// The size of the table. The defaults are part of the format. Only simulations choose others, for all their servers.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +62,7 @@ pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]
     pub(super) records: OrdMap<RequestId, Record>,
     #[serde(deserialize_with = "decode_map")]
-    pub(super) responses: OrdMap<RequestId, Response>,
+    pub(super) responses: OrdMap<ResponseKey, Response>,
     pub(super) summary: Summary,
 }
 
@@ -70,6 +73,8 @@ pub(super) struct Summary {
     floor: Option<RequestId>,
     /// The greatest id that the table has recorded. It becomes the floor if the table is deleted.
     greatest: Option<RequestId>,
+    /// How many ids the table has ever recorded.
+    recorded: u64,
     /// The size of all responses.
     response_bytes: usize,
 }
@@ -82,6 +87,16 @@ pub(crate) struct Record {
     version: u32,
     /// If the command was not applied: the servers that had an older version.
     not_upgraded: Option<Arc<[Pid]>>,
+    response: ResponseKey,
+}
+
+/// Sorts the responses in the order of the log. The time in an id would not do, because it comes from the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ResponseKey {
+    /// How many ids were recorded before.
+    pub(super) number: u64,
+    /// The time of the entry.
+    pub(super) time: Timestamp,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -92,50 +107,65 @@ pub(crate) enum Response {
 }
 
 /// A sorted map, in memory or in a database.
-pub(crate) trait IdMap<V> {
+pub(crate) trait SortedMap<K, V> {
     fn count(&self) -> Result<usize, MachineError>;
-    fn smallest(&self) -> Result<Option<RequestId>, MachineError>;
-    fn greatest(&self) -> Result<Option<RequestId>, MachineError>;
-    fn get(&self, id: RequestId) -> Result<Option<V>, MachineError>;
-    fn insert(&mut self, id: RequestId, value: V) -> Result<(), MachineError>;
-    fn remove(&mut self, id: RequestId) -> Result<Option<V>, MachineError>;
+    fn smallest(&self) -> Result<Option<K>, MachineError>;
+    fn greatest(&self) -> Result<Option<K>, MachineError>;
+    fn get(&self, key: K) -> Result<Option<V>, MachineError>;
+    fn insert(&mut self, key: K, value: V) -> Result<(), MachineError>;
+    fn remove(&mut self, key: K) -> Result<Option<V>, MachineError>;
 }
 
 /// The recent ids, and their outcomes.
 pub(crate) struct RequestTable<'a, Records, Responses> {
     pub(super) records: Records,
-    /// The responses of the greatest ids that were applied.
+    /// The responses to the latest commands.
     pub(super) responses: Responses,
     pub(super) summary: &'a mut Summary,
 }
+
+/// The map from each id to its record.
+pub(crate) trait RecordMap: SortedMap<RequestId, Record> {}
+
+impl<T: SortedMap<RequestId, Record>> RecordMap for T {}
+
+/// The map with the responses, oldest first.
+pub(crate) trait ResponseMap: SortedMap<ResponseKey, Response> {}
+
+impl<T: SortedMap<ResponseKey, Response>> ResponseMap for T {}
 
 /// The outcome of a request whose command must not be applied.
 pub(super) type Answer = Result<Arc<[u8]>, NoResponse>;
 
 impl Requests {
     /// Returns the table of a machine in memory.
-    pub(super) fn table(&mut self) -> RequestTable<'_, impl IdMap<Record>, impl IdMap<Response>> {
+    pub(super) fn table(&mut self) -> RequestTable<'_, impl RecordMap, impl ResponseMap> {
         let Self { records, responses, summary } = self;
         RequestTable { records, responses, summary }
     }
 }
 
-impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Records, Responses> {
-    /// Forgets the smallest ids while they are too many or too old, and raises the floor.
+impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Responses> {
+    /// Forgets the smallest ids while they are too many, and raises the floor. Drops some of the old responses.
     pub(super) fn forget_old(
         &mut self,
         now: Timestamp,
         limits: RequestLimits,
     ) -> Result<(), MachineError> {
         self.forget_deleted()?;
-        for _ in 0..MAX_FORGOTTEN {
-            let Some(oldest) = self.records.smallest()? else { break };
-            let has_expired = now.ahead_of(oldest.time()) > RETENTION;
-            if !has_expired && self.records.count()? <= limits.max_ids {
+        while self.records.count()? > limits.max_ids {
+            let Some(smallest) = self.records.smallest()? else { break };
+            self.remove(smallest)?;
+            self.summary.floor = self.summary.floor.max(Some(smallest));
+        }
+        for _ in 0..MAX_EXPIRED {
+            let Some(oldest) = self.responses.smallest()? else { break };
+            // After a reset of the time, the oldest response may be from the far future.
+            let age = now.since_epoch().abs_diff(oldest.time.since_epoch());
+            if age <= RESPONSE_RETENTION {
                 break;
             }
-            self.remove(oldest)?;
-            self.summary.floor = self.summary.floor.max(Some(oldest));
+            self.drop_response(oldest)?;
         }
         Ok(())
     }
@@ -164,7 +194,7 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
     ) -> Result<Option<Answer>, MachineError> {
         let answer = match self.records.get(request.id)? {
             Some(record) if record.digest == request.digest || record.version != version => {
-                self.first_outcome(request.id, &record)?
+                self.first_outcome(&record)?
             }
             Some(_) => Err(NoResponse::Reused),
             None if Some(request.id) <= self.summary.floor => Err(NoResponse::Expired),
@@ -174,14 +204,14 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
         Ok(Some(answer))
     }
 
-    fn first_outcome(&self, id: RequestId, record: &Record) -> Result<Answer, MachineError> {
+    fn first_outcome(&self, record: &Record) -> Result<Answer, MachineError> {
         if let Some(pids) = &record.not_upgraded {
             return Ok(Err(NoResponse::NotUpgraded(pids.to_vec())));
         }
-        let answer = match self.responses.get(id)? {
+        let answer = match self.responses.get(record.response)? {
             Some(Response::Encoded(bytes)) => Ok(bytes),
             Some(Response::Invalid(cause)) => Err(NoResponse::Invalid(cause.to_string())),
-            None => Err(NoResponse::Lost),
+            None => Err(NoResponse::AlreadyApplied),
         };
         Ok(answer)
     }
@@ -192,17 +222,20 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
         request: Request,
         version: u32,
         outcome: Result<&[u8], &NoResponse>,
+        now: Timestamp,
         limits: RequestLimits,
     ) -> Result<(), MachineError> {
         let Request { id, digest } = request;
         assert!(Some(id) > self.summary.floor, "a new id is above the floor");
         self.forget_deleted()?;
         self.summary.greatest = self.summary.greatest.max(Some(id));
-        let mut record = Record { digest, version, not_upgraded: None };
+        let key = ResponseKey { number: self.summary.recorded, time: now };
+        self.summary.recorded = self.summary.recorded.wrapping_add(1);
+        let mut record = Record { digest, version, not_upgraded: None, response: key };
         match outcome {
-            Ok(bytes) => self.keep(id, Response::Encoded(bytes.into()), limits)?,
+            Ok(bytes) => self.keep(key, Response::Encoded(bytes.into()), limits)?,
             Err(NoResponse::Invalid(cause)) => {
-                self.keep(id, Response::Invalid(cause.as_str().into()), limits)?;
+                self.keep(key, Response::Invalid(cause.as_str().into()), limits)?;
             }
             Err(NoResponse::NotUpgraded(pids)) => record.not_upgraded = Some(pids[..].into()),
             Err(other) => unreachable!("{other:?} is not the outcome of a new request"),
@@ -210,10 +243,10 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
         self.records.insert(id, record)
     }
 
-    /// Keeps a response, and drops those of the smallest ids to make room.
+    /// Keeps a response, and drops the oldest ones to stay within the limit.
     fn keep(
         &mut self,
-        id: RequestId,
+        key: ResponseKey,
         response: Response,
         limits: RequestLimits,
     ) -> Result<(), MachineError> {
@@ -222,7 +255,7 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
             return Ok(());
         }
         self.summary.response_bytes = self.summary.response_bytes.saturating_add(response.size());
-        self.responses.insert(id, response)?;
+        self.responses.insert(key, response)?;
         while self.summary.response_bytes > limits.max_response_bytes {
             let Some(oldest) = self.responses.smallest()? else { break };
             self.drop_response(oldest)?;
@@ -248,12 +281,12 @@ impl<Records: IdMap<Record>, Responses: IdMap<Response>> RequestTable<'_, Record
     }
 
     fn remove(&mut self, id: RequestId) -> Result<(), MachineError> {
-        self.records.remove(id)?;
-        self.drop_response(id)
+        let Some(record) = self.records.remove(id)? else { return Ok(()) };
+        self.drop_response(record.response)
     }
 
-    fn drop_response(&mut self, id: RequestId) -> Result<(), MachineError> {
-        let Some(response) = self.responses.remove(id)? else { return Ok(()) };
+    fn drop_response(&mut self, key: ResponseKey) -> Result<(), MachineError> {
+        let Some(response) = self.responses.remove(key)? else { return Ok(()) };
         self.summary.response_bytes = self.summary.response_bytes.saturating_sub(response.size());
         Ok(())
     }
@@ -268,38 +301,41 @@ impl Response {
     }
 }
 
-impl<V: Clone> IdMap<V> for &mut OrdMap<RequestId, V> {
+impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for &mut OrdMap<K, V> {
     fn count(&self) -> Result<usize, MachineError> {
         Ok(self.len())
     }
 
-    fn smallest(&self) -> Result<Option<RequestId>, MachineError> {
-        Ok(self.get_min().map(|&(id, _)| id))
+    fn smallest(&self) -> Result<Option<K>, MachineError> {
+        Ok(self.get_min().map(|&(key, _)| key))
     }
 
-    fn greatest(&self) -> Result<Option<RequestId>, MachineError> {
-        Ok(self.get_max().map(|&(id, _)| id))
+    fn greatest(&self) -> Result<Option<K>, MachineError> {
+        Ok(self.get_max().map(|&(key, _)| key))
     }
 
-    fn get(&self, id: RequestId) -> Result<Option<V>, MachineError> {
-        Ok(OrdMap::get(self, &id).cloned())
+    fn get(&self, key: K) -> Result<Option<V>, MachineError> {
+        Ok(OrdMap::get(self, &key).cloned())
     }
 
-    fn insert(&mut self, id: RequestId, value: V) -> Result<(), MachineError> {
-        OrdMap::insert(self, id, value);
+    fn insert(&mut self, key: K, value: V) -> Result<(), MachineError> {
+        OrdMap::insert(self, key, value);
         Ok(())
     }
 
-    fn remove(&mut self, id: RequestId) -> Result<Option<V>, MachineError> {
-        Ok(OrdMap::remove(self, &id))
+    fn remove(&mut self, key: K) -> Result<Option<V>, MachineError> {
+        Ok(OrdMap::remove(self, &key))
     }
 }
 
 /// The decoder of `OrdMap` allocates whatever length the input claims, so a forged backup could abort the process.
-fn decode_map<'de, D: Deserializer<'de>, V: Deserialize<'de> + Clone>(
-    from: D,
-) -> Result<OrdMap<RequestId, V>, D::Error> {
-    let entries = BTreeMap::<RequestId, V>::deserialize(from)?;
+fn decode_map<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
+where
+    D: Deserializer<'de>,
+    K: Deserialize<'de> + Clone + Ord,
+    V: Deserialize<'de> + Clone,
+{
+    let entries = BTreeMap::<K, V>::deserialize(from)?;
     Ok(entries.into_iter().collect())
 }
 
@@ -308,6 +344,9 @@ mod tests {
     use super::*;
 
     const LIMITS: RequestLimits = RequestLimits { max_ids: 3, max_response_bytes: 10 };
+
+    /// A day in milliseconds.
+    const DAY: u64 = 24 * 3_600_000;
 
     fn millisecond(number: u64) -> Timestamp {
         Timestamp(number * 1_000)
@@ -329,7 +368,7 @@ mod tests {
         if let Some(outcome) = table.answer(request(id), 0, millisecond(now)).unwrap() {
             return outcome.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         }
-        table.record(request(id), 0, Ok(response.as_bytes()), LIMITS).unwrap();
+        table.record(request(id), 0, Ok(response.as_bytes()), millisecond(now), LIMITS).unwrap();
         Ok(response.to_owned())
     }
 
@@ -357,24 +396,35 @@ mod tests {
     }
 
     #[test]
-    fn an_id_may_be_two_seconds_ahead_and_is_kept_for_an_hour() {
+    fn an_id_may_be_two_seconds_ahead_and_its_response_is_kept_for_a_day() {
         let mut requests = Requests::default();
         assert_eq!(propose(&mut requests, 3_000, 999, "a"), Err(NoResponse::WrongClock));
         assert_eq!(propose(&mut requests, 3_000, 1_000, "b").unwrap(), "b");
-        assert_eq!(propose(&mut requests, 3_000, 3_603_000, "c").unwrap(), "b");
-        assert_eq!(propose(&mut requests, 3_000, 3_603_001, "d"), Err(NoResponse::Expired));
+        assert_eq!(propose(&mut requests, 3_000, 1_000 + DAY, "c").unwrap(), "b");
+        assert_eq!(propose(&mut requests, 3_000, 1_001 + DAY, ""), Err(NoResponse::AlreadyApplied));
     }
 
     #[test]
-    fn a_command_after_an_idle_hour_forgets_only_eight_ids() {
+    fn an_id_far_behind_the_log_gets_its_response_for_as_long_as_any_other() {
+        let mut requests = Requests::default();
+        let now = 10 * DAY;
+        propose(&mut requests, now, now, "first").unwrap();
+        propose(&mut requests, 1, now, "second").unwrap();
+        assert_eq!(propose(&mut requests, 1, now, "").unwrap(), "second");
+        assert_eq!(propose(&mut requests, now, now, ""), Err(NoResponse::AlreadyApplied));
+    }
+
+    #[test]
+    fn a_command_after_an_idle_day_drops_only_eight_responses_and_no_id() {
         let limits = RequestLimits::default();
         let mut requests = Requests::default();
         let mut table = requests.table();
         for id in 1..=100 {
-            table.record(request(id), 0, Ok(&[]), limits).unwrap();
+            table.record(request(id), 0, Ok(&[]), millisecond(id), limits).unwrap();
         }
-        table.forget_old(millisecond(4_000_000), limits).unwrap();
-        assert_eq!(table.records.count().unwrap(), 92);
+        table.forget_old(millisecond(2 * DAY), limits).unwrap();
+        assert_eq!(table.responses.count().unwrap(), 92);
+        assert_eq!(table.records.count().unwrap(), 100);
     }
 
     #[test]
@@ -383,9 +433,9 @@ mod tests {
         propose(&mut requests, 1, 3, "first").unwrap();
         propose(&mut requests, 2, 3, "second").unwrap();
         propose(&mut requests, 3, 3, "beyond the limit").unwrap();
-        assert_eq!(propose(&mut requests, 1, 3, ""), Err(NoResponse::Lost));
+        assert_eq!(propose(&mut requests, 1, 3, ""), Err(NoResponse::AlreadyApplied));
         assert_eq!(propose(&mut requests, 2, 3, "").unwrap(), "second");
-        assert_eq!(propose(&mut requests, 3, 3, ""), Err(NoResponse::Lost));
+        assert_eq!(propose(&mut requests, 3, 3, ""), Err(NoResponse::AlreadyApplied));
     }
 
     #[test]

@@ -126,6 +126,10 @@ pub enum ProposeError<R> {
         "the request id belongs to another command, so this one was not applied; use a new id for each command"
     )]
     Reused,
+    /// An earlier attempt with this request id was applied, but its response is gone. The cluster keeps a response for a
+    /// day, or until the responses to later commands take 32 MiB.
+    #[error("an earlier attempt with this request id was applied, but its response is gone")]
+    AlreadyApplied,
     /// The request id is older than all that the cluster remembers. This attempt did nothing, and no later one will.
     /// An earlier attempt may have been applied, so look at the state before you use a new id.
     #[error(
@@ -145,11 +149,9 @@ pub enum ProposeError<R> {
     )]
     TimedOut(Pending<R>),
     /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
-    /// only 16 MiB of its responses. Or the command has a request id, and the responses to later ids take 32 MiB.
-    ///
-    /// In the first case, the lost outcome may also have been an error such as `NotUpgraded`.
+    /// only 16 MiB of its responses. The lost outcome may also have been an error such as `NotUpgraded`.
     #[error(
-        "the command was committed, but its response is gone, since this server was far behind or the attempt was late"
+        "the command was committed, but its response is gone, since this server was far behind"
     )]
     ResponseLost,
     /// The server has stopped. The command may have been applied.
@@ -193,6 +195,7 @@ pub(crate) fn into_result<R: DeserializeOwned>(outcome: Outcome) -> Result<R, Pr
         Err(NoResponse::Invalid(cause)) => Err(ProposeError::InvalidResponse(cause.clone())),
         Err(NoResponse::Lost) => Err(ProposeError::ResponseLost),
         Err(NoResponse::NotUpgraded(pids)) => Err(ProposeError::NotUpgraded(pids.clone())),
+        Err(NoResponse::AlreadyApplied) => Err(ProposeError::AlreadyApplied),
         Err(NoResponse::Reused) => Err(ProposeError::Reused),
         Err(NoResponse::Expired) => Err(ProposeError::Expired),
         Err(NoResponse::WrongClock) => Err(ProposeError::WrongClock),

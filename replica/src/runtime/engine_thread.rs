@@ -1,5 +1,6 @@
 //! Connects the engine with the channels and the clocks.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, select_biased};
@@ -149,6 +150,8 @@ impl EngineThread {
 
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
+        // This comes first, so a caller that gets a result of this turn sees at least the time of its entries.
+        shared.cluster_time.store(self.engine.cluster_time().0, Ordering::Relaxed);
         if let Some(change) = output.gate.take() {
             self.change_gate(change, shared);
         }

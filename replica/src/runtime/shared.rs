@@ -1,6 +1,7 @@
 //! The parts that the threads share with the application.
 
 use std::io::Write;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     pub sync_times: Histogram,
     pub response_times: Histogram,
     pub failure_tolerance: FailureTolerance,
+    /// The engine's estimate of the time of the log, as the microseconds of a `Timestamp`.
+    pub cluster_time: AtomicU64,
     pub settings: Settings,
     pid: Pid,
     engine: Signal,
@@ -70,6 +73,7 @@ impl Shared {
             sync_times: Histogram::new(),
             response_times: Histogram::new(),
             failure_tolerance: FailureTolerance::default(),
+            cluster_time: AtomicU64::new(0),
             settings,
             pid,
             engine,

@@ -43,12 +43,12 @@ pub enum Warning {
     /// These voters lack disk space or working snapshots, and the other responding voters are no quorum. Commands fail with
     /// [`NoSpace`](crate::ProposeError::NoSpace), unless they [free space](crate::StateMachine::frees_space).
     NoSpace(Vec<Pid>),
-    /// The [time of the log](crate::Entry::time) is more than a minute ahead of the clocks of a quorum.
+    /// The [time of the log](crate::Entry::time) is more than 5 s ahead of the clocks of a quorum.
     ///
     /// The leader reports this. A follower does so only if it forms such a quorum with the leader.
     TimeAhead {
-        /// How far the time is ahead, rounded to minutes.
-        minutes: u64,
+        /// How far the time is ahead, rounded to a multiple of 5 s.
+        seconds: u64,
     },
 }
 
@@ -99,9 +99,9 @@ impl fmt::Display for Warning {
             Self::DiskShort => f.write_str("the disk is short of space, and has only its reserve left; enlarge it, or delete data"),
             Self::LogFull => f.write_str("the log is short of space, since snapshots fail or take too long"),
             Self::NoSpace(pids) => write!(f, "commands fail unless they free space, because of the shortage on {}", list(pids)),
-            Self::TimeAhead { minutes } => write!(
+            Self::TimeAhead { seconds } => write!(
                 f,
-                "the time of the log is {minutes} min ahead of the clocks of a majority: check these clocks; if they \
+                "the time of the log is {seconds} s ahead of the clocks of a majority: check these clocks; if they \
                  are right, only a restore with `--reset-time` sets the time back"
             ),
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use harness::BOUND;
 use raft_replica::{Config, Pid, ProposeError, Replica, RequestId};
 
 use crate::support::{Cluster, Sum};
@@ -66,7 +65,7 @@ fn wrong_use_has_clear_errors() {
 fn a_request_id_is_applied_once_on_any_server_and_after_a_restart() {
     let cluster = Cluster::new(2);
     let servers = cluster.start_all();
-    let now = servers[1].cluster_time().unwrap().wait(BOUND).unwrap();
+    let now = servers[1].cluster_time().unwrap();
     let id = RequestId::at(now);
     assert_eq!(servers[0].propose_once(id, vec![5]).unwrap(), 5);
     assert_eq!(servers[1].propose_once(RequestId::new(), vec![1]).unwrap(), 6);

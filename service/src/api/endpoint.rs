@@ -38,7 +38,6 @@ impl Endpoint {
 
     pub(super) fn needed_right(self) -> Option<Right> {
         match self {
-            // An id costs an entry in the log.
             Self::Command | Self::Ids => Some(Right::Write),
             Self::Query | Self::Metrics => Some(Right::Read),
             Self::Ready | Self::Live | Self::Root => None,

@@ -1,6 +1,7 @@
 //! Answers the requests of each path.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -38,6 +39,7 @@ pub(super) struct Handlers {
     pub stop: Stop,
     backend: Arc<dyn Backend>,
     commands: Commands,
+    /// Writers need ids, so readers must not be able to use up this limit.
     id_admission: Admission,
     query_admission: Admission,
     queries: Arc<Queries>,
@@ -120,13 +122,15 @@ impl Handlers {
         request::take_body(request).await?;
         self.check_contact()?;
         let _permit = self.id_admission.reserve(0)?;
-        let time = timeout(REQUEST_TIMEOUT, self.backend.cluster_time()?).await;
-        // Another attempt is harmless, whatever has happened to this one.
-        let Ok(Ok(time)) = time else {
-            return Err(Failure::timed_out());
-        };
-        let id = RequestId::at(time);
+        timeout(REQUEST_TIMEOUT, self.queries.catch_up())
+            .await
+            .map_err(|_| Failure::timed_out())??;
+        let id = RequestId::at(self.cluster_time());
         Ok(response::ok(Format::Json.media_type(), format!("\"{id}\"")))
+    }
+
+    pub(super) fn cluster_time(&self) -> SystemTime {
+        self.backend.cluster_time()
     }
 
     pub(super) fn ready(&self) -> Result<Response, Failure> {

@@ -1,5 +1,7 @@
 //! Writes responses.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, ETAG, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
@@ -17,6 +19,12 @@ pub(super) fn ok(media_type: &'static str, body: impl Into<Body>) -> Response {
 
 pub(super) fn tagged(digest: Digest, response: impl IntoResponse) -> Response {
     ([(ETAG, format!("\"{digest}\""))], response).into_response()
+}
+
+/// Returns the milliseconds since 1970, as a UUIDv7 has them.
+pub(super) fn unix_millis(time: SystemTime) -> HeaderValue {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX).into()
 }
 
 pub(super) fn failed(failure: &Failure) -> Response {

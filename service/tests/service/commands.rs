@@ -37,6 +37,21 @@ fn a_command_with_a_key_is_applied_once_on_whichever_servers_it_arrives() {
 }
 
 #[test]
+fn ids_and_responses_have_the_time_of_the_cluster_without_an_entry() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    let before = server.replica.applied_index();
+    let response = post("/v1/ids", "").send(&server.url);
+    assert_eq!(server.replica.applied_index(), before);
+
+    let id: RequestId = serde_json::from_value(response.ok()).unwrap();
+    let time = UNIX_EPOCH + Duration::from_millis(response.header("raft-time").parse().unwrap());
+    assert!(RequestId::at(time - Duration::from_secs(3_600)) < id);
+    assert!(id < RequestId::at(time + Duration::from_millis(1)));
+    command(&add("a", 1)).header(KEY, RequestId::at(time)).send(&server.url).ok();
+}
+
+#[test]
 fn responses_name_the_leader() {
     let site = Site::with_clients(3);
     site.set_info("public_url", |pid| json!(format!("http://server-{pid}.test")));
@@ -61,19 +76,15 @@ fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
     let valid = command(&add("a", 1));
-    let ancient = RequestId::at(UNIX_EPOCH + Duration::from_secs(1));
     let future = RequestId::at(UNIX_EPOCH + Duration::from_secs(1 << 36));
     let version_4 = "6fa459ea-ee8a-4ca4-894e-db77e160355e";
     let unknown_field = json!({"Add": {"name": "a", "amount": 1, "colour": 2}});
-    // The next command with a key makes the cluster forget this one.
-    valid.clone().header(KEY, ancient).send(&server.url).ok();
 
     for (request, expected) in [
         (post("/v1/command", "{"), "400 malformed no"),
         (command(&unknown_field), "400 malformed no"),
         (command(&json!("Internal")), "400 refused no"),
         (valid.clone().header(KEY, version_4), "400 invalid_id no"),
-        (valid.clone().header(KEY, ancient), "410 expired unknown"),
         (valid.clone().header(KEY, future), "422 wrong_clock unknown"),
         (valid.clone().header("content-type", "text/plain"), "415 unsupported_media_type no"),
         (valid.clone().header("host", "rebound.test"), "403 forbidden no"),

@@ -1,16 +1,13 @@
 //! The commands, reads and calls of an application.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raft_cluster::Pid;
 
 use super::Cluster;
 use crate::engine::{Call, Refusal};
 use crate::entry::{OpenBatch, Timestamp};
-use crate::machine::{
-    Host, Machine, Outcome, SpaceUse, StateMachine, decode_response, encode_command, encode_once,
-    encode_time,
-};
+use crate::machine::{Host, Machine, Outcome, SpaceUse, StateMachine, encode_command, encode_once};
 use crate::replica::{ProposeError, into_result};
 use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
@@ -73,12 +70,10 @@ impl<M: Machine> Cluster<M> {
         RequestId::from_parts(Timestamp::after_epoch(EPOCH + self.now()), random)
     }
 
-    /// Asks a server for the time of the log, and waits for it.
-    pub(in crate::testing) fn time(&mut self, server: Pid) -> SystemTime {
-        let ticket = self.enqueue(server, encode_time(), SpaceUse::Frees);
-        self.run_until(TIMEOUT, |cluster| cluster.outcome(ticket).is_some());
-        let outcome = self.outcome(ticket).expect("the server answers");
-        decode_response(outcome.expect("the response is kept")).expect("the response is a time")
+    /// Returns what [`Replica::cluster_time_local`](crate::Replica::cluster_time_local) would return.
+    #[cfg(test)]
+    pub(in crate::testing) fn time(&self, server: Pid) -> Timestamp {
+        self.process(server).expect("the server runs").parts.engine.cluster_time()
     }
 
     fn enqueue(&mut self, server: Pid, command: OpenBatch, space_use: SpaceUse) -> Ticket {

@@ -204,7 +204,7 @@ impl Backend for Cluster {
         unreachable!()
     }
 
-    fn cluster_time(&self) -> Result<Pending<SystemTime>, Failure> {
+    fn cluster_time(&self) -> SystemTime {
         unreachable!()
     }
 

@@ -13,7 +13,7 @@ use crate::entry::{HardState, LogEntry, Payload, Timestamp};
 use crate::id::{Index, LogId, MachineKind, Term};
 use crate::machine::{
     Applier, Captured, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine,
-    StoredSnapshot, encode_command, encode_once, encode_time,
+    StoredSnapshot, encode_command, encode_once,
 };
 use crate::request_id::RequestId;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
@@ -84,9 +84,8 @@ pub(super) fn entries() -> Vec<LogEntry> {
         body.append(&second, usize::MAX).unwrap();
         Payload::command(SESSION, sequence, body.close())
     };
-    // Neither of these reaches the state machine.
-    let mut repetition = encode_once::<Calls>(id(1), &echo("two")).unwrap();
-    repetition.append(&encode_time(), usize::MAX).unwrap();
+    // This does not reach the state machine.
+    let repetition = encode_once::<Calls>(id(1), &echo("two")).unwrap();
     let payloads = all_variants([
         Payload::Membership(membership().into()),
         Payload::OpenSession(open_session().into()),
@@ -203,6 +202,7 @@ fn a_large_snapshot_keeps_its_encoding() {
         Reused,
         Expired,
         WrongClock,
+        AlreadyApplied,
     ]);
     let Opened { snapshots, .. } = open(&SimulatedDisk::new(SEGMENT_BYTES), MEMBER);
     let mut writer = snapshots.create(LogId { term: Term(1), index: Index(2) }).unwrap();

@@ -123,7 +123,7 @@ fn the_servers_take_turns_with_their_checkpoints() {
 #[test]
 fn a_checkpoint_keeps_the_request_ids() {
     let mut cluster = start(1, settings());
-    let id = RequestId::at(cluster.time(ONE));
+    let id = RequestId::at(cluster.time(ONE).to_system_time());
     for _ in 0..2 {
         let ticket = cluster.propose_once(ONE, id, Command::Append(0, Bytes::new()));
         assert_eq!(cluster.wait(ticket).unwrap().position, 1);

@@ -104,15 +104,17 @@ fn a_late_copy_is_refused_after_later_ids_have_displaced_its_id() {
 }
 
 #[test]
-fn a_late_copy_is_refused_after_an_hour() {
+fn a_late_copy_is_known_as_applied_after_its_response_has_expired() {
     let mut cluster = Scenario::new(3);
     let id = next_id(&mut cluster);
     cluster.isolate(THREE);
     let late = submit(&mut cluster, THREE, id, 0);
     assert_eq!(attempt(&mut cluster, TWO, id, 0), Ok(()));
-    set_clocks(&mut cluster, EPOCH + HOUR);
+    set_clocks(&mut cluster, EPOCH + 23 * HOUR);
+    assert_eq!(attempt(&mut cluster, ONE, id, 0), Ok(()));
+    set_clocks(&mut cluster, EPOCH + 25 * HOUR);
     cluster.repair();
-    assert_eq!(outcome(&mut cluster, late), Err(NoResponse::Expired));
+    assert_eq!(outcome(&mut cluster, late), Err(NoResponse::AlreadyApplied));
     cluster.assert_reads(THREE, 0..1);
 }
 
@@ -151,19 +153,42 @@ fn an_id_that_was_too_early_is_applied_when_its_time_has_come() {
 }
 
 #[test]
-fn the_time_of_an_idle_cluster_is_current_on_a_follower_with_a_wrong_clock() {
+fn the_time_of_an_idle_cluster_advances_without_an_entry() {
     let mut cluster = Scenario::new(3);
     cluster.write(ONE, [0]);
-    set_clocks(&mut cluster, EPOCH + 2 * HOUR);
-    cluster.server(THREE).clock_offset = Duration::ZERO;
-    let earliest = true_time(&cluster) + 2 * HOUR - millis(200);
-    let time = cluster.time(THREE);
-    assert!((earliest..true_time(&cluster) + 2 * HOUR).contains(&time));
+    let last = cluster.raft(ONE).unwrap().commit();
+    cluster.run(seconds(30));
+    let lag = true_time(&cluster).duration_since(cluster.time(THREE).to_system_time()).unwrap();
+    assert!(lag < seconds(1), "{lag:?}");
+    assert!(cluster.raft(ONE).unwrap().commit() <= last + 1, "only the acknowledgement may follow");
+}
 
-    let id = RequestId::at(time);
-    assert_eq!(attempt(&mut cluster, THREE, id, 1), Ok(()));
-    assert_eq!(attempt(&mut cluster, TWO, id, 1), Ok(()));
-    cluster.assert_reads(ONE, 0..2);
+#[test]
+fn the_time_of_a_server_with_a_wrong_clock_gives_valid_ids_in_a_full_table() {
+    let mut cluster = with_small_table();
+    for (offset, first) in [(Duration::ZERO, 0), (EPOCH + 2 * HOUR, 6)] {
+        cluster.server(THREE).clock_offset = offset;
+        write_with_ids(&mut cluster, first..first + 5);
+        cluster.run(seconds(10));
+        let id = RequestId::at(cluster.time(THREE).to_system_time());
+        assert_eq!(attempt(&mut cluster, THREE, id, first + 5), Ok(()));
+        assert_eq!(attempt(&mut cluster, TWO, id, first + 5), Ok(()));
+    }
+    cluster.assert_reads(ONE, 0..12);
+}
+
+#[test]
+fn ids_from_correct_clocks_keep_working_after_the_time_has_jumped_ahead() {
+    let mut cluster = Scenario::new(3);
+    set_clocks(&mut cluster, EPOCH + 48 * HOUR);
+    cluster.write(ONE, [0]);
+    set_clocks(&mut cluster, EPOCH);
+    let ids = [next_id(&mut cluster), next_id(&mut cluster)];
+    for server in [TWO, THREE] {
+        assert_eq!(attempt(&mut cluster, server, ids[1], 1), Ok(()));
+        assert_eq!(attempt(&mut cluster, server, ids[0], 2), Ok(()));
+    }
+    cluster.assert_reads(ONE, 0..3);
 }
 
 /// Versions of a program have responses of different sizes. Here a smaller limit has the same effect.
@@ -175,7 +200,7 @@ fn a_server_that_has_dropped_a_response_neither_applies_its_command_again_nor_di
     let id = next_id(&mut cluster);
     assert_eq!(attempt(&mut cluster, THREE, id, 0), Ok(()));
     assert_eq!(attempt(&mut cluster, TWO, id, 0), Ok(()));
-    assert_eq!(attempt(&mut cluster, THREE, id, 0), Err(NoResponse::Lost));
+    assert_eq!(attempt(&mut cluster, THREE, id, 0), Err(NoResponse::AlreadyApplied));
     cluster.run(seconds(20));
     assert_eq!(cluster.status(ONE).unwrap().diverged, []);
     cluster.assert_reads(THREE, 0..1);

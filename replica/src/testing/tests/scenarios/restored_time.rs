@@ -39,11 +39,13 @@ fn warnings(cluster: &Scenario, server: Pid) -> Vec<Warning> {
 }
 
 #[test]
-fn the_status_warns_while_the_time_is_over_a_minute_ahead_of_a_quorum() {
-    assert_eq!(warnings(&after_wrong_clocks(3, seconds(55)), ONE), []);
+fn the_status_warns_while_the_time_is_over_five_seconds_ahead_of_a_quorum() {
+    assert_eq!(warnings(&after_wrong_clocks(3, seconds(3)), ONE), []);
+    let slightly_ahead = after_wrong_clocks(3, seconds(10));
+    assert_eq!(warnings(&slightly_ahead, ONE), [Warning::TimeAhead { seconds: 10 }]);
     let mut cluster = after_wrong_clocks(3, HOUR);
     for server in ALL {
-        assert_eq!(warnings(&cluster, server), [Warning::TimeAhead { minutes: 60 }]);
+        assert_eq!(warnings(&cluster, server), [Warning::TimeAhead { seconds: 3_600 }]);
         assert_eq!(cluster.problem(server), None);
     }
     for (server, count) in [(ONE, 1), (TWO, 0)] {
@@ -59,7 +61,7 @@ fn the_warning_does_not_come_and_go_with_five_servers() {
     for _ in 0..50 {
         cluster.write(ONE, [0]);
         cluster.run(millis(300));
-        assert_eq!(warnings(&cluster, ONE), [Warning::TimeAhead { minutes: 60 }]);
+        assert_eq!(warnings(&cluster, ONE), [Warning::TimeAhead { seconds: 3_600 }]);
         assert_eq!(warnings(&cluster, TWO), []);
     }
 }
@@ -126,7 +128,7 @@ fn a_restoring_machine_with_a_clock_ahead_causes_the_warning_and_tokens_stay_abo
     cluster.server(ONE).clock_offset += HOUR;
     let first = restore(&mut cluster, &backup, RestoreTime::Check, 1).index;
     cluster.run(seconds(2));
-    assert_eq!(warnings(&cluster, ONE), [Warning::TimeAhead { minutes: 60 }]);
+    assert_eq!(warnings(&cluster, ONE), [Warning::TimeAhead { seconds: 3_600 }]);
     let backup = cluster.backup(ONE).unwrap();
     cluster.server(ONE).clock_offset = EPOCH;
     assert!(restore(&mut cluster, &backup, RestoreTime::Reset, 1).index > first);

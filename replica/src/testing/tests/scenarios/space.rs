@@ -206,7 +206,7 @@ fn a_retry_is_refused_on_full_disks_and_gets_its_response_afterwards() {
     let retry = cluster.propose_once(TWO, id, grow());
     assert!(!has_passed(&mut cluster, retry));
 
-    let new_id = RequestId::at(cluster.time(TWO));
+    let new_id = RequestId::at(cluster.time(TWO).to_system_time());
     let deletion = cluster.propose_once(TWO, new_id, Change::Truncate(0));
     assert!(has_passed(&mut cluster, deletion));
     cluster.run(seconds(3));

@@ -96,6 +96,5 @@ fn appended_by(item: &[u8], time: Timestamp, history: &History, journal: &[u64])
             let is_first = !is_early && !journal.contains(&id);
             (is_first && history.is_applied(id as usize)).then_some(id)
         }
-        Item::Time => None,
     }
 }

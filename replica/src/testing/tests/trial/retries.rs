@@ -139,6 +139,9 @@ impl Retries {
             Err(NoResponse::Expired) if !history.is_applied(command) => {
                 history.check_refusal(command);
             }
+            Err(NoResponse::AlreadyApplied) => {
+                assert!(history.is_applied(command), "command {command} was never applied");
+            }
             Err(NoResponse::Expired | NoResponse::WrongClock | NoResponse::Lost) => {}
             Err(NoResponse::Invalid(cause)) => panic!("{cause}"),
         }
@@ -150,7 +153,7 @@ fn new_id(cluster: &Journals, server: Pid, random: &mut Rng) -> RequestId {
     let clock = if random.bool() {
         cluster.servers[&server].wall_clock(cluster.now())
     } else {
-        cluster.raft(server).unwrap().log().last_time()
+        cluster.time(server)
     };
     let ahead = if random.u8(..8) == 0 { random.u64(..4_000) } else { random.u64(..10) };
     let time = Timestamp::after_epoch(clock.since_epoch() + Duration::from_millis(ahead));

@@ -1,0 +1,122 @@
+//! Keeps the request ids of a machine on disk in its database. They change in the transaction of their commands.
+
+use std::sync::Arc;
+
+use redb::{
+    AccessGuard, ReadableTable, ReadableTableMetadata, StorageError, Table, TableDefinition,
+    WriteTransaction,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use crate::encoding::{decode, encode};
+use crate::entry::Timestamp;
+use crate::machine::error::MachineError;
+use crate::machine::requests::{ResponseKey, SortedMap};
+use crate::request_id::RequestId;
+use crate::storage::Database;
+
+/// A table from numbers to encoded values.
+pub(super) struct StoredMap<'tx> {
+    table: Table<'tx, u128, &'static [u8]>,
+    database: Arc<Database>,
+}
+
+type Value<'a> = AccessGuard<'a, &'static [u8]>;
+type Row<'a> = (AccessGuard<'a, u128>, Value<'a>);
+
+impl<'tx> StoredMap<'tx> {
+    /// Opens a table, or creates it.
+    pub(super) fn open(
+        database: Arc<Database>,
+        tx: &'tx WriteTransaction,
+        name: &'static str,
+    ) -> Result<Self, MachineError> {
+        let table = tx.open_table(TableDefinition::new(name));
+        let table = table.map_err(|error| failure(&database, error))?;
+        Ok(Self { table, database })
+    }
+}
+
+impl<K: Key, V: Serialize + DeserializeOwned> SortedMap<K, V> for StoredMap<'_> {
+    fn count(&self) -> Result<usize, MachineError> {
+        let count = self.table.len().map_err(|error| failure(&self.database, error))?;
+        Ok(usize::try_from(count).unwrap_or(usize::MAX))
+    }
+
+    fn smallest(&self) -> Result<Option<K>, MachineError> {
+        let key = self.table.first().and_then(decode_key);
+        key.map_err(|error| failure(&self.database, error))
+    }
+
+    fn greatest(&self) -> Result<Option<K>, MachineError> {
+        let key = self.table.last().and_then(decode_key);
+        key.map_err(|error| failure(&self.database, error))
+    }
+
+    fn get(&self, key: K) -> Result<Option<V>, MachineError> {
+        let value = self.table.get(key.to_number()).and_then(decode_value);
+        value.map_err(|error| failure(&self.database, error))
+    }
+
+    fn insert(&mut self, key: K, value: V) -> Result<(), MachineError> {
+        let mut bytes = Vec::new();
+        encode(&value, &mut bytes);
+        self.table
+            .insert(key.to_number(), &bytes[..])
+            .map_err(|error| failure(&self.database, error))?;
+        Ok(())
+    }
+
+    fn remove(&mut self, key: K) -> Result<Option<V>, MachineError> {
+        let value = self.table.remove(key.to_number()).and_then(decode_value);
+        value.map_err(|error| failure(&self.database, error))
+    }
+}
+
+/// A key that is stored as a number with the same order.
+trait Key: Sized {
+    fn to_number(self) -> u128;
+    fn from_number(number: u128) -> Option<Self>;
+}
+
+impl Key for RequestId {
+    fn to_number(self) -> u128 {
+        Uuid::from(self).as_u128()
+    }
+
+    fn from_number(number: u128) -> Option<Self> {
+        Self::try_from(Uuid::from_u128(number)).ok()
+    }
+}
+
+impl Key for ResponseKey {
+    fn to_number(self) -> u128 {
+        u128::from(self.number) << u64::BITS | u128::from(self.time.0)
+    }
+
+    fn from_number(number: u128) -> Option<Self> {
+        let high = u64::try_from(number >> u64::BITS).ok()?;
+        let low = u64::try_from(number & u128::from(u64::MAX)).ok()?;
+        Some(Self { number: high, time: Timestamp(low) })
+    }
+}
+
+fn decode_key<K: Key>(row: Option<Row<'_>>) -> Result<Option<K>, StorageError> {
+    let Some((number, _)) = row else { return Ok(None) };
+    K::from_number(number.value()).map(Some).ok_or_else(malformed)
+}
+
+fn decode_value<V: DeserializeOwned>(value: Option<Value<'_>>) -> Result<Option<V>, StorageError> {
+    let Some(value) = value else { return Ok(None) };
+    decode(&value.value().to_vec().into()).map(Some).map_err(|_| malformed())
+}
+
+fn malformed() -> StorageError {
+    StorageError::Corrupted("the table of request ids has a malformed row".into())
+}
+
+fn failure(database: &Database, error: impl Into<redb::Error>) -> MachineError {
+    MachineError::Database(database.explain(error))
+}
