@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use crossbeam_channel::Receiver;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{Event, Pending, Replica, RequestId};
+use raft_replica::{CheckError, Event, Pending, Replica, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,7 +20,7 @@ use crate::format::{Format, Payload, unencodable};
 /// A replica whose commands, queries and results are bytes. No method panics.
 ///
 /// [`submit`](Self::submit), its future and [`evaluate`](Self::evaluate) run the user's code. They and
-/// [`is_ready`](Self::is_ready) must not run on a worker of the async runtime.
+/// [`ready`](Self::ready) must not run on a worker of the async runtime.
 pub(crate) trait Backend: Send + Sync {
     /// Decodes, checks and proposes a command.
     fn submit(&self, id: Option<RequestId>, command: &Payload) -> Result<Submitted, Failure>;
@@ -28,7 +28,7 @@ pub(crate) trait Backend: Send + Sync {
     /// Answers a query from this server's copy.
     fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure>;
 
-    fn is_ready(&self) -> bool;
+    fn ready(&self) -> Result<(), CheckError>;
 
     fn barrier(&self) -> Pending<()>;
 
@@ -80,8 +80,8 @@ impl<S: AnyService> Backend for Replica<S> {
         })
     }
 
-    fn is_ready(&self) -> bool {
-        self.ready().is_ok()
+    fn ready(&self) -> Result<(), CheckError> {
+        self.ready()
     }
 
     fn barrier(&self) -> Pending<()> {

@@ -24,8 +24,9 @@ const MAX_MONITORING_CONNECTIONS: u32 = 64;
 /// The file descriptors that clients must leave to the replica and to the address for monitoring.
 const RESERVED_FILES: u32 = 512;
 
-/// How long a stopping server waits for the requests that have arrived. They wait for the cluster a little less.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a stopping server waits for the requests that have arrived, and for clients that read their responses. With
+/// the default drain, this fits into the 30 s after which systemd and Kubernetes kill a server.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Frontend {
     clients: Listener,
@@ -101,7 +102,7 @@ impl Frontend {
                 tracing::warn!("the server closes the connections of clients that are too slow");
             }
         });
-        // A probe may still wait for the replica, which ends that wait when it stops.
+        // A route of the user's own may still run a blocking task.
         self.runtime.shutdown_background();
     }
 }

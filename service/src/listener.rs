@@ -9,6 +9,7 @@ mod tracked;
 use std::io;
 use std::net::{self, SocketAddr};
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -99,8 +100,13 @@ impl Listener {
         if let Err(error) = connections.add_backlog(self.socket).await {
             tracing::warn!("cannot accept the last clients: {error}");
         }
-        // This cannot fail, since nothing closes the semaphore.
-        let _ = connections.permits.acquire_many(self.max_connections).await;
+        let mut all_closed = pin!(connections.permits.acquire_many(self.max_connections));
+        loop {
+            tokio::select! {
+                _ = &mut all_closed => return,
+                _ = expiry.tick() => connections.table.lock().expire(Instant::now()),
+            }
+        }
     }
 }
 

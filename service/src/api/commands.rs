@@ -22,7 +22,7 @@ use crate::pool::Pool;
 const MAX_STALL: Duration = REQUEST_TIMEOUT.saturating_sub(MAX_QUEUE_TIME);
 
 /// How long a command waits even though other commands finish. Its own decoding or its `check` may hang.
-const MAX_RESPONSE_TIME: Duration = Duration::from_secs(60);
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(35);
 
 /// How long a command waits for its turn while others are being refused. A queue absorbs a burst, but under lasting
 /// overload it never drains, and every command would spend [`MAX_QUEUE_TIME`] of its client's patience in it.

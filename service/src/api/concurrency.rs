@@ -77,6 +77,10 @@ impl ConcurrencyLimit {
         let now = Instant::now();
         let mut state = self.state.lock();
         if state.in_flight == 0 {
+            // After a pause, the limit of an earlier burst says little about the next one.
+            if now - state.last_progress > TARGET_LATENCY {
+                state.limit = state.limit.min(INITIAL_LIMIT);
+            }
             state.last_progress = now;
         }
         state.in_flight += 1;
@@ -173,6 +177,13 @@ mod tests {
     async fn the_limit_grows_under_load_and_returns_when_the_load_ends() {
         let limit = saturated_limit().await;
         run_batch(&limit, 1, QUICK, 10).await;
+        assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, INITIAL_LIMIT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_limit_returns_after_a_pause() {
+        let limit = saturated_limit().await;
+        advance(2 * TARGET_LATENCY).await;
         assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, INITIAL_LIMIT);
     }
 

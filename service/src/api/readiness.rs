@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::Mutex;
-use raft_replica::Event;
+use raft_replica::{CheckError, Event};
 
 use crate::backend::Backend;
 use crate::error::{Context, Error};
@@ -18,45 +18,113 @@ const PAUSE_WHILE_NOT_READY: Duration = Duration::from_millis(100);
 /// For how long a successful check counts if the next one hangs.
 const MAX_AGE: Duration = Duration::from_secs(4);
 
-/// When the latest check has ended, if it has succeeded.
-type Confirmation = Mutex<Option<Instant>>;
+/// For how long a ready server may be behind. All servers apply the same log, so a burst of slow commands sets all of
+/// them back together, and a load balancer would have none left.
+const MAX_TIME_BEHIND: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub(super) struct Readiness(Arc<Confirmation>);
+pub(super) struct Readiness(Arc<Mutex<Checks>>);
+
+#[derive(Debug, Default)]
+struct Checks {
+    last_success: Option<Instant>,
+    ready_until: Option<Instant>,
+}
 
 impl Readiness {
     /// Starts a thread, which ends when the replica stops or the result is dropped.
     pub(super) fn follow(backend: &Arc<dyn Backend>) -> Result<Self, Error> {
         let readiness = Self(Arc::default());
-        let confirmation = Arc::downgrade(&readiness.0);
+        let checks = Arc::downgrade(&readiness.0);
         let events = backend.events();
         let backend = Arc::downgrade(backend);
         let builder = thread::Builder::new().name("service-ready".to_owned());
-        let thread = builder.spawn(move || keep_checking(&backend, &events, &confirmation));
+        let thread = builder.spawn(move || keep_checking(&backend, &events, &checks));
         thread.context("cannot start a thread")?;
         Ok(readiness)
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.0.lock().is_some_and(|confirmed| confirmed.elapsed() < MAX_AGE)
+        self.0.lock().is_ready(Instant::now())
+    }
+}
+
+impl Checks {
+    fn record(&mut self, result: &Result<(), CheckError>, now: Instant) {
+        let is_ready = match result {
+            Ok(()) => {
+                self.last_success = Some(now);
+                true
+            }
+            Err(CheckError::Behind) if self.is_ready(now) => {
+                self.last_success.is_some_and(|success| now < success + MAX_TIME_BEHIND)
+            }
+            Err(_) => false,
+        };
+        self.ready_until = is_ready.then(|| now + MAX_AGE);
+    }
+
+    fn is_ready(&self, now: Instant) -> bool {
+        self.ready_until.is_some_and(|end| now < end)
     }
 }
 
 fn keep_checking(
     backend: &Weak<dyn Backend>,
     events: &Receiver<Event>,
-    confirmation: &Weak<Confirmation>,
+    checks: &Weak<Mutex<Checks>>,
 ) {
-    while let Some(confirmation) = confirmation.upgrade() {
-        let is_ready = backend.upgrade().is_some_and(|backend| backend.is_ready());
-        *confirmation.lock() = is_ready.then(Instant::now);
+    while let Some(checks) = checks.upgrade() {
+        let Some(result) = backend.upgrade().map(|backend| backend.ready()) else {
+            return;
+        };
+        checks.lock().record(&result, Instant::now());
 
-        let pause = if is_ready { PAUSE_WHILE_READY } else { PAUSE_WHILE_NOT_READY };
+        let pause = if result.is_ok() { PAUSE_WHILE_READY } else { PAUSE_WHILE_NOT_READY };
         if events.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
-            *confirmation.lock() = None;
+            *checks.lock() = Checks::default();
             return;
         }
         // One check covers all events that have arrived.
         while events.try_recv().is_ok() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_ready_server_may_be_behind_for_a_while() {
+        let start = Instant::now();
+        let mut checks = Checks::default();
+        checks.record(&Ok(()), start);
+        for second in 1..30 {
+            let now = start + second * SECOND;
+            checks.record(&Err(CheckError::Behind), now);
+            assert_eq!(checks.is_ready(now), now < start + MAX_TIME_BEHIND, "{second}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_has_lost_its_majority_is_not_ready_until_it_has_caught_up() {
+        let now = Instant::now();
+        let mut checks = Checks::default();
+        checks.record(&Ok(()), now);
+        for error in [CheckError::Unconfirmed, CheckError::Behind] {
+            checks.record(&Err(error), now);
+            assert!(!checks.is_ready(now));
+        }
+    }
+
+    #[test]
+    fn a_success_expires_if_the_next_check_hangs() {
+        let now = Instant::now();
+        let mut checks = Checks::default();
+        checks.record(&Ok(()), now);
+        assert!(checks.is_ready(now + PAUSE_WHILE_READY));
+        assert!(!checks.is_ready(now + MAX_AGE));
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::failure::{Code, Failure};
-use crate::min_rate::{self, MAX_LAG};
+use crate::min_rate::{self, MAX_LAG, MAX_PAUSE};
 
 /// The budget is exhausted when the undelivered responses have this many bytes.
 pub(super) const BUDGET_BYTES: usize = 32 << 20;
@@ -166,7 +166,7 @@ impl Stored {
     /// keep the whole response alive after it has been dropped.
     fn read(&mut self, start: usize, end: usize) -> Bytes {
         let credited = self.deadline + min_rate::time_for(end - start);
-        self.deadline = credited.min(Instant::now() + MAX_LAG);
+        self.deadline = credited.min(Instant::now() + MAX_PAUSE);
         Bytes::copy_from_slice(&self.bytes[start..end])
     }
 }
@@ -294,6 +294,20 @@ mod tests {
         assert!(steady.await.unwrap());
         assert!(fast.await.unwrap());
         assert!(!slow.await.unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_is_ahead_of_the_minimum_rate_may_pause_for_a_minute() {
+        let (budget, responses) = exhausted_budget();
+        let mut bodies = responses.map(Body::from);
+        for body in &mut bodies {
+            for _ in 0..MAX_CHARGE_BYTES / CHUNK_BYTES / 2 {
+                body.frame().await.unwrap().unwrap();
+            }
+        }
+        let begun = Instant::now();
+        budget.wait_for_space().await;
+        assert_eq!(begun.elapsed(), MAX_PAUSE);
     }
 
     #[tokio::test(start_paused = true)]

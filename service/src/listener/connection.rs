@@ -25,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 use tower_service::Service;
 
 use super::handshake::Handshakes;
-use super::table::Activity;
+use super::table::{Activity, Recipient};
 use super::tracked::{TrackedBody, TrackedSocket, Tracker};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
@@ -166,10 +166,11 @@ async fn respond(
     let is_post = request.method() == Method::POST;
     let request = request.map(|body| TrackedBody::new(body, Arc::clone(tracker)));
     let Ok(mut response) = router.call(request).await;
-    tracker.record(Activity::Responded);
+    let is_caller = is_post && !is_turned_away(response.status());
+    let recipient = if is_caller { Recipient::Caller } else { Recipient::Anyone };
+    tracker.record(Activity::Responded(recipient));
 
-    let may_be_stranger = !is_post || is_turned_away(response.status());
-    let is_unwelcome = may_be_stranger && tracker.count_connections() > CROWD;
+    let is_unwelcome = !is_caller && tracker.count_connections() > CROWD;
     // After an unread body, hyper closes the connection without saying so. A proxy would send another client's request.
     if is_unwelcome || tracker.has_unread_body() {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

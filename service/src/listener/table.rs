@@ -18,15 +18,12 @@ use tokio::sync::oneshot;
 use crate::metrics::Metrics;
 use crate::min_rate;
 
-/// How long a client may take to send a request, apart from an upload. An upload may also wait this long for its turn.
+/// How long a client may take to send a request, apart from an upload. An upload may also wait this long for its turn,
+/// and a stranger may leave a response unread for this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far an upload may fall behind the minimum rate while others wait for their turn.
 const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
-
-/// How long a client may leave its socket full. The kernel reports progress in large steps, so a client that reads at
-/// the minimum rate can seem to pause for several seconds.
-const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How many bytes all incomplete requests and handshakes may have, apart from uploads.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
@@ -37,9 +34,13 @@ const MAX_UPLOADING_BYTES: usize = 16 << 20;
 /// The most that one upload reserves. It is also the reservation for a body of unknown length.
 pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 
-/// If fewer than one in this many connections wait for their clients, a full server closes a working one. New
-/// connections would otherwise only replace each other.
+/// If fewer than one in this many connections are [`EXPENDABLE`], a full server closes a [`BUSY`] one. New connections
+/// would otherwise only replace each other.
 const RESERVE_RATIO: usize = 16;
+
+/// The phases in which the server has invested nothing for a caller.
+const EXPENDABLE: [Phase; 4] = [Phase::Receiving, Phase::Queued, Phase::Sending, Phase::Idle];
+const BUSY: [Phase; 3] = [Phase::Uploading, Phase::Working, Phase::Delivering];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ConnectionId(u64);
@@ -55,7 +56,9 @@ enum Phase {
     Uploading,
     /// The server must respond. Each handler has a deadline of its own.
     Working,
-    /// The client must read, since the socket is full.
+    /// A caller, which is a client with a valid token, must read because the socket is full.
+    Delivering,
+    /// The same for a client that may be a stranger.
     Sending,
     /// The client may begin another request.
     Idle,
@@ -66,16 +69,24 @@ enum Phase {
 pub(super) enum Activity {
     Received { bytes: usize },
     RequestComplete,
-    Responded,
+    Responded(Recipient),
     WriteBlocked,
     Flushed,
+}
+
+/// Who gets a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recipient {
+    /// The request has passed the check of its token, if there is one. The response may be that of an applied command.
+    Caller,
+    Anyone,
 }
 
 #[derive(Debug)]
 pub(super) struct Table {
     connections: HashMap<ConnectionId, Connection>,
     /// The connections in each phase, oldest first.
-    queues: [BTreeSet<(Instant, ConnectionId)>; 6],
+    queues: [BTreeSet<(Instant, ConnectionId)>; 7],
     /// The sum of `received_bytes` in the phase `Receiving`.
     receiving_bytes: usize,
     /// The sum of `reserved_bytes` in the phase `Uploading`.
@@ -93,6 +104,8 @@ struct Connection {
     received_bytes: usize,
     /// The expected size of the latest upload.
     reserved_bytes: usize,
+    /// Who gets the latest response.
+    recipient: Recipient,
     /// A queued upload proceeds when this is dropped.
     hold_upload: Option<oneshot::Sender<()>>,
     /// The connection closes when this is dropped.
@@ -123,6 +136,7 @@ impl Table {
             since: now,
             received_bytes: 0,
             reserved_bytes: 0,
+            recipient: Recipient::Anyone,
             hold_upload: None,
             _keep_open: keep_open,
         };
@@ -174,7 +188,8 @@ impl Table {
             (Phase::Receiving, REQUEST_TIMEOUT, "slow_request"),
             (Phase::Uploading, max_lag, "slow_request"),
             (Phase::Queued, REQUEST_TIMEOUT, "too_many_uploads"),
-            (Phase::Sending, SEND_TIMEOUT, "unread_response"),
+            (Phase::Delivering, min_rate::MAX_PAUSE, "unread_response"),
+            (Phase::Sending, REQUEST_TIMEOUT, "unread_response"),
         ] {
             while let Some((since, id)) = self.oldest(phase) {
                 if now < since + timeout {
@@ -187,15 +202,26 @@ impl Table {
 
     /// Closes one connection, so that a new one can be accepted.
     pub(super) fn evict(&mut self, now: Instant) {
-        let total = self.connections.len();
-        let waiting = total - self.queues[Phase::Working as usize].len();
-        let phases: &[Phase] = if waiting * RESERVE_RATIO < total {
-            &[Phase::Working]
+        let count = |phase| self.queues[phase as usize].len();
+        let expendable: usize = EXPENDABLE.into_iter().map(count).sum();
+        let victim = if expendable * RESERVE_RATIO < self.connections.len() {
+            self.least_valuable_busy(now)
         } else {
-            &[Phase::Receiving, Phase::Queued, Phase::Uploading, Phase::Sending, Phase::Idle]
+            self.oldest_in(&EXPENDABLE)
         };
-        if let Some((_, id)) = phases.iter().filter_map(|&phase| self.oldest(phase)).min() {
+        if let Some((_, id)) = victim {
             self.close(id, "too_many_connections", now);
+        }
+    }
+
+    /// A very old request is a watch, which loses nothing. Otherwise the oldest requests are the commands that were
+    /// already proposed, whereas the newest one probably still waits for its turn.
+    fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
+        let working = &self.queues[Phase::Working as usize];
+        match working.first() {
+            Some(&(since, id)) if now >= since + REQUEST_TIMEOUT => Some((since, id)),
+            Some(_) => working.last().copied(),
+            None => self.oldest_in(&BUSY),
         }
     }
 
@@ -225,6 +251,10 @@ impl Table {
 
     fn oldest(&self, phase: Phase) -> Option<(Instant, ConnectionId)> {
         self.queues[phase as usize].first().copied()
+    }
+
+    fn oldest_in(&self, phases: &[Phase]) -> Option<(Instant, ConnectionId)> {
+        phases.iter().filter_map(|&phase| self.oldest(phase)).min()
     }
 
     fn close(&mut self, id: ConnectionId, reason: &'static str, now: Instant) {
@@ -260,10 +290,15 @@ impl Connection {
     fn record(&mut self, activity: Activity, now: Instant) {
         match (self.phase, activity) {
             (_, Activity::RequestComplete) => self.enter(Phase::Working, now),
-            (_, Activity::Responded) | (Phase::Sending, Activity::Flushed) => {
+            (_, Activity::Responded(recipient)) => {
                 self.enter(Phase::Idle, now);
+                self.recipient = recipient;
             }
-            (Phase::Idle, Activity::WriteBlocked) => self.enter(Phase::Sending, now),
+            (Phase::Idle, Activity::WriteBlocked) => match self.recipient {
+                Recipient::Caller => self.enter(Phase::Delivering, now),
+                Recipient::Anyone => self.enter(Phase::Sending, now),
+            },
+            (Phase::Delivering | Phase::Sending, Activity::Flushed) => self.enter(Phase::Idle, now),
             (Phase::Idle, Activity::Received { bytes }) => {
                 self.enter(Phase::Receiving, now);
                 self.received_bytes = bytes;
@@ -298,6 +333,7 @@ mod tests {
     use super::*;
 
     const BYTE: Activity = Activity::Received { bytes: 1 };
+    const RESPONDED: Activity = Activity::Responded(Recipient::Caller);
     const SECOND: Duration = Duration::from_secs(1);
     const MIN_BYTES_PER_SECOND: usize = 16 << 10;
     const MAX_UPLOADS: usize = MAX_UPLOADING_BYTES / MAX_RESERVATION_BYTES;
@@ -357,7 +393,7 @@ mod tests {
     #[test]
     fn a_trickle_of_bytes_does_not_extend_the_deadline() {
         let mut trial = Trial::new();
-        let slow = trial.connect(&[Activity::Responded]);
+        let slow = trial.connect(&[RESPONDED]);
         for _ in 0..REQUEST_TIMEOUT.as_secs() {
             assert_eq!(trial.are_open([slow]), [true]);
             trial.table.record(slow, BYTE, trial.now);
@@ -372,23 +408,47 @@ mod tests {
         use Activity::{Flushed, RequestComplete, Responded, WriteBlocked};
         let mut trial = Trial::new();
         let silent = trial.connect(&[]);
-        let deaf = trial.connect(&[Responded, WriteBlocked, BYTE]);
-        let idle = trial.connect(&[Responded, WriteBlocked, Flushed]);
+        let deaf_stranger = trial.connect(&[Responded(Recipient::Anyone), WriteBlocked, BYTE]);
+        let deaf_caller = trial.connect(&[RESPONDED, WriteBlocked, BYTE]);
+        let idle = trial.connect(&[RESPONDED, WriteBlocked, Flushed]);
         let watcher = trial.connect(&[BYTE, RequestComplete, BYTE]);
-        let all = [silent, deaf, idle, watcher];
+        let all = [silent, deaf_stranger, deaf_caller, idle, watcher];
         trial.pass(REQUEST_TIMEOUT);
-        assert_eq!(trial.are_open(all), [false, true, true, true]);
-        trial.pass(SEND_TIMEOUT - REQUEST_TIMEOUT);
-        assert_eq!(trial.are_open(all), [false, false, true, true]);
+        assert_eq!(trial.are_open(all), [false, false, true, true, true]);
+        trial.pass(min_rate::MAX_PAUSE - REQUEST_TIMEOUT);
+        assert_eq!(trial.are_open(all), [false, false, false, true, true]);
         trial.pass(24 * 3_600 * SECOND);
-        assert_eq!(trial.are_open(all), [false, false, true, true]);
+        assert_eq!(trial.are_open(all), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_flood_of_connections_does_not_displace_the_transfers_of_callers() {
+        let mut trial = Trial::new();
+        let download = trial.connect(&[RESPONDED, Activity::WriteBlocked]);
+        let upload = trial.upload();
+        trial.pass(SECOND);
+        for _ in 0..10 {
+            trial.connect(&[]);
+            trial.table.evict(trial.now);
+        }
+        assert_eq!(trial.are_open([download, upload]), [true, true]);
+    }
+
+    #[test]
+    fn a_server_full_of_commands_closes_the_newest_one() {
+        let mut trial = Trial::new();
+        let proposed = trial.connect(&[Activity::RequestComplete]);
+        trial.pass(SECOND);
+        let waiting = trial.connect(&[Activity::RequestComplete]);
+        trial.table.evict(trial.now);
+        assert_eq!(trial.are_open([proposed, waiting]), [true, false]);
     }
 
     #[test]
     fn a_new_connection_replaces_the_one_that_has_waited_longest_for_its_client() {
         let mut trial = Trial::new();
         let watcher = trial.connect(&[Activity::RequestComplete]);
-        let idle = trial.connect(&[Activity::Responded]);
+        let idle = trial.connect(&[RESPONDED]);
         trial.pass(SECOND);
         let probe = trial.connect(&[]);
         trial.table.evict(trial.now);
@@ -402,6 +462,7 @@ mod tests {
         for _ in 0..RESERVE_RATIO {
             trial.connect(&[Activity::RequestComplete]);
         }
+        trial.pass(REQUEST_TIMEOUT);
         let probe = trial.connect(&[]);
         trial.table.evict(trial.now);
         assert_eq!(trial.are_open([oldest, probe]), [false, true]);

@@ -9,7 +9,7 @@ use crossbeam_channel::Receiver;
 use http_body_util::BodyExt;
 use raft_replica::prometheus::prometheus_client::metrics::gauge::Gauge;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{Event, Pending};
+use raft_replica::{CheckError, Event, Pending};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -188,7 +188,7 @@ impl Backend for Cluster {
         unreachable!()
     }
 
-    fn is_ready(&self) -> bool {
+    fn ready(&self) -> Result<(), CheckError> {
         unreachable!()
     }
 
