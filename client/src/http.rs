@@ -29,6 +29,9 @@ const JSON: &str = "application/json";
 const MESSAGE_PACK: &str = "application/msgpack";
 const PROBLEM: &str = "application/problem+json";
 
+/// The latest time that a UUIDv7 can hold.
+const MAX_ID_MILLIS: u64 = (1 << 48) - 1;
+
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
 /// A digest becomes part of the next url, and `ureq` panics if that gets too long.
@@ -189,7 +192,8 @@ fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Rep
         let leader = header(&response, "raft-leader").map(str::to_owned);
         // The header is only a hint. Without it, the client asks `/v1/ids` for the time.
         let millis = header(&response, "raft-time").and_then(|millis| millis.parse().ok());
-        let cluster_time = millis.map(Duration::from_millis);
+        let cluster_time =
+            millis.filter(|&millis| millis <= MAX_ID_MILLIS).map(Duration::from_millis);
         return Ok(Reply::Success(Success { body, digest, leader, cluster_time }));
     }
     if content_type == Some(PROBLEM) {

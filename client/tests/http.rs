@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Barrier;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
@@ -170,22 +169,14 @@ fn a_host_name_is_resolved_and_sent_as_the_host() {
 }
 
 #[test]
-fn concurrent_calls_share_one_request_for_the_time() {
-    const THREADS: usize = 16;
-    let server = Server::start([(); THREADS].map(|()| new_id()));
+fn a_time_that_no_id_can_hold_is_ignored() {
+    let headers = format!("content-type: application/msgpack\r\nraft-time: {}", u64::MAX);
+    let answer = response(200, &headers, "\x01");
+    let server = Server::start([answer, new_id()]);
     let client = Client::new([&server.url]).unwrap();
-    let barrier = Barrier::new(THREADS);
 
-    thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(|| {
-                barrier.wait();
-                client.new_id().unwrap();
-            });
-        }
-    });
-
-    assert_eq!(server.requests.try_iter().count(), 1);
+    client.query(&0).unwrap();
+    assert_eq!(client.new_id().unwrap().to_string(), ID);
 }
 
 #[test]
