@@ -39,7 +39,7 @@ pub struct Options {
     /// The private key of the certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// The bearer tokens of the clients, one per line. `TOKEN read` allows only queries. Changes need no restart
+    /// The bearer tokens of the clients, one per line. `TOKEN read` allows only queries and metrics. Changes need no restart
     #[arg(long, value_name = "FILE")]
     pub tokens: Option<PathBuf>,
     /// Allow an address for clients beyond loopback without TLS and tokens
@@ -98,7 +98,16 @@ impl Options {
                 format!("the configuration has no server {pid} with an `info`; see --help");
             return Err(Error::new(message));
         };
-        let info = Info::deserialize(info)
+        // A program may keep settings of its own there, so an unknown field is not an error.
+        let warn_unknown = |field: serde_ignored::Path<'_>| {
+            let field = field.to_string();
+            if field != "public_url" {
+                tracing::warn!(
+                    "raft-service ignores the field `{field}` in the `info` of server {pid}"
+                );
+            }
+        };
+        let info: Info = serde_ignored::deserialize(info, warn_unknown)
             .context(format_args!("the `info` of server {pid} is invalid"))?;
         if !self.insecure_peers {
             raft_process::require_keys(&config, pid)

@@ -76,13 +76,14 @@ fn is_own(header: &HeaderValue, own_hosts: &[String], is_own_address: fn(IpAddr)
 }
 
 fn check_token(headers: &HeaderMap, needed: Right, tokens: &Tokens) -> Result<(), Failure> {
-    match bearer_token(headers).and_then(|secret| tokens.right_of(secret)) {
+    let Some(secret) = bearer_token(headers) else {
+        let detail = "send a token as `Authorization: Bearer TOKEN`";
+        return Err(Failure::new(Code::Unauthorized, detail));
+    };
+    match tokens.right_of(secret) {
         Some(right) if right >= needed => Ok(()),
         Some(_) => Err(Failure::new(Code::Forbidden, "this token allows only queries")),
-        None => {
-            let detail = "send a valid token as `Authorization: Bearer TOKEN`";
-            Err(Failure::new(Code::Unauthorized, detail))
-        }
+        None => Err(Failure::new(Code::Unauthorized, "this server does not know the token")),
     }
 }
 

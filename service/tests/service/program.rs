@@ -76,6 +76,14 @@ fn the_address_for_monitoring_needs_no_token_and_has_no_api() {
 }
 
 #[test]
+fn a_misspelt_setting_gets_a_warning() {
+    let site = Site::with_clients(1);
+    site.set_info("metric", |_| json!("127.0.0.1:0"));
+    let process = Process::spawn(&mut site.server_command(example("bookings"), 1, &[]));
+    process.stdout.until("ignores the field `metric`");
+}
+
+#[test]
 fn a_failed_start_exits_with_1_and_wrong_use_with_2() {
     let site = Site::with_clients(1);
     let run = |pid, options| {
