@@ -39,19 +39,15 @@ fn an_id_is_applied_once_at_whichever_server_it_arrives() {
         assert_eq!(cluster.client(url).propose_once(id, &5).unwrap(), 5);
     }
 
-    // The service forgets such an old id at once.
+    // The age of an id does not matter while the cluster has forgotten none.
     let from_2001: RequestId = "00e8d4a5-1000-7000-8000-000000000000".parse().unwrap();
-    match client.propose_once(from_2001, &6) {
-        // On a busy machine, the client repeats the command before the first attempt is answered.
-        Err(ProposeError::Unknown { source, .. }) => assert_eq!(code_of(source), "expired"),
-        result => assert_eq!(result.unwrap(), 11),
+    for _ in 0..2 {
+        assert_eq!(client.propose_once(from_2001, &6).unwrap(), 11);
     }
 
-    for (id, expected) in [(id, "reused"), (from_2001, "expired")] {
-        let result = client.propose_once(id, &6);
-        let Err(ProposeError::Unknown { source, .. }) = result else { panic!("{result:?}") };
-        assert_eq!(code_of(source), expected);
-    }
+    let result = client.propose_once(id, &6);
+    let Err(ProposeError::Unknown { source, .. }) = result else { panic!("{result:?}") };
+    assert_eq!(code_of(source), "reused");
     assert_eq!(client.query(&()).unwrap(), 11);
 }
 

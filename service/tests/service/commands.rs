@@ -102,7 +102,7 @@ fn each_mistake_has_its_status_and_says_whether_the_command_was_applied() {
         assert_eq!(request.send(&server.url).problem(), expected);
     }
 
-    assert_eq!(query(&json!("All")).send(&server.url).ok(), json!({"All": {"a": 1}}));
+    assert_eq!(query(&json!("All")).send(&server.url).ok(), json!({"All": {}}));
     let series = r#"raft_service_responses_total{path="/v1/query",code="panicked"}"#;
     assert_eq!(metric(&server.url, series), 2);
 }
