@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_replica::RequestId;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::admission::{Admission, Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT};
@@ -33,10 +33,8 @@ pub(super) struct Commands {
     backend: Arc<dyn Backend>,
     pool: Pool,
     admission: Admission,
-    /// The waiting commands take this lock in the order of their arrival.
-    queue: Mutex<()>,
     /// When a command has last got no turn.
-    last_refusal: parking_lot::Mutex<Option<Instant>>,
+    last_refusal: Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
     responses: Arc<ResponseBudget>,
 }
@@ -47,8 +45,7 @@ impl Commands {
             backend,
             pool,
             admission: Admission::new(REQUEST_LIMITS),
-            queue: Mutex::new(()),
-            last_refusal: parking_lot::Mutex::new(None),
+            last_refusal: Mutex::new(None),
             concurrency: Arc::new(ConcurrencyLimit::new()),
             responses: Arc::new(responses),
         }
@@ -92,10 +89,9 @@ impl Commands {
     }
 
     async fn take_turn(&self) -> InFlight {
-        let _first_in_queue = self.queue.lock().await;
-        self.concurrency.wait_for_capacity().await;
+        let permit = self.concurrency.acquire().await;
         self.responses.wait_for_space().await;
-        self.concurrency.start()
+        permit.start()
     }
 
     /// Explains why a command has not got its turn. The clients of a stalled server should move to another one.

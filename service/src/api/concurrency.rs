@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::response_budget::BUDGET_BYTES;
@@ -32,21 +32,28 @@ const TARGET_LATENCY: Duration = Duration::from_millis(1_500);
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimit {
     state: Mutex<State>,
-    finished: Notify,
+    /// The permits that no command has. Commands get them in the order of their arrival.
+    free_permits: Semaphore,
 }
 
 #[derive(Debug)]
 struct State {
     limit: usize,
+    /// How many permits exist. After the limit has fallen, the surplus ones disappear as they return.
+    permits: usize,
     in_flight: usize,
     /// When a command has last finished, or has started while none was in flight.
     last_progress: Instant,
 }
 
+/// Allows one command to start.
+#[derive(Debug)]
+pub(super) struct Permit(Arc<ConcurrencyLimit>);
+
 /// Counts a command as in flight until it is dropped.
 #[derive(Debug)]
 pub(super) struct InFlight {
-    limit: Arc<ConcurrencyLimit>,
+    permit: Permit,
     started: Instant,
     /// How many commands were in flight at the start, including this one.
     load: usize,
@@ -62,29 +69,22 @@ struct Sample {
 
 impl ConcurrencyLimit {
     pub(super) fn new() -> Self {
-        let state = State { limit: INITIAL_LIMIT, in_flight: 0, last_progress: Instant::now() };
-        Self { state: Mutex::new(state), finished: Notify::new() }
+        let state = State {
+            limit: INITIAL_LIMIT,
+            permits: INITIAL_LIMIT,
+            in_flight: 0,
+            last_progress: Instant::now(),
+        };
+        Self { state: Mutex::new(state), free_permits: Semaphore::new(INITIAL_LIMIT) }
     }
 
-    /// Waits until another command may start. Only one task may wait at a time.
-    pub(super) async fn wait_for_capacity(&self) {
-        while self.is_reached() {
-            self.finished.notified().await;
+    /// Waits until another command may start.
+    pub(super) async fn acquire(self: &Arc<Self>) -> Permit {
+        // This cannot fail, since nothing closes the semaphore.
+        if let Ok(permit) = self.free_permits.acquire().await {
+            permit.forget();
         }
-    }
-
-    pub(super) fn start(self: &Arc<Self>) -> InFlight {
-        let now = Instant::now();
-        let mut state = self.state.lock();
-        if state.in_flight == 0 {
-            // After a pause, the limit of an earlier burst says little about the next one.
-            if now - state.last_progress > TARGET_LATENCY {
-                state.limit = state.limit.min(INITIAL_LIMIT);
-            }
-            state.last_progress = now;
-        }
-        state.in_flight += 1;
-        InFlight { limit: Arc::clone(self), started: now, load: state.in_flight }
+        Permit(Arc::clone(self))
     }
 
     /// Returns for how long the commands in flight have made no progress.
@@ -93,9 +93,41 @@ impl ConcurrencyLimit {
         if state.in_flight == 0 { Duration::ZERO } else { state.last_progress.elapsed() }
     }
 
-    fn is_reached(&self) -> bool {
-        let state = self.state.lock();
-        state.in_flight >= state.limit
+    /// Adds or removes free permits until their total equals the limit, or none is free.
+    fn adjust_permits(&self, state: &mut State) {
+        if state.permits < state.limit {
+            self.free_permits.add_permits(state.limit - state.permits);
+            state.permits = state.limit;
+        } else {
+            state.permits -= self.free_permits.forget_permits(state.permits - state.limit);
+        }
+    }
+}
+
+impl Permit {
+    pub(super) fn start(self) -> InFlight {
+        let now = Instant::now();
+        let mut state = self.0.state.lock();
+        if state.in_flight == 0 {
+            // After a pause, the limit of an earlier burst says little about the next one.
+            if now - state.last_progress > TARGET_LATENCY {
+                state.limit = state.limit.min(INITIAL_LIMIT);
+                self.0.adjust_permits(&mut state);
+            }
+            state.last_progress = now;
+        }
+        state.in_flight += 1;
+        let load = state.in_flight;
+        drop(state);
+        InFlight { permit: self, started: now, load }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.permits -= 1;
+        self.0.adjust_permits(&mut state);
     }
 }
 
@@ -103,7 +135,7 @@ impl InFlight {
     /// Adjusts the limit. A command that was refused says nothing about the cluster, so it is only dropped.
     pub(super) fn finish(self, response_bytes: usize) {
         let now = Instant::now();
-        let mut state = self.limit.state.lock();
+        let mut state = self.permit.0.state.lock();
         let load = self.load.max(state.in_flight);
         let sample = Sample { load, latency: now - self.started, response_bytes };
         state.limit = sample.max_limit().min(state.limit + 1);
@@ -113,8 +145,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.limit.state.lock().in_flight -= 1;
-        self.limit.finished.notify_one();
+        self.permit.0.state.lock().in_flight -= 1;
     }
 }
 
@@ -148,8 +179,8 @@ mod tests {
         response_bytes: usize,
     ) -> usize {
         let mut batch = Vec::new();
-        while batch.len() < commands && !limit.is_reached() {
-            batch.push(limit.start());
+        while batch.len() < commands && limit.free_permits.available_permits() > 0 {
+            batch.push(limit.acquire().await.start());
         }
         advance(latency).await;
         let count = batch.len();
@@ -215,8 +246,8 @@ mod tests {
         let time_per_command = Duration::from_millis(50);
         let mut in_flight = std::collections::VecDeque::new();
         for number in 0..1_000 {
-            while !limit.is_reached() {
-                in_flight.push_back(limit.start());
+            while limit.free_permits.available_permits() > 0 {
+                in_flight.push_back(limit.acquire().await.start());
             }
             advance(time_per_command).await;
             let oldest = in_flight.pop_front().unwrap();
@@ -233,7 +264,7 @@ mod tests {
         let limit = Arc::new(ConcurrencyLimit::new());
         advance(Duration::from_secs(60)).await;
         assert_eq!(limit.stall(), Duration::ZERO);
-        let _command = limit.start();
+        let _command = limit.acquire().await.start();
         advance(QUICK).await;
         assert_eq!(limit.stall(), QUICK);
     }

@@ -25,7 +25,7 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Cluster {
     time_per_command: Duration,
     response_bytes: usize,
-    busy_until: parking_lot::Mutex<Instant>,
+    busy_until: Mutex<Instant>,
     submitted: AtomicUsize,
 }
 
@@ -86,7 +86,7 @@ async fn a_line_under_three_times_its_load_delivers_each_response_well_before_it
     // A line of 100 Mbit/s needs this time for each response.
     let transfer = Duration::from_millis(20);
     let server = Server::start(Duration::from_micros(100), 250_000);
-    let line = Arc::new(Mutex::new(()));
+    let line = Arc::new(tokio::sync::Mutex::new(()));
     let mut clients = JoinSet::new();
     for _ in 0..4_500 {
         let server = Arc::clone(&server);
