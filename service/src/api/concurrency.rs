@@ -2,7 +2,7 @@
 //!
 //! A proposed command cannot be taken back, and neither its cost nor the size of its response is known in advance. The
 //! limit therefore follows the commands that have just finished. It grows by one with each of them, like TCP's window in
-//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Sample::max_limit`].
+//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Sample::next_limit`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,7 +138,7 @@ impl InFlight {
         let mut state = self.permit.0.state.lock();
         let load = self.load.max(state.in_flight);
         let sample = Sample { load, latency: now - self.started, response_bytes };
-        state.limit = sample.max_limit().min(state.limit + 1);
+        state.limit = sample.next_limit(state.limit);
         state.last_progress = now;
     }
 }
@@ -150,16 +150,17 @@ impl Drop for InFlight {
 }
 
 impl Sample {
-    /// Returns the highest limit that this command justifies.
-    fn max_limit(&self) -> usize {
+    fn next_limit(&self, limit: usize) -> usize {
         // By Little's law, the latency of a saturated cluster is proportional to its load.
         let scaled_load = self.load as u128 * TARGET_LATENCY.as_micros();
         let for_latency = scaled_load / self.latency.as_micros().max(1);
         let for_latency = usize::try_from(for_latency).unwrap_or(MAX_LIMIT).max(MIN_LIMIT);
         let for_memory = (MAX_EXPECTED_BYTES / self.response_bytes.max(1)).max(1);
-        // A limit that is never used is untested, and would let a sudden burst through (RFC 7661).
-        let for_demand = (2 * self.load).clamp(INITIAL_LIMIT, MAX_LIMIT);
-        for_latency.min(for_memory).min(for_demand)
+        // A limit that is never used is untested, and would let a sudden burst through (RFC 7661). It falls
+        // only gradually, because the load dips after each batch.
+        let is_needed = limit < INITIAL_LIMIT.max(4 * self.load);
+        let for_demand = if is_needed { limit + 1 } else { INITIAL_LIMIT.max(limit - 1) };
+        for_demand.min(for_latency).min(for_memory).min(MAX_LIMIT)
     }
 }
 
@@ -207,7 +208,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_limit_grows_under_load_and_returns_when_the_load_ends() {
         let limit = saturated_limit().await;
-        run_batch(&limit, 1, QUICK, 10).await;
+        for _ in 0..MAX_LIMIT {
+            run_batch(&limit, 1, QUICK, 10).await;
+        }
         assert_eq!(run_batch(&limit, 10_000, QUICK, 10).await, INITIAL_LIMIT);
     }
 
