@@ -160,6 +160,7 @@ fn register(socket: net::TcpListener) -> io::Result<TcpListener> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::routing::get;
 
@@ -186,27 +187,33 @@ mod tests {
         }
     }
 
-    /// hyper takes the next request as soon as a response without a body is in its buffer.
+    /// If a body ends after its response was buffered, hyper takes the next request without sending that response.
     #[tokio::test]
-    async fn a_client_that_never_reads_cannot_send_requests_forever() {
+    async fn a_client_that_never_reads_cannot_pile_up_responses() {
+        const REQUESTS: usize = 20_000;
+        static HANDLED: AtomicUsize = AtomicUsize::new(0);
+
         let socket = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let listener = Listener::new(socket, 16).unwrap();
         let mut client = net::TcpStream::connect(listener.address).unwrap();
-        let large_header = || [("padding", "x".repeat(4_000))];
-        let router = Router::new().route("/", get(async move |_body: String| large_header()));
+        let ignore_body = async || {
+            HANDLED.fetch_add(1, Ordering::Relaxed);
+            [("padding", "x".repeat(4_000))]
+        };
+        let router = Router::new().route("/", get(ignore_body));
         tokio::spawn(listener.serve(router, Metrics::default(), Stop::default()));
 
         let flood = move || {
-            let head = format!("HEAD / HTTP/1.1\r\npadding: {}\r\n", "x".repeat(4_000));
+            let head = format!("HEAD / HTTP/1.1\r\npadding: {}\r\n", "x".repeat(1_976));
             let request = head + "expect: 100-continue\r\ncontent-length: 1\r\n\r\nx";
+            // With this size, the end of hyper's buffer never separates a head from its body.
+            assert_eq!(request.len(), 2_048);
             client.set_write_timeout(Some(Duration::from_millis(500)))?;
-            // This is far more than the buffers of the kernel hold.
-            for _ in 0..25_000 {
-                client.write_all(request.as_bytes())?;
-            }
-            io::Result::Ok(())
+            (0..REQUESTS).try_for_each(|_| client.write_all(request.as_bytes()))
         };
-        let error = tokio::task::spawn_blocking(flood).await.unwrap().unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+        // The server may close the connection or stop reading, so the flood may fail.
+        let _ = tokio::task::spawn_blocking(flood).await.unwrap();
+        let handled = HANDLED.load(Ordering::Relaxed);
+        assert!(handled < REQUESTS / 4, "the server holds {handled} responses");
     }
 }
