@@ -3,7 +3,7 @@
 //! Two servers ask each other at the same time, from several threads. Then one of them leaves
 //! without an answer.
 //!
-//! The thread that reads the inbox must never wait for room in an outbox. If two servers answered
+//! The thread that reads the inbox must never wait for space in an outbox. If two servers answered
 //! that way, each could wait for the other to read, forever. `Asker::answer` never waits.
 
 use std::error::Error;

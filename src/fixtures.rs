@@ -10,10 +10,10 @@ use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{
     Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Position, Sequence, Stamp, StreamId,
 };
-use crate::link::wire::Batch;
+use crate::link::wire::BatchBuilder;
 use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits};
 use crate::message::{Delivery, Envelope, Recipient, Role};
-use crate::server::assembly::{Parts, Transport};
+use crate::server::assembly::{ServerParts, Transport};
 use crate::threads::feedback::Feedback;
 use crate::threads::shared::Plan;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
@@ -70,7 +70,7 @@ pub(crate) fn header(sequence: u64) -> Header {
 }
 
 pub(crate) fn pack(envelopes: &[Envelope]) -> Payload {
-    let mut batch = Batch::default();
+    let mut batch = BatchBuilder::default();
     for envelope in envelopes {
         batch.push(envelope);
     }
@@ -106,14 +106,14 @@ pub(crate) fn assemble(
     plan: Plan,
     feedback: (Sender<Feedback>, Receiver<Feedback>),
     now: Duration,
-) -> (Parts, Departures, Arrivals) {
+) -> (ServerParts, Departures, Arrivals) {
     let (outlet, departures) = MemoryOutlet::new();
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let inlet = Box::new(inlet);
     let waker = Box::new(waker);
     let transport =
         Transport { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
-    (Parts::new(plan, transport, now), departures, arrivals)
+    (ServerParts::new(plan, transport, now), departures, arrivals)
 }
 
 /// Checks a property with many random generators. The output of a failed test ends with the seed.

@@ -136,7 +136,7 @@ pub struct Dropped {
     /// The peer was down, and its window was full or the message was sent with
     /// [`or_return`](crate::Envelope::or_return).
     pub peer_down: u64,
-    /// The peer had no room, and the message was sent with
+    /// The peer had no space, and the message was sent with
     /// [`or_return`](crate::Envelope::or_return).
     pub window_full: u64,
     /// The message was for a previous process of the peer.
@@ -159,7 +159,7 @@ impl Dropped {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Rejections {
-    /// Frames that are damaged or do not belong to this protocol.
+    /// Frames that are corrupt or do not belong to this protocol.
     pub malformed: u64,
     /// Frames with another version of the protocol.
     pub version: u64,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// The longest path of a Unix socket on Linux, in bytes. `sun_path` has room for one more, the
+/// The longest path of a Unix socket on Linux, in bytes. `sun_path` has space for one more, the
 /// final NUL.
 const MAX_PATH_BYTES: usize = 107;
 

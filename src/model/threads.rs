@@ -32,7 +32,7 @@ pub(super) struct Threads {
     departures: Departures,
     output_wait: output::Wait,
     input_due: Option<Duration>,
-    input_waits_for_room: bool,
+    input_waits_for_capacity: bool,
 }
 
 /// The effects of a turn.
@@ -89,7 +89,7 @@ impl Threads {
             departures,
             output_wait: output::Wait { until: now, outbox: true },
             input_due: Some(now),
-            input_waits_for_room: false,
+            input_waits_for_capacity: false,
         }
     }
 
@@ -115,8 +115,9 @@ impl Threads {
 
     pub(super) fn is_input_due(&self, now: Duration) -> bool {
         let Some(input) = &self.input else { return false };
-        let has_room = !self.inbox.is_full() && input.has_room();
-        let is_ready = if self.input_waits_for_room { has_room } else { self.arrivals.is_ready() };
+        let has_capacity = !self.inbox.is_full() && input.has_capacity();
+        let is_ready =
+            if self.input_waits_for_capacity { has_capacity } else { self.arrivals.is_ready() };
         is_ready || self.input_due.is_some_and(|due| now >= due)
     }
 
@@ -154,7 +155,7 @@ impl Threads {
             input::Next::Again => self.input_due = Some(now),
             input::Next::Wait(wait) => {
                 self.input_due = wait.timeout.map(|timeout| now + timeout);
-                self.input_waits_for_room = wait.room;
+                self.input_waits_for_capacity = wait.for_inbox;
             }
             input::Next::End => self.end_input(),
         }

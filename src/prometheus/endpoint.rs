@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn a_client_that_does_not_read_delays_no_other() {
         let mut registry = Registry::default();
-        // The buffers of a socket have no room for this response.
+        // The buffers of a socket have no space for this response.
         let help = "x".repeat(12 << 20);
         registry.register("large", help, Counter::<u64>::default());
         let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();

@@ -134,7 +134,7 @@ impl Link {
         *count += 1;
         let entry = self.resolve(record, outcome);
         if reason == Reason::WindowFull {
-            assert_eq!(entry.mode, Mode::OrReturn, "{record:?} should have waited for room");
+            assert_eq!(entry.mode, Mode::OrReturn, "{record:?} should have waited for space");
         } else if reason == Reason::Restarted {
             assert_ne!(entry.mode, Mode::Plain, "{record:?} was for any process");
             entry.forbidden = receiver;

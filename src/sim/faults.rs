@@ -28,7 +28,7 @@ pub(super) enum Fault {
     /// The server shuts down without waiting for what its peers still send. The application may
     /// continue to send.
     ShutDown,
-    /// The application sends whenever there is room, for a while.
+    /// The application sends whenever there is space, for a while.
     Flood,
     /// A server removes a peer from its configuration for a while.
     RemovePeer,

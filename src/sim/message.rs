@@ -88,7 +88,7 @@ pub(super) fn is_answer(envelope: &Envelope) -> bool {
 /// The delivery options of an envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It waits for room, and any process of the peer may receive it.
+    /// It waits for space, and any process of the peer may receive it.
     #[default]
     Plain,
     /// It returns instead of waiting.
@@ -149,7 +149,7 @@ pub(super) fn is_intact(envelope: &Envelope) -> bool {
     is_other || rest.iter().all(|byte| *byte == rest[0])
 }
 
-/// Gives an envelope that found no room a new record.
+/// Gives an envelope that found no space a new record.
 pub(super) fn renumbered(mut envelope: Envelope, record: Record) -> Envelope {
     let mut body = record.write(envelope.msg.len());
     body.put(&envelope.msg[Record::LEN..]);

@@ -22,7 +22,7 @@ use self::state::{Connection, Thread};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Limits;
 use crate::link::frame::{ClusterId, Header};
-use crate::server::assembly::{Parts, Transport};
+use crate::server::assembly::{ServerParts, Transport};
 use crate::sim::context::Context;
 use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
@@ -71,7 +71,7 @@ impl Process {
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
-        let parts = Parts::new(server_plan, transport, now);
+        let parts = ServerParts::new(server_plan, transport, now);
         network.listen(pid, arrivals.clone(), now);
         Self {
             pid,
@@ -155,7 +155,8 @@ impl Process {
     fn wake_threads(&mut self, world: &mut Context<'_>) {
         let soon = world.now + up_to(world.rng, WAKES_WITHIN);
         if let (Some(input), Some(wait)) = (&self.input.logic, self.input.wait) {
-            let ready = if wait.room { input.has_room() } else { self.arrivals.is_ready() };
+            let ready =
+                if wait.for_inbox { input.has_capacity() } else { self.arrivals.is_ready() };
             if ready {
                 self.input.due = self.input.due.min(soon);
             }

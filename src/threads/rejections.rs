@@ -54,15 +54,15 @@ impl RejectionReporter {
         }
     }
 
-    /// Returns `false` if there is no room for another reason.
+    /// Returns `false` if there is no space for another reason.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {
         let is_same = |known: &&mut Recent| known.reason == reason && known.address == address;
         if let Some(known) = self.recent.iter_mut().find(is_same) {
             known.count += 1;
             return true;
         }
-        let has_room = self.recent.len() < MAX_RECENT || reason == Rejection::Others;
-        if has_room {
+        let has_capacity = self.recent.len() < MAX_RECENT || reason == Rejection::Others;
+        if has_capacity {
             self.recent.push(Recent {
                 reason,
                 address,
@@ -71,7 +71,7 @@ impl RejectionReporter {
                 interval: Duration::ZERO,
             });
         }
-        has_room
+        has_capacity
     }
 
     /// Sends the reports that are due to the application.

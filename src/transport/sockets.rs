@@ -34,9 +34,9 @@ use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::tls::{Acceptor, PeerAddresses};
 use crate::transport::{Binding, Dialer, Outlet, Waker};
 
-/// How many handshakes may be in progress, beside one for each peer. There are this many places for the
+/// How many handshakes may be in progress, beside one for each peer. There are this many slots for the
 /// addresses of peers, and as many for all others. Each set takes an eighth of the descriptors at most.
-const SPARE_PLACES: usize = 256;
+const SPARE_SLOTS: usize = 256;
 
 /// Listens on `endpoint`. The inlet accepts only connections with one of these keys.
 pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
@@ -46,12 +46,12 @@ pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io:
     let addresses = PeerAddresses::default();
     let listener = Listener::bind(endpoint)?;
 
-    let spare_places = SPARE_PLACES.min(open_files::limit() / 8);
+    let spare_slots = SPARE_SLOTS.min(open_files::limit() / 8);
     let acceptor = Acceptor::new(
         Arc::clone(keys),
         addresses.clone(),
         limits.frames.max,
-        spare_places,
+        spare_slots,
         Instant::now(),
     );
     let lookup = Lookup::new(addresses.clone());

@@ -32,7 +32,7 @@ use crate::link::Limits;
 use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::{Binding, Dialer, Outlet};
 
-/// How many peers share one context of libzmq. A context has room for 1,023 sockets, and the crate
+/// How many peers share one context of libzmq. A context has space for 1,023 sockets, and the crate
 /// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
 /// replaced.
 const PEERS_PER_CONTEXT: usize = 256;
@@ -61,7 +61,7 @@ struct ZmqDialer {
 }
 
 impl ZmqDialer {
-    /// Returns a context with room for the sockets of another peer.
+    /// Returns a context with space for the sockets of another peer.
     fn context(&self) -> Arc<zmq::Context> {
         let mut contexts = self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
         let free = contexts.iter().find(|context| Arc::strong_count(context) <= PEERS_PER_CONTEXT);

@@ -103,7 +103,7 @@ fn a_restarted_peer_receives_unacknowledged_messages() {
     const MESSAGES: i64 = 10;
     let cluster = Cluster::new(2);
     let (one, server_one) = cluster.start(ONE);
-    // The inbox has room for one message, so server 2 does not acknowledge the others.
+    // The inbox has space for one message, so server 2 does not acknowledge the others.
     let (two, server_two) = start(cluster.builder(TWO).inbox_capacity(1));
     two.outbox.send(Envelope::to(ONE, "who leads?")).unwrap();
     let question = receive(&one);

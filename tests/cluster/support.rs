@@ -9,8 +9,8 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver, Rejection, Report,
-    SecretKey, Server, ServerEntry,
+    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver, Rejection,
+    SecretKey, Server, ServerEntry, ShutdownReport,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -224,11 +224,11 @@ pub fn await_connection(server: &Server, (one, two): (&Mailbox, &Mailbox)) {
 }
 
 /// Waits until the server ends without a shutdown.
-pub fn join(server: Server) -> Report {
+pub fn join(server: Server) -> ShutdownReport {
     within_bound("the server ends", move || server.join())
 }
 
 /// Shuts the server down.
-pub fn shut_down(server: Server) -> Report {
+pub fn shut_down(server: Server) -> ShutdownReport {
     within_bound("the server shuts down", move || server.shutdown())
 }

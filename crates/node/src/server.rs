@@ -11,7 +11,7 @@ use std::panic;
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Changes, Envelope, Mailbox, Monitor, Pid, ReconfigureError, Report, Server, StartError,
+    Changes, Envelope, Mailbox, Monitor, Pid, ReconfigureError, Server, ShutdownReport, StartError,
     prometheus,
 };
 
@@ -146,7 +146,7 @@ fn control(
     shutdown: &Trigger,
     reloads: &Receiver<Result<Settings>>,
     results: &Sender<Result<Changes>>,
-) -> Report {
+) -> ShutdownReport {
     let reconfigure = |Settings { config, secret_key }| match secret_key {
         Some(key) => server.reconfigure_with_key(&config, key),
         None => server.reconfigure(&config),
@@ -182,7 +182,7 @@ fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     items
 }
 
-fn exit_status(pid: Pid, report: Report) -> Exit {
+fn exit_status(pid: Pid, report: ShutdownReport) -> Exit {
     if let Some(failure) = report.failure {
         warn(format_args!("server {pid} has failed: {:#}", anyhow!(failure)));
         return Exit::Incomplete;
@@ -192,7 +192,7 @@ fn exit_status(pid: Pid, report: Report) -> Exit {
 
 #[test]
 fn a_failure_sets_the_exit_status() {
-    let mut report = Report::default();
+    let mut report = ShutdownReport::default();
     report.failure = Some(std::io::Error::other("this failure is part of a test"));
     assert_eq!(exit_status(Pid::new(1), report), Exit::Incomplete);
 }

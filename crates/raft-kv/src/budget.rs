@@ -69,7 +69,7 @@ impl<'a> Account<'a> {
     }
 
     /// Returns whether [`reserve`](Self::reserve) would return at once.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize) -> bool {
         let shared = self.budget.0.lock();
         self.held_bytes() + bytes <= MAX_CLIENT_BYTES && self.may_take(bytes, &shared)
     }
@@ -132,10 +132,10 @@ mod tests {
         let budget = Budget::default();
         let client = Account::new(&budget);
         let reservation = client.reserve(MAX_CLIENT_BYTES);
-        assert!(!client.has_room(1));
-        assert!(Account::new(&budget).has_room(MAX_CLIENT_BYTES));
+        assert!(!client.has_capacity(1));
+        assert!(Account::new(&budget).has_capacity(MAX_CLIENT_BYTES));
         drop(reservation);
-        assert!(client.has_room(MAX_CLIENT_BYTES));
+        assert!(client.has_capacity(MAX_CLIENT_BYTES));
     }
 
     #[test]
@@ -145,15 +145,15 @@ mod tests {
         let first_reservation = first.reserve(MAX_CLIENT_BYTES);
         let _second_reservation = second.reserve(MAX_CLIENT_BYTES / 2);
         assert!(!first.is_in_the_way());
-        assert!(late.has_room(2 * OWN_BYTES));
-        assert!(!waiting.has_room(MAX_CLIENT_BYTES));
+        assert!(late.has_capacity(2 * OWN_BYTES));
+        assert!(!waiting.has_capacity(MAX_CLIENT_BYTES));
 
         thread::scope(|scope| {
             let waiter = scope.spawn(|| waiting.reserve(MAX_CLIENT_BYTES));
             while !first.is_in_the_way() && !waiter.is_finished() {
                 thread::yield_now();
             }
-            assert!(!late.has_room(2 * OWN_BYTES));
+            assert!(!late.has_capacity(2 * OWN_BYTES));
             let _small = late.reserve(OWN_BYTES);
             assert!(!late.is_in_the_way());
             drop(first_reservation);

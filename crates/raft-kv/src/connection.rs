@@ -251,7 +251,7 @@ impl<'a> Connection<'a> {
 
     fn flush(&mut self) -> io::Result<()> {
         // A client that waits for memory must not keep an old copy of the store alive.
-        if self.view.is_some() && !self.output.has_room() {
+        if self.view.is_some() && !self.output.has_capacity() {
             self.view = None;
         }
         self.output.flush()

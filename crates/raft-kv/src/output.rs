@@ -33,14 +33,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Output<'a> {
     account: &'a Account<'a>,
     /// The budget bounds this queue, since each batch has a reservation.
-    queue: Sender<Batch<'a>>,
+    queue: Sender<ReplyBatch<'a>>,
     protocol: Protocol,
     /// The replies of the next batch, and their size.
     replies: Vec<Reply>,
     bytes: usize,
 }
 
-struct Batch<'a> {
+struct ReplyBatch<'a> {
     protocol: Protocol,
     replies: Vec<Reply>,
     _reservation: Reservation<'a>,
@@ -87,11 +87,11 @@ impl<'a> Output<'a> {
     }
 
     /// Returns whether [`flush`](Self::flush) would return at once.
-    pub fn has_room(&self) -> bool {
-        self.account.has_room(self.bytes + BATCH_OVERHEAD_BYTES)
+    pub fn has_capacity(&self) -> bool {
+        self.account.has_capacity(self.bytes + BATCH_OVERHEAD_BYTES)
     }
 
-    /// Passes the replies to the sending thread. Blocks until the budget has room for them.
+    /// Passes the replies to the sending thread. Blocks until the budget has space for them.
     pub fn flush(&mut self) -> io::Result<()> {
         if self.replies.is_empty() {
             return Ok(());
@@ -100,7 +100,7 @@ impl<'a> Output<'a> {
         self.flush_with(reservation)
     }
 
-    /// Blocks until the budget has room for a reply that does not exist yet.
+    /// Blocks until the budget has space for a reply that does not exist yet.
     pub fn reserve(&self, bytes: usize) -> Reservation<'a> {
         self.account.reserve(bytes)
     }
@@ -110,13 +110,13 @@ impl<'a> Output<'a> {
         let mut replies = mem::take(&mut self.replies);
         replies.shrink_to_fit();
         self.bytes = 0;
-        let batch = Batch { protocol: self.protocol, replies, _reservation: reservation };
+        let batch = ReplyBatch { protocol: self.protocol, replies, _reservation: reservation };
         self.queue.send(batch).map_err(|_| ErrorKind::BrokenPipe.into())
     }
 }
 
 /// Takes the receiver by value, so that an error frees the memory of all queued batches.
-fn send_all(batches: Receiver<Batch>, writer: &mut impl Write) -> io::Result<()> {
+fn send_all(batches: Receiver<ReplyBatch>, writer: &mut impl Write) -> io::Result<()> {
     for batch in batches {
         for reply in &batch.replies {
             batch.protocol.encode(reply, writer)?;

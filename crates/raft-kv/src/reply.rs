@@ -108,9 +108,7 @@ pub enum Error {
     ReplyTooLarge,
     #[error("ERR max number of clients reached")]
     TooManyClients,
-    #[error(
-        "OOM command not allowed while the cluster is short of space; delete keys, or see INFO"
-    )]
+    #[error("OOM command not allowed while the cluster is low on space; delete keys, or see INFO")]
     NoSpace,
     #[error("ERR {cause} (status: {status})")]
     Replica { cause: String, status: String },

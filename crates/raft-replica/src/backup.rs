@@ -56,7 +56,7 @@ pub use crate::id::MachineKind;
 pub use crate::storage::Compacted;
 use crate::storage::{self, Directory};
 
-/// Writes a backup of a server that does not run. Its directory may be read-only or damaged, and stays unchanged.
+/// Writes a backup of a server that does not run. Its directory may be read-only or corrupt, and stays unchanged.
 ///
 /// The backup has all readable commands, even those that were never answered. It lacks answered commands that this
 /// server had not received. Of several directories, take the one with the greatest [`term`](BackupInfo::term), and then
@@ -77,7 +77,7 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 
 /// Like [`from_directory`], but also accepts a directory that is no longer a member.
 ///
-/// That is a server that was removed or evicted, or one that has begun to rejoin after damage and still has its old files.
+/// That is a server that was removed or evicted, or one that has begun to rejoin after corruption and still has its old files.
 /// Use this only if no better copy is left.
 ///
 /// # Errors
@@ -93,7 +93,7 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
 ///
 /// # Errors
 ///
-/// If the directory is in use, is empty or cannot be opened. [Damage](BackupInfo::damage) is no error, even if the
+/// If the directory is in use, is empty or cannot be opened. [Corruption](BackupInfo::corruption) is not an error, even if the
 /// disk reports it as a read error.
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
@@ -119,7 +119,7 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 ///
 /// # Errors
 ///
-/// If the directory is in use, is damaged or has no database, or if the disk is full. Neither an error nor a crash loses
+/// If the directory is in use, is corrupt or has no database, or if the disk is full. Neither an error nor a crash loses
 /// data. But until a compaction or a checkpoint succeeds, a start may then have to read the whole database.
 pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
     Ok(storage::compact(&Directory::open_existing(directory)?)?)
@@ -132,7 +132,7 @@ pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
 ///
 /// # Errors
 ///
-/// If the backup is damaged, incomplete or invalid, or cannot be read.
+/// If the backup is corrupt, incomplete or invalid, or cannot be read.
 pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
     Reader::new(from)?.finish()
 }

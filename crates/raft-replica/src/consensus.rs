@@ -77,7 +77,7 @@ pub(crate) use self::progress::Progress;
 pub(crate) use self::reads::ConfirmedRead;
 use self::timer::ElectionTimer;
 pub(crate) use self::violation::Violation;
-use self::voter::{Answer, VoteRequest};
+use self::voter::{VoteDecision, VoteRequest};
 pub(crate) use self::writes::{Write, WriteNumber};
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
 use crate::id::{Index, LogId, MemberId, Term};
@@ -472,7 +472,7 @@ impl Raft {
             self.become_follower(request.term);
         }
         let answer = request.answer(&mut self.node);
-        if answer == Answer::NewVote {
+        if answer == VoteDecision::NewVote {
             // The candidate gets a whole timeout to win.
             self.become_follower(request.term);
         }

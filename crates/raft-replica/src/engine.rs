@@ -58,15 +58,15 @@ use self::lifecycle::Lifecycle;
 pub(crate) use self::lifecycle::Stop;
 pub(crate) use self::membership::Link;
 use self::membership::Members;
-pub(crate) use self::output::{Answer, CallError, CallId};
-use self::output::{ApplyJob, LogJob, LogWrite, Output, Receipt, Report, SnapshotReport};
+use self::output::{ApplyJob, JobResult, LogJob, LogWrite, Output, Receipt, SnapshotReport};
+pub(crate) use self::output::{CallError, CallId, InquiryResult};
 pub(crate) use self::packet::InquiryId;
 use self::packet::{
     Baseline, Chunk, ChunkResult, Content, Eviction, Fitness, Goal, Packet, PeerIdentity, Proposal,
     Retransmit, SetTarget, StatusRequest, StatusResponse, Versions,
 };
 use self::problems::Problems;
-use self::proposals::{Admission, Proposer};
+use self::proposals::{ProposalFilter, Proposer};
 pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
@@ -76,7 +76,7 @@ use self::status::StatusSources;
 use self::timer::Timer;
 use crate::backup::Excerpt;
 use crate::consensus::{Body, Log, Message, Raft, ReadNumber, Write};
-use crate::entry::{Batch, OpenSession, Payload, Timestamp};
+use crate::entry::{CommandBatch, OpenSession, Payload, Timestamp};
 use crate::event::Event;
 use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Applied, Checksum, Deadline, StoredSnapshot};
@@ -100,7 +100,7 @@ pub(crate) struct Engine {
     space: Space,
     leadership: Leadership,
     proposer: Proposer,
-    admission: Admission,
+    admission: ProposalFilter,
     calls: Calls,
     deadlines: Deadlines,
     divergence: Divergence,
@@ -140,8 +140,9 @@ impl Engine {
         for entry in recovered.entries {
             log.push(entry);
         }
-        if let Some(damage) = recovered.damage {
-            let message = format!("{damage}; the server rejoins as a new member; check the disk");
+        if let Some(corruption) = recovered.corruption {
+            let message =
+                format!("{corruption}; the server rejoins as a new member; check the disk");
             output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
         }
 
@@ -164,7 +165,7 @@ impl Engine {
             space: Space::new(settings.clone()),
             leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
-            admission: Admission::default(),
+            admission: ProposalFilter::default(),
             calls: Calls::new(settings.heartbeat_interval()),
             deadlines: Deadlines::new(settings.heartbeat_interval()),
             divergence: Divergence::new(session),
@@ -300,7 +301,7 @@ impl Engine {
     }
 
     /// Proposes the next commands of this process.
-    pub(crate) fn propose(&mut self, batch: Batch) {
+    pub(crate) fn propose(&mut self, batch: CommandBatch) {
         self.proposer.push(batch);
     }
 
@@ -437,7 +438,9 @@ impl Engine {
                     self.router.respond(from, Content::JoinRequest(answer));
                 }
             }
-            Content::Room(room) => self.space.handle_report(from.member, room, &self.raft),
+            Content::FreeSpace(free_space) => {
+                self.space.handle_report(from.member, free_space, &self.raft);
+            }
             Content::Evict(eviction) => self.retire(eviction),
             Content::StatusRequest(request) => {
                 let response = self.handle_status_request(request);
@@ -449,7 +452,7 @@ impl Engine {
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
         match message.body {
-            Body::AppendEntries { .. } if !self.has_room_for(Work::Replication) => {
+            Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
             // The leader may have seen an outdated fitness, in which case it tries another voter.
@@ -459,7 +462,7 @@ impl Engine {
     }
 
     fn handle_reminder(&mut self, deadline: Deadline) {
-        if !self.has_room_for(Work::Commands) {
+        if !self.has_space_for(Work::Commands) {
             return;
         }
         let decision = self.deadlines.handle_reminder(deadline, &self.raft, &mut self.clock);
@@ -533,18 +536,18 @@ impl Engine {
 
 /// Input from the workers.
 impl Engine {
-    pub(crate) fn handle_report(&mut self, report: Report) {
+    pub(crate) fn handle_report(&mut self, report: JobResult) {
         match report {
-            Report::Written { number, .. } => {
+            JobResult::Written { number, .. } => {
                 self.raft.handle_written(number);
                 self.problems.handle_written();
             }
-            Report::WriteDelayed(error) => self.problems.handle_write_error(&error),
-            Report::Retired => self.lifecycle.end_waiting(),
-            Report::Measured(usage) => self.space.handle_measured(usage),
-            Report::Applied(applied) => self.handle_applied(&applied),
-            Report::Snapshot(report) => self.handle_snapshot_report(report),
-            Report::Conditions(kind, current) => self.conditions.handle_external(kind, current),
+            JobResult::WriteDelayed(error) => self.problems.handle_write_error(&error),
+            JobResult::Retired => self.lifecycle.end_waiting(),
+            JobResult::Measured(usage) => self.space.handle_measured(usage),
+            JobResult::Applied(applied) => self.handle_applied(&applied),
+            JobResult::Snapshot(report) => self.handle_snapshot_report(report),
+            JobResult::Conditions(kind, current) => self.conditions.handle_external(kind, current),
         }
     }
 
@@ -655,7 +658,7 @@ impl Engine {
         }
         let timeout = longest.min(self.raft.poll_timeout());
         match self.deadlines.poll_timeout(&self.raft, self.clock.now()) {
-            Some(deadline) if self.has_room_for(Work::Commands) => timeout.min(deadline),
+            Some(deadline) if self.has_space_for(Work::Commands) => timeout.min(deadline),
             _ => timeout,
         }
     }
@@ -669,7 +672,7 @@ impl Engine {
         self.output.gate = self.proposer.poll_gate(self.refusal());
         self.send_proposals();
         self.poll_inquiries();
-        if self.has_room_for(Work::Commands) {
+        if self.has_space_for(Work::Commands) {
             let decision = self.deadlines.poll(&self.raft, &mut self.clock);
             self.follow_deadline(decision);
         }
@@ -740,8 +743,9 @@ impl Engine {
         if let Some(interval) = self.space.trim_interval() {
             self.snapshots.trim(interval, &mut self.output);
         }
-        if let Some(room) = self.space.poll_report() {
-            self.router.send_to_members(self.raft.log().membership(), &Content::Room(room));
+        if let Some(free_space) = self.space.poll_report() {
+            self.router
+                .send_to_members(self.raft.log().membership(), &Content::FreeSpace(free_space));
         }
     }
 
@@ -768,13 +772,13 @@ impl Engine {
     fn fitness(&self) -> Fitness {
         if self.lifecycle != Lifecycle::Running {
             Fitness::Stopping
-        } else if !self.has_room_for(Work::Leadership) {
+        } else if !self.has_space_for(Work::Leadership) {
             Fitness::LogFull
         } else if self.applying.sessions().has_diverged(self.session()) {
             Fitness::Diverged
         } else if self.is_stalled() {
             Fitness::Stalled
-        } else if self.space.is_short() {
+        } else if self.space.is_low_on_space() {
             Fitness::LowOnSpace
         } else {
             Fitness::Fit { priority: self.leadership.priority(&self.raft) }
@@ -795,7 +799,7 @@ impl Engine {
     fn poll_retention(&mut self) {
         // A quota is visible only through write errors, so those count as a shortage too.
         let has_error = self.problems.has_write_error() || self.snapshots.have_write_error();
-        let retention = if self.space.is_disk_short() || has_error {
+        let retention = if self.space.is_disk_almost_full() || has_error {
             Retention::NOTHING
         } else {
             self.snapshots.retention(self.space.reserved_bytes())
@@ -916,18 +920,18 @@ impl Engine {
     /// Returns whether this server leads, and can append a canary or the opening of a session.
     fn accepts_proposals(&self) -> bool {
         let awaits_voters = self.raft.log().membership().awaits_voters;
-        self.raft.accepts_proposals() && !awaits_voters && self.has_room_for(Work::Bookkeeping)
+        self.raft.accepts_proposals() && !awaits_voters && self.has_space_for(Work::Bookkeeping)
     }
 
     fn accepts_commands(&self) -> bool {
-        self.accepts_proposals() && self.has_room_for(Work::Commands)
+        self.accepts_proposals() && self.has_space_for(Work::Commands)
     }
 
     fn accepts_own_proposal(&self) -> bool {
         if self.proposer.is_opening() { self.accepts_proposals() } else { self.accepts_commands() }
     }
 
-    fn has_room_for(&self, work: Work) -> bool {
+    fn has_space_for(&self, work: Work) -> bool {
         self.space.pressure(self.snapshots.compaction(), &self.raft).admits(work)
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::batch::{Batch, INDEX_OVERHEAD, OpenBatch};
+pub(crate) use self::batch::{CommandBatch, INDEX_OVERHEAD, OpenBatch};
 pub(crate) use self::terms::Terms;
 use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership, Origin};
@@ -105,7 +105,7 @@ pub(crate) struct Command {
     pub sequence: u64,
     /// The proposer has the responses up to this sequence number.
     pub acknowledged: u64,
-    pub body: Batch,
+    pub body: CommandBatch,
 }
 
 impl Payload {
@@ -163,7 +163,11 @@ impl OpenSession {
 #[cfg(test)]
 impl Payload {
     /// Returns a batch that acknowledges no response.
-    pub(crate) fn command(session: SessionId, sequence: u64, body: impl Into<Batch>) -> Self {
+    pub(crate) fn command(
+        session: SessionId,
+        sequence: u64,
+        body: impl Into<CommandBatch>,
+    ) -> Self {
         Self::Command(Command { session, sequence, acknowledged: 0, body: body.into() })
     }
 }

@@ -103,7 +103,8 @@ pub use raft_cluster::{
 #[cfg(feature = "redb")]
 pub use redb;
 pub use replica::{
-    Builder, Pending, ProposeError, ReadError, Replica, Report, StartError, TransferError, admin,
+    Builder, ExitReport, Pending, ProposeError, ReadError, Replica, StartError, TransferError,
+    admin,
 };
 pub use request_id::{InvalidRequestId, RequestId};
 pub use runtime::{SnapshotError, large_stack_thread};

@@ -609,10 +609,10 @@ impl<M: Machine> Replica<M> {
     /// data directory stays locked until the blocked thread ends.
     ///
     /// Dropping the replica does the same.
-    pub fn shutdown(&self) -> Report {
+    pub fn shutdown(&self) -> ExitReport {
         assert_outside();
         *self.threads.lock() = None;
-        Report { failure: self.shared.stopped.failure().map(ToString::to_string) }
+        ExitReport { failure: self.shared.stopped.failure().map(ToString::to_string) }
     }
 }
 
@@ -633,7 +633,7 @@ async fn yield_now() {
 /// How a server has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Report {
+pub struct ExitReport {
     /// Why the server had stopped by itself before, such as a disk that failed, or which thread has not ended.
     pub failure: Option<String>,
 }

@@ -4,7 +4,7 @@
 //!
 //! - when a batch of commands or reads leaves, and when too many commands wait (`commands`, `reads`).
 //! - when waiting callers wake up (`changes`).
-//! - which writes share a sync, and whether the memory has room to check a snapshot (`workers`, `memory`).
+//! - which writes share a sync, and whether the memory has space to check a snapshot (`workers`, `memory`).
 //! - when to measure the failure tolerance for the metrics (`survey`).
 //! - that the server stops when any thread ends.
 //!
@@ -15,7 +15,7 @@
 //! | apply | runs the state machine |
 //! | snapshots | writes, verifies and receives snapshots |
 //! | reader | reads old entries and snapshots for followers that are behind |
-//! | upkeep | allocates, deletes and checks the files of the log, and measures the free space |
+//! | maintenance | allocates, deletes and checks the files of the log, and measures the free space |
 //! | admin | serves the admin socket, with one more thread for each request |
 //!
 //! The engine bounds the queues of jobs: it accepts no entries while the log is full.
@@ -63,11 +63,11 @@ pub use self::stack::large_stack_thread;
 use self::stop::Failure;
 pub(crate) use self::wait_group::WaitGroup;
 use self::workers::{
-    ApplyResult, ApplyWorker, LogResult, LogWorker, Parts, ReadWorker, SnapshotWorker,
-    UpkeepResult, run_upkeep,
+    ApplyResult, ApplyWorker, LogResult, LogWorker, MaintenanceResult, ProcessParts, ReadWorker,
+    SnapshotWorker, run_maintenance,
 };
-use crate::engine::output::{ApplyJob, LogJob, ReadJob, Report, SnapshotJob};
-use crate::storage::{Directory, Files, Upkeep};
+use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
+use crate::storage::{Directory, Files, LogMaintenance};
 
 /// The pause before the log tries a delayed write again.
 pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
@@ -85,11 +85,11 @@ pub(crate) struct Threads {
 impl Threads {
     pub(crate) fn start(
         pid: Pid,
-        parts: Parts<Directory>,
+        parts: ProcessParts<Directory>,
         network: Network,
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
-        let Parts { engine, log, upkeep, mut apply, mut snapshots, mut reader } = parts;
+        let ProcessParts { engine, log, maintenance, mut apply, mut snapshots, mut reader } = parts;
         let (shared, inputs) =
             Shared::new(pid, engine.settings().clone(), snapshots.files().clone());
         let mut threads = Self {
@@ -110,7 +110,7 @@ impl Threads {
             reader: read_sender,
         };
         let lanes = Arc::clone(network.lanes());
-        // The log thread holds the sender, so the upkeep learns of its end.
+        // The log thread holds the sender, so the log maintenance learns of its end.
         let (logging, log_ended) = bounded::<()>(0);
         let engine = EngineThread::new(engine, network, inputs, jobs);
 
@@ -119,8 +119,9 @@ impl Threads {
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs, &lanes, shared)
         })?;
-        threads
-            .spawn("upkeep", upkeep, move |upkeep, shared| keep_up(upkeep, &log_ended, shared))?;
+        threads.spawn("maintenance", maintenance, move |maintenance, shared| {
+            maintain_log(maintenance, &log_ended, shared)
+        })?;
         threads.spawn_with(large_stack_thread(), "apply", apply_jobs, move |jobs, shared| {
             apply_entries(&mut *apply, jobs, shared)
         })?;
@@ -217,7 +218,7 @@ fn apply_entries(
         };
         let ApplyResult { report, outcomes } = apply.run(job)?;
         // This comes first, so that no caller gets a response or ends a barrier, and then sees an earlier index.
-        if let Report::Applied(applied) = &report {
+        if let JobResult::Applied(applied) = &report {
             shared.changes.handle_applied(applied.index);
         }
         shared.report(report);
@@ -278,7 +279,7 @@ fn write_log<F: Files>(
             // If the packet is dropped, the peer asks again.
             lanes.send(to, &packet);
         }
-        let is_delayed = matches!(report, Report::WriteDelayed(_));
+        let is_delayed = matches!(report, JobResult::WriteDelayed(_));
         shared.report(report);
         if !is_delayed {
             shared.sync_times.add(begun.elapsed());
@@ -293,16 +294,16 @@ fn write_log<F: Files>(
     }
 }
 
-/// Runs the upkeep regularly, and once more after the last write.
-fn keep_up<F: Files>(
-    upkeep: &mut Upkeep<F>,
+/// Runs the log maintenance regularly, and once more after the last write.
+fn maintain_log<F: Files>(
+    maintenance: &mut LogMaintenance<F>,
     log_ended: &Receiver<()>,
     shared: &Shared,
 ) -> Result<(), Failure> {
     let mut pause = Duration::ZERO;
     loop {
         let is_last = log_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected);
-        let UpkeepResult { report, pause: next_pause } = run_upkeep(upkeep)?;
+        let MaintenanceResult { report, pause: next_pause } = run_maintenance(maintenance)?;
         if is_last {
             return Ok(());
         }

@@ -26,6 +26,7 @@ mod identity;
 mod import;
 mod inspect;
 mod log;
+mod log_maintenance;
 mod names;
 mod open;
 pub(crate) mod record;
@@ -37,7 +38,6 @@ mod simulated;
 mod snapshots;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 pub use compact::Compacted;
 pub(crate) use compact::compact;
@@ -55,9 +55,9 @@ pub(crate) use import::Import;
 pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use log::history::{History, Retention};
 pub(crate) use log::wal::Wal;
+pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::transfer::{Incoming, Outgoing};
 pub(crate) use snapshots::{Snapshots, Verified};
-pub(crate) use upkeep::{DiskUsage, Upkeep};

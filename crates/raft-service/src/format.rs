@@ -109,7 +109,7 @@ fn check_json_depth(json: &[u8]) -> Result<(), Failure> {
 }
 
 /// Walks the value without its type, since the decoder does not count the depth of the enums that it knows.
-/// This also proves that each array is as long as it claims, before a collection reserves room for it.
+/// This also proves that each array is as long as it claims, before a collection reserves space for it.
 fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
     let mut from = rmp_serde::Deserializer::new(Cursor::new(bytes));
     // This limit is exclusive.

@@ -105,7 +105,7 @@ Examples:
     },
     /// Write a backup of a running or stopped server
     ///
-    /// A running server needs a leader, and gives every answered command. A stopped or damaged one gives all that is
+    /// A running server needs a leader, and gives every answered command. A stopped or corrupt one gives all that is
     /// readable. The file appears only when it is complete and verified. A backup on standard output is not verified,
     /// so check the exit status, and `inspect` it where it arrives.
     #[command(after_help = "\
@@ -135,7 +135,7 @@ Examples:
     ///
     /// Only the commands after the latest snapshot are left. Each line has the fields `index`, `time`, `request_id` and
     /// `command`. The index is a string, because jq rounds large numbers. Of several lines with one request id, at most one
-    /// was applied. The exit status is 1 if the input is damaged, after the intact commands were printed.
+    /// was applied. The exit status is 1 if the input is corrupt, after the intact commands were printed.
     #[command(after_help = "\
 Examples:
   raftctl log monday.backup --from 93 | head -1
@@ -160,7 +160,7 @@ Examples:
     Export(Export),
     /// Verify and describe a backup, or the data directory of a stopped server
     ///
-    /// This changes nothing. The exit status is 1 if the file or the directory is damaged.
+    /// This changes nothing. The exit status is 1 if the file or the directory is corrupt.
     #[command(
         after_help = "Examples:\n  raftctl inspect monday.backup\n  raftctl -d data/1 inspect"
     )]

@@ -141,9 +141,9 @@ pub fn inspect_file(from: &Location) -> Result<Outcome> {
 pub fn inspect_directory(directory: &Path) -> Result<Outcome> {
     let _progress = spinner("verifying");
     let info = backup::inspect_directory(directory)?;
-    match info.damage {
+    match info.corruption {
         None => describe(&info, "The data directory is intact."),
-        Some(_) => describe(&info, "The data directory is damaged.").map(Outcome::failed),
+        Some(_) => describe(&info, "The data directory is corrupt.").map(Outcome::failed),
     }
 }
 
@@ -177,8 +177,8 @@ fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
         0 => "-".to_owned(),
         index => format!("up to index {index}"),
     };
-    let damage = match &info.damage {
-        Some(damage) => format!("{damage}; entries after {} may be missing", info.index),
+    let corruption = match &info.corruption {
+        Some(corruption) => format!("{corruption}; entries after {} may be missing", info.index),
         None => "none".to_owned(),
     };
     let row = |name: &str, value: String| [name.to_owned(), escape(&value)];
@@ -189,7 +189,7 @@ fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
         row("snapshot", snapshot),
         row("last entry", format!("term {}, index {}, at {time}", info.term, info.index)),
         row("size", HumanBytes(info.size).to_string()),
-        row("damage", damage),
+        row("corruption", corruption),
     ];
     for member in &info.members {
         let role = if member.voter { "voter" } else { "learner" };

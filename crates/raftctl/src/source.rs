@@ -47,14 +47,14 @@ fn read_directory<T>(
     }
     let info = written?;
     let result = consumed?;
-    if let Some(damage) = info.damage {
-        bail!("later commands may be missing, because the data directory is damaged: {damage}");
+    if let Some(corruption) = info.corruption {
+        bail!("later commands may be missing, because the data directory is corrupt: {corruption}");
     }
     Ok(result)
 }
 
 fn is_truncated(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(BackupError::NotABackup | BackupError::Damaged(_)))
+    matches!(error.downcast_ref(), Some(BackupError::NotABackup | BackupError::Corrupt(_)))
 }
 
 fn write_backup(client: &Client, stale: Stale, mut to: UnixStream) -> Result<BackupInfo> {

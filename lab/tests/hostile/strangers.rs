@@ -15,7 +15,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use crate::victim::{Request, Victim, assert_echoes, connect, options};
 use crate::{await_close, send};
 
-/// How many connections a flood keeps open. The server has fewer places.
+/// How many connections a flood keeps open. The server has fewer slots.
 const OPEN_CONNECTIONS: usize = 2_000;
 
 /// Connections to one server, at a steady rate.
@@ -71,7 +71,7 @@ impl Flood {
         socket.set_linger(Some(Duration::ZERO))?;
         socket.set_nonblocking(true)?;
         socket.bind(&SocketAddr::from((source, 0)).into())?;
-        // On loopback, the connection is made at once, or the server has no room. The flood goes on anyway.
+        // On loopback, the connection is made at once, or the server has no space. The flood goes on anyway.
         let _ = socket.connect(&self.target.into());
         let _ = socket.send(&self.bytes);
         Ok(socket)

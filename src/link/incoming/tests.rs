@@ -168,13 +168,13 @@ fn repeated_frames_are_acknowledged_again() {
 }
 
 #[test]
-fn frames_without_room_are_requested_once_half_the_window_is_free() {
+fn frames_without_space_are_requested_once_half_the_window_is_free() {
     let mut incoming = incoming(1_000);
     for sequence in 1..=4 {
         incoming.receive(batch(sequence), 0);
     }
     assert_eq!(incoming.receive(batch(5), 1), None);
-    // There would be no room for this frame either, so nothing is requested.
+    // There would be no space for this frame either, so nothing is requested.
     assert_eq!(incoming.receive(batch(6), 2), None);
     assert_eq!(incoming.receive(heartbeat(7), 3), Some(AckTiming::Delayed));
     incoming.pop(at(4));

@@ -11,7 +11,7 @@ use crate::link::{FRAME_OVERHEAD, Limits};
 /// How long the connection counts as shared after a payload on a stream with little traffic.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
-/// Takes payloads from the streams while the congestion window has room, and decides which frames
+/// Takes payloads from the streams while the congestion window has space, and decides which frames
 /// request an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
@@ -48,7 +48,7 @@ impl Pacer {
         &self.congestion
     }
 
-    /// Takes the next queued payload, or a fragment of it, if the congestion window has room. One
+    /// Takes the next queued payload, or a fragment of it, if the congestion window has space. One
     /// frame may always be in flight.
     pub(super) fn poll(
         &mut self,
@@ -60,7 +60,7 @@ impl Pacer {
         self.congestion.set_shared(now < self.shared_until);
         let max_frame = self.congestion.max_frame();
         let is_first = streams.flight() == 0;
-        if !is_first && !self.has_room_for(streams, stream, max_frame) {
+        if !is_first && !self.has_capacity_for(streams, stream, max_frame) {
             return None;
         }
 
@@ -73,7 +73,7 @@ impl Pacer {
         }
 
         self.bytes_since_ack_request += piece.payload.len() + FRAME_OVERHEAD;
-        let is_blocked = |next| !self.has_room_for(streams, next, max_frame);
+        let is_blocked = |next| !self.has_capacity_for(streams, next, max_frame);
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
             || streams.next_ready(limits).is_some_and(is_blocked)
@@ -87,8 +87,8 @@ impl Pacer {
         Some(Transmission { start, piece, wants_ack, is_first })
     }
 
-    /// Whether the congestion window has room for the next frame of a stream.
-    fn has_room_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
+    /// Whether the congestion window has space for the next frame of a stream.
+    fn has_capacity_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
         streams.flight() + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 

@@ -100,12 +100,12 @@ fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
 #[test]
 fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     let mut outgoing = connected();
-    while outgoing.room(100, MAILBOX, at(2)) == Room::Yes {
+    while outgoing.capacity(100, MAILBOX, at(2)) == Capacity::Available {
         outgoing.push(pair(), MAILBOX, None, at(0));
     }
     assert_eq!(outgoing.stats(at(2)).window_bytes, 4 * (100 + FRAME_OVERHEAD as u64));
-    assert_eq!(outgoing.room(100, MAILBOX, at(5_000)), Room::Wait);
-    assert_eq!(outgoing.room(100, MAILBOX, at(5_001)), Room::Refuse(Reason::PeerDown));
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_000)), Capacity::Wait);
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Refuse(Reason::PeerDown));
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
     for probe in 0..4 {
@@ -116,7 +116,7 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     // A pause of this process extends the timeout.
     outgoing.handle_pause(at(60_000));
     assert_eq!(outgoing.confirmed_at(), at(60_001));
-    assert_eq!(outgoing.room(100, MAILBOX, at(65_000)), Room::Wait);
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(65_000)), Capacity::Wait);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn missed_envelopes_are_added_up_until_the_peer_is_up() {
 /// A peer that never acknowledges anything must not fill the memory with reports of missed
 /// envelopes.
 #[test]
-fn missed_envelopes_are_reported_only_if_the_window_has_room() {
+fn missed_envelopes_are_reported_only_if_the_window_has_capacity() {
     let mut outgoing = outgoing();
     for _ in 0..4 {
         outgoing.push(pair(), MAILBOX, None, at(0));
@@ -218,7 +218,7 @@ fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
     ended.received_ack.intake = outgoing.clone().final_frame(at(2)).header.acknowledgement.intake;
     outgoing.handle_status(&ended).unwrap();
     assert_eq!(dropped(&mut outgoing), [Reason::InboxClosed]);
-    assert_eq!(outgoing.room(1, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
+    assert_eq!(outgoing.capacity(1, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
     assert_eq!(outgoing.poll_timeout(at(10_000)), None);
     // This ends when the peer restarts.
@@ -237,11 +237,11 @@ fn last_frame_for_the_previous_process_is_ignored() {
     final_frame.received_ack.intake = Intake::Ended;
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
-    assert_eq!(outgoing.room(100, MAILBOX, at(2)), Room::Yes);
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(2)), Capacity::Available);
     assert!(outgoing.poll_transmit(at(2)).is_some());
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN);
     outgoing.handle_status(&final_frame).unwrap();
-    assert_eq!(outgoing.room(100, MAILBOX, at(3)), Room::Refuse(Reason::InboxClosed));
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
     assert_eq!(outgoing.poll_transmit(at(3)), None);
 }
 
@@ -255,7 +255,7 @@ fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     }
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let ack_requests: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
-    // Each frame takes between a tenth and an eighth of the window, so there is no room for a tenth
+    // Each frame takes between a tenth and an eighth of the window, so there is no space for a tenth
     // one.
     assert_eq!(ack_requests, [false, true, false, true, false, true, false, true, true]);
     assert_eq!(outgoing.poll_transmit(at(3)), None);

@@ -111,7 +111,7 @@ fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> P
 
 /// A batch under construction.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct BatchBuilder {
     body: Vec<u8>,
     envelopes: u32,
     /// The length of the longest message, in bytes.
@@ -124,7 +124,7 @@ pub(crate) struct Batch {
     previous_len: usize,
 }
 
-impl Batch {
+impl BatchBuilder {
     /// Adds an envelope, whose message must not be longer than [`MAX_BATCHED_MESSAGE`].
     #[inline]
     pub(crate) fn push(&mut self, envelope: &Envelope) {
@@ -179,8 +179,8 @@ pub(crate) struct Split {
 /// Splits a payload. `is_dropped` gets the delivery options of each envelope, and the length of its
 /// message.
 pub(crate) fn split(payload: Payload, is_dropped: impl Fn(Delivery, usize) -> bool) -> Split {
-    let mut kept = Batch::default();
-    let mut dropped = Batch::default();
+    let mut kept = BatchBuilder::default();
+    let mut dropped = BatchBuilder::default();
     if let Kind::Batch { .. } = payload.kind {
         let mut rest = Reader { body: payload.body, at: 0, previous_id: 0 };
         while let Some((head, msg)) = rest.next() {

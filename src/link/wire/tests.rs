@@ -95,9 +95,9 @@ fn received_envelopes_have_no_delivery_options() {
     });
 }
 
-/// The decoder rejects a damaged frame, unless the damage makes it another valid frame.
+/// The decoder rejects a corrupt frame, unless the corruption makes it another valid frame.
 #[test]
-fn damaged_frame_does_no_harm() {
+fn corrupt_frame_does_no_harm() {
     for_each_seed(|rng| {
         let Frame { header, payload } = any_frame(rng);
         let bytes = [&encode_header(&header, &payload)[..], &payload.body].concat();
@@ -206,7 +206,7 @@ fn unused_encoding_of_an_id_is_rejected() {
 
 #[test]
 fn small_batch_after_a_large_one_takes_little_memory() {
-    let mut batch = Batch::default();
+    let mut batch = BatchBuilder::default();
     for _ in 0..5_000 {
         batch.push(&Envelope::broadcast("warm"));
     }

@@ -92,8 +92,8 @@ impl Connection {
     fn read(&mut self) -> io::Result<()> {
         let Stage::Reading { request } = &mut self.stage else { return Ok(()) };
         let mut buffer = [0; MAX_REQUEST];
-        let room = MAX_REQUEST - request.len();
-        let received = self.socket.read(&mut buffer[..room])?;
+        let available_bytes = MAX_REQUEST - request.len();
+        let received = self.socket.read(&mut buffer[..available_bytes])?;
         request.extend_from_slice(&buffer[..received]);
 
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];

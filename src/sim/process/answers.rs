@@ -33,7 +33,7 @@ impl Process {
         }
     }
 
-    /// Forwards a question to a peer through the outbox of the mailbox, if there is room.
+    /// Forwards a question to a peer through the outbox of the mailbox, if there is space.
     fn forward(&mut self, question: &Envelope, world: &mut Context<'_>) {
         let Some(outbox) = self.app.free_outbox() else { return };
         let to = self.draw_peer(world);
@@ -43,7 +43,7 @@ impl Process {
         }
     }
 
-    /// Sends the answers that are due. Those that find no room are tried again later.
+    /// Sends the answers that are due. Those that find no space are tried again later.
     pub(super) fn send_answers(&mut self, world: &mut Context<'_>) {
         for (due, question) in std::mem::take(&mut self.app.asking.scheduled) {
             let is_due = world.healed || due <= world.now;
@@ -53,7 +53,7 @@ impl Process {
         }
     }
 
-    /// Answers through the asker or the mailbox's outbox. Returns `false` if there is no room.
+    /// Answers through the asker or the mailbox's outbox. Returns `false` if there is no space.
     fn answer(&mut self, question: &Envelope, world: &mut Context<'_>) -> bool {
         let id = QuestionId::of(question);
         let to = question.from;

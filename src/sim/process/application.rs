@@ -30,7 +30,7 @@ pub(crate) struct Application {
     pub(super) written: u64,
     /// How many envelopes the application has read.
     pub(super) taken: usize,
-    /// Until when the application sends whenever there is room.
+    /// Until when the application sends whenever there is space.
     pub(crate) floods_until: Duration,
     /// When the application uses its channels next.
     pub(crate) busy_until: Duration,
@@ -63,7 +63,7 @@ impl Application {
         }
     }
 
-    /// The outbox of the mailbox, unless it is dropped or an envelope waits for room in it.
+    /// The outbox of the mailbox, unless it is dropped or an envelope waits for space in it.
     pub(super) fn free_outbox(&self) -> Option<&Sender<Envelope>> {
         if self.unsent.is_some() { None } else { self.outbox.as_ref() }
     }

@@ -48,7 +48,7 @@ pub(super) struct Question {
     /// The `msg_id` of the question.
     pub(super) msg_id: i64,
     pub(super) asked: Asked,
-    /// The question and its outbox, until there is room in it.
+    /// The question and its outbox, until there is space in it.
     pub(super) unsent: Option<(Envelope, Sender<Envelope>)>,
     /// The number of the outbox.
     pub(super) outbox_id: u32,

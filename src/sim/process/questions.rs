@@ -125,7 +125,7 @@ impl Process {
         assert!(has_cause, "{} cannot ask {peer}: {no_answer}", self.id);
     }
 
-    /// Puts the open questions in their outboxes, if there is room.
+    /// Puts the open questions in their outboxes, if there is space.
     fn send_questions(&mut self, world: &mut Context<'_>) {
         for mut question in std::mem::take(&mut self.app.asking.open) {
             if let Some((mut envelope, outbox)) = question.unsent.take() {

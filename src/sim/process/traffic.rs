@@ -133,7 +133,7 @@ impl Process {
     }
 
     /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
-    /// finds no room is discarded.
+    /// finds no space is discarded.
     fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {
         if self.app.extra_outboxes.len() < 4 && world.rng.u32(..4) == 0 {
             let peer = self.draw_peer(world);

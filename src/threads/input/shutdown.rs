@@ -58,8 +58,8 @@ impl Shutdown {
 
     /// Returns why the inbox should end now: all peers are gone, or the idle timeout is over.
     ///
-    /// Frames that wait for room delay the end. Once all peers are gone, they wait only until the
-    /// application has made no room for the linger time.
+    /// Frames that wait for space delay the end. Once all peers are gone, they wait only until the
+    /// application has freed no space for the linger time.
     pub(super) fn poll_ending(
         &mut self,
         peers: &Peers<PeerReceiver>,
@@ -83,7 +83,7 @@ impl Shutdown {
     }
 
     /// Returns when the idle timeout is over. It does not run while the server has an outbox, or
-    /// while frames wait for room.
+    /// while frames wait for space.
     pub(super) fn idle_deadline(
         &self,
         peers: &Peers<PeerReceiver>,

@@ -17,7 +17,7 @@ fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
     bench.put(1, batch(&["one", "two"]));
     let wait = bench.waits(0);
-    assert_eq!(wait, Wait { timeout: Some(INBOX_POLL_INTERVAL), room: true });
+    assert_eq!(wait, Wait { timeout: Some(INBOX_POLL_INTERVAL), for_inbox: true });
     // The wait ends when the application takes an envelope. It is not a wait for the network.
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
     bench.input.wait(Wait { timeout: Some(Duration::from_secs(600)), ..wait }).unwrap();
@@ -26,7 +26,7 @@ fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
     assert_eq!(bench.inbox.recv().unwrap().msg, "two");
     bench.input.wait(wait).unwrap();
     let calls: Vec<_> = bench.calls.try_iter().collect();
-    assert_eq!(calls, [Call::Wait(wait.timeout)], "the inbox had room");
+    assert_eq!(calls, [Call::Wait(wait.timeout)], "the inbox had space");
 }
 
 #[test]
@@ -57,15 +57,15 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
 fn the_thread_waits_for_the_network_if_the_application_does_not_read() {
     let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
     bench.put(1, batch(&["one", "two", "three"]));
-    let mut rooms = Vec::new();
+    let mut waits_for_inbox = Vec::new();
     for millis in [0, 49, 50, 900] {
         let wait = bench.waits(millis);
         assert_eq!(wait.timeout, Some(INBOX_POLL_INTERVAL));
-        rooms.push(wait.room);
+        waits_for_inbox.push(wait.for_inbox);
     }
-    assert_eq!(rooms, [true, true, false, false]);
+    assert_eq!(waits_for_inbox, [true, true, false, false]);
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
-    assert!(bench.waits(902).room, "the application reads again");
+    assert!(bench.waits(902).for_inbox, "the application reads again");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn time_lost_to_a_full_inbox_and_to_late_turns_is_counted() {
     assert_eq!(counted(&bench, 1_514), (at(4), at(500)), "the turn was half a second late");
 }
 
-/// The channel still has room for envelopes, so a wait for room would end at once.
+/// The channel still has space for envelopes, so a wait for space would end at once.
 #[test]
 fn an_inbox_over_its_byte_limit_is_checked_again_after_a_while() {
     let mut bench = Bench::new(&Bounds { window: 4, ..Bounds::default() });
@@ -96,7 +96,7 @@ fn an_inbox_over_its_byte_limit_is_checked_again_after_a_while() {
     bench.put(2, batch(&["more"]));
     bench.waits(0);
     bench.put(2, batch(&["more"]));
-    assert_eq!(bench.waits(1), Wait { timeout: Some(INBOX_POLL_INTERVAL), room: false });
+    assert_eq!(bench.waits(1), Wait { timeout: Some(INBOX_POLL_INTERVAL), for_inbox: false });
     assert_eq!(bench.inbox.len(), 1);
     assert_eq!(bench.inbox.recv().unwrap().msg, "four");
     bench.waits(3);

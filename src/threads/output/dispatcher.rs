@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use crate::event::{Event, Reason};
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
-use crate::link::{FRAME_OVERHEAD, Returned, Room};
+use crate::link::{Capacity, FRAME_OVERHEAD, Returned};
 use crate::message::{Envelope, Recipient};
 use crate::report::PeerReport;
 use crate::threads::change::Change;
@@ -33,9 +33,9 @@ pub(crate) struct Dispatcher {
     max_message: u32,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// Whether each peer has room for a batch.
-    rooms: Vec<Room>,
-    /// Whether a broadcast has to wait for room.
+    /// Whether each peer has space for a batch.
+    capacities: Vec<Capacity>,
+    /// Whether a broadcast has to wait for space.
     any_full: bool,
     any_unreachable: bool,
     feedback: Receiver<Feedback>,
@@ -55,14 +55,14 @@ pub(super) enum Dispatched {
     Single,
     /// It belongs in the next batch, since the current one is full.
     BatchFull,
-    /// It waits until a peer has room.
+    /// It waits until a peer has space.
     Blocked(Needed),
 }
 
-/// How much room an envelope needs.
+/// How much space an envelope needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needed {
-    /// Room for a batch.
+    /// Space for a batch.
     Batch,
     Bytes(usize),
 }
@@ -82,7 +82,7 @@ impl Dispatcher {
             own: plan.own,
             max_message: plan.limits.max_message,
             packer: Packer::new(peers.len(), plan.limits.window, plan.limits.max_message as usize),
-            rooms: vec![Room::Yes; peers.len()],
+            capacities: vec![Capacity::Available; peers.len()],
             peers,
             any_full: false,
             any_unreachable: false,
@@ -148,7 +148,7 @@ impl Dispatcher {
         }
         // The packer is empty between two turns.
         self.packer.resize(peers.len());
-        self.rooms = vec![Room::Yes; peers.len()];
+        self.capacities = vec![Capacity::Available; peers.len()];
     }
 
     /// Connects to the peers that are due, sends their frames, and reports the events that are due.
@@ -183,7 +183,7 @@ impl Dispatcher {
         reports
     }
 
-    /// Returns whether the peer with this index is a receiver, and lacks the needed room.
+    /// Returns whether the peer with this index is a receiver, and lacks the needed space.
     pub(super) fn blocks(
         &self,
         peer: usize,
@@ -198,7 +198,7 @@ impl Dispatcher {
         };
         let peer = &self.peers[peer];
         let is_receiver = to == Recipient::Broadcast || to == Recipient::Peer(peer.pid());
-        is_receiver && peer.link.room(bytes, stream, now) == Room::Wait
+        is_receiver && peer.link.capacity(bytes, stream, now) == Capacity::Wait
     }
 
     /// Dispatches an envelope, ignoring backpressure.
@@ -218,18 +218,18 @@ impl Dispatcher {
         }
     }
 
-    /// Finds out whether these peers have room for a batch.
-    pub(super) fn measure_rooms(&mut self, to: Recipient, stream: StreamId, now: Duration) {
+    /// Finds out whether these peers have space for a batch.
+    pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_unreachable = false;
         for peer in indices.unwrap_or_default() {
             let link = &self.peers[peer].link;
             let limit = self.packer.set_limit(peer, link.max_batch().unwrap_or(usize::MAX));
-            self.rooms[peer] = link.room(limit + FRAME_OVERHEAD, stream, now);
+            self.capacities[peer] = link.capacity(limit + FRAME_OVERHEAD, stream, now);
             self.any_unreachable |= !link.can_receive(now);
         }
         self.packer.share_limits();
-        self.any_full = self.rooms.contains(&Room::Wait);
+        self.any_full = self.capacities.contains(&Capacity::Wait);
     }
 
     #[inline]
@@ -250,7 +250,7 @@ impl Dispatcher {
             return self.dispatch_single(envelope, addressee, stream, now);
         }
         if envelope.delivery.never_waits() && self.any_unreachable {
-            self.refresh_rooms(stream, now);
+            self.refresh_capacities(stream, now);
         }
         match self.packer.fit(envelope.msg.len(), addressee) {
             Fit::Full => Dispatched::BatchFull,
@@ -267,21 +267,21 @@ impl Dispatcher {
     }
 
     /// Takes feedback again, since the application may already have seen [`Event::Up`].
-    fn refresh_rooms(&mut self, stream: StreamId, now: Duration) {
+    fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
         }
         self.flush(stream, now);
         self.take_feedback();
-        self.measure_rooms(Recipient::Broadcast, stream, now);
+        self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether a receiver has no room for a batch with this envelope.
+    /// Returns whether a receiver has no space for a batch with this envelope.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let full = match addressee {
             Addressee::All => self.any_full,
-            Addressee::One(peer) => self.rooms[peer] == Room::Wait,
+            Addressee::One(peer) => self.capacities[peer] == Capacity::Wait,
         };
         full && !envelope.delivery.never_waits()
     }
@@ -308,7 +308,8 @@ impl Dispatcher {
     ) -> Dispatched {
         let bytes = envelope.msg.len();
         let waits = |peer: &PeerSender| {
-            peer.link.room(bytes, stream, now) == Room::Wait && !peer.is_too_late_for(envelope)
+            peer.link.capacity(bytes, stream, now) == Capacity::Wait
+                && !peer.is_too_late_for(envelope)
         };
         let may_wait = bytes <= self.max_message as usize && !envelope.delivery.never_waits();
         let mut indices = addressee.indices(self.peers.len());
@@ -319,7 +320,7 @@ impl Dispatcher {
         Dispatched::Single
     }
 
-    /// Sends an envelope as a payload of its own, even if there is no room.
+    /// Sends an envelope as a payload of its own, even if there is no space.
     fn push_single(
         &mut self,
         envelope: &Envelope,
@@ -342,8 +343,8 @@ impl Dispatcher {
             } else if peer.is_too_late_for(envelope) {
                 peer.link.refuse(Returned { payload, reason: Reason::Restarted, bound_to }, stream);
             } else {
-                let room = peer.link.room(bytes, stream, now);
-                peer.push(payload, stream, bound_to, room, now);
+                let capacity = peer.link.capacity(bytes, stream, now);
+                peer.push(payload, stream, bound_to, capacity, now);
             }
         }
     }
@@ -363,11 +364,11 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Uses the room from the start of the batch. An envelope that does not wait must not find
-            // room while others have to wait.
+            // Uses the space from the start of the batch. An envelope that does not wait must not find
+            // space while others have to wait.
             let peer = &mut self.peers[at];
             let bound_to = peer.link.peer_process();
-            peer.push(payload, stream, bound_to, self.rooms[at], now);
+            peer.push(payload, stream, bound_to, self.capacities[at], now);
         });
     }
 }

@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, never};
 
 use super::channel::try_next;
 use super::dispatcher::Dispatcher;
-use super::outbox::{Amount, Outbox};
+use super::outbox::{Amount, OutboxReceiver};
 use super::packer::MAX_BATCH;
 use crate::event::Event;
 use crate::link::frame::StreamId;
@@ -31,9 +31,9 @@ const LARGE_BACKLOG: usize = 128 << 20;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
 pub(crate) struct Intake {
-    outboxes: Vec<Outbox>,
+    outboxes: Vec<OutboxReceiver>,
     /// Outboxes that the application opens later.
-    new_outboxes: Receiver<Outbox>,
+    new_outboxes: Receiver<OutboxReceiver>,
     /// The outbox that is served first in the next turn.
     next_outbox: usize,
     taken: Taken,
@@ -58,10 +58,10 @@ impl Intake {
     pub(crate) fn new(
         shared: &Shared,
         mailbox: Receiver<Envelope>,
-        new_outboxes: Receiver<Outbox>,
+        new_outboxes: Receiver<OutboxReceiver>,
     ) -> Self {
         Self {
-            outboxes: vec![Outbox::new(mailbox, None, StreamId::MAILBOX)],
+            outboxes: vec![OutboxReceiver::new(mailbox, None, StreamId::MAILBOX)],
             new_outboxes,
             next_outbox: 0,
             taken: Taken::default(),
@@ -75,7 +75,7 @@ impl Intake {
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
-        // The first outbox finds the most room, so they take turns.
+        // The first outbox finds the most space, so they take turns.
         let first = self.next_outbox;
         self.next_outbox = first.wrapping_add(1);
         for position in 0..self.outboxes.len() {
@@ -99,7 +99,7 @@ impl Intake {
 
     /// Returns whether another turn could take more envelopes at once.
     pub(super) fn may_have_more(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
-        let is_unblocked = |outbox: &Outbox| {
+        let is_unblocked = |outbox: &OutboxReceiver| {
             let mut peers = 0..dispatcher.peers().len();
             outbox.has_deferred() && !peers.any(|peer| outbox.is_blocked_by(peer, dispatcher, now))
         };
@@ -134,11 +134,11 @@ impl Intake {
         self.outboxes[at].handle_received(envelope);
     }
 
-    pub(super) fn new_outboxes(&self) -> &Receiver<Outbox> {
+    pub(super) fn new_outboxes(&self) -> &Receiver<OutboxReceiver> {
         &self.new_outboxes
     }
 
-    pub(super) fn add(&mut self, outbox: Outbox) {
+    pub(super) fn add(&mut self, outbox: OutboxReceiver) {
         self.outboxes.push(outbox);
     }
 
@@ -158,9 +158,9 @@ impl Intake {
         self.counters.update(|stats| stats.discarded += discarded as u64);
     }
 
-    /// Returns whether an envelope waits for room.
+    /// Returns whether an envelope waits for space.
     pub(super) fn has_deferred(&self) -> bool {
-        self.outboxes.iter().any(Outbox::has_deferred)
+        self.outboxes.iter().any(OutboxReceiver::has_deferred)
     }
 
     /// Dispatches all deferred envelopes, ignoring backpressure.
@@ -187,7 +187,7 @@ impl Intake {
     }
 
     fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        let is_blocked = self.outboxes.iter().any(Outbox::is_blocked);
+        let is_blocked = self.outboxes.iter().any(OutboxReceiver::is_blocked);
         if !is_blocked {
             if !self.any_stall {
                 return;
@@ -207,7 +207,7 @@ impl Intake {
         if !self.has_backlog && !self.has_deferred() {
             return;
         }
-        let bytes: usize = self.outboxes.iter().map(Outbox::waiting_bytes).sum();
+        let bytes: usize = self.outboxes.iter().map(OutboxReceiver::waiting_bytes).sum();
         let was_large = self.has_backlog;
         let threshold = if was_large { LARGE_BACKLOG / 2 } else { LARGE_BACKLOG };
         self.has_backlog = bytes > threshold;

@@ -20,14 +20,14 @@ const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 
 /// The receiving end of an outbox.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct OutboxReceiver {
     envelopes: Receiver<Envelope>,
     /// The peer that receives everything in it, whatever the envelopes say.
     peer: Option<Pid>,
     stream: StreamId,
-    /// Envelopes that were taken out and have to wait for room.
+    /// Envelopes that were taken out and have to wait for space.
     deferred: VecDeque<Envelope>,
-    /// The room that the first of them waits for.
+    /// The space that the first of them waits for.
     waits_for: Option<Needed>,
     /// The sizes of the envelopes that were taken out.
     sizes: Sizes,
@@ -42,7 +42,7 @@ pub(super) struct Amount {
     pub(super) bytes: usize,
 }
 
-impl Outbox {
+impl OutboxReceiver {
     pub(crate) fn new(envelopes: Receiver<Envelope>, peer: Option<Pid>, stream: StreamId) -> Self {
         Self {
             envelopes,
@@ -55,13 +55,13 @@ impl Outbox {
         }
     }
 
-    /// Dispatches up to one frame, unless a receiver has no room.
+    /// Dispatches up to one frame, unless a receiver has no space.
     pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
         self.waits_for = None;
         let to = self.peer.map_or(Recipient::Broadcast, Recipient::Peer);
-        dispatcher.measure_rooms(to, self.stream, now);
+        dispatcher.measure_capacities(to, self.stream, now);
         let mut envelopes = 0;
         let mut bytes = 0;
         while envelopes < MAX_PER_TURN {
@@ -137,7 +137,7 @@ impl Outbox {
         self.waits_for.is_some()
     }
 
-    /// Returns whether the first envelope waits for room at the peer with this index.
+    /// Returns whether the first envelope waits for space at the peer with this index.
     pub(super) fn is_blocked_by(
         &self,
         peer: usize,
@@ -149,7 +149,7 @@ impl Outbox {
         dispatcher.blocks(peer, first.to, needed, self.stream, now)
     }
 
-    /// Returns the channel to wait for, unless envelopes already wait for room.
+    /// Returns the channel to wait for, unless envelopes already wait for space.
     pub(super) fn source(&self) -> Option<&Receiver<Envelope>> {
         self.deferred.is_empty().then_some(&self.envelopes)
     }

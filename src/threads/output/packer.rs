@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::Payload;
-use crate::link::wire::{Batch, ENVELOPE_OVERHEAD};
+use crate::link::wire::{BatchBuilder, ENVELOPE_OVERHEAD};
 use crate::message::Envelope;
 
 /// The largest batch of envelopes in one frame, in bytes.
@@ -21,9 +21,9 @@ const MIN_SINGLE: usize = MAX_BATCH / 2;
 /// and still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
-    shared: Batch,
+    shared: BatchBuilder,
     /// For each peer, what follows the shared batch.
-    separate: Vec<Batch>,
+    separate: Vec<BatchBuilder>,
     /// Whether there was an envelope for a single peer, so that nothing more is shared.
     separated: bool,
     /// The total size of the batches, in bytes.
@@ -70,8 +70,8 @@ impl Packer {
     pub(crate) fn new(peers: usize, window: usize, max_message: usize) -> Self {
         let max_batch = MAX_BATCH.min(window / 4);
         Self {
-            shared: Batch::default(),
-            separate: std::iter::repeat_with(Batch::default).take(peers).collect(),
+            shared: BatchBuilder::default(),
+            separate: std::iter::repeat_with(BatchBuilder::default).take(peers).collect(),
             separated: false,
             bytes: 0,
             limits: vec![max_batch; peers],
@@ -83,7 +83,7 @@ impl Packer {
 
     /// Changes the number of peers. The batches must be empty.
     pub(crate) fn resize(&mut self, peers: usize) {
-        self.separate.resize_with(peers, Batch::default);
+        self.separate.resize_with(peers, BatchBuilder::default);
         self.limits.resize(peers, self.max_batch);
     }
 
@@ -127,7 +127,7 @@ impl Packer {
     fn batched_bytes(&self, addressee: Addressee) -> usize {
         let separate = match addressee {
             _ if !self.separated => 0,
-            Addressee::All => self.separate.iter().map(Batch::len).max().unwrap_or_default(),
+            Addressee::All => self.separate.iter().map(BatchBuilder::len).max().unwrap_or_default(),
             Addressee::One(peer) => self.separate[peer].len(),
         };
         self.shared.len() + separate

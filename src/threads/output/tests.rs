@@ -7,9 +7,9 @@ use crate::fixtures::{PEER, assemble, at, pack, plan};
 use crate::id::Pid;
 use crate::link::frame::StreamId;
 use crate::link::wire::ENVELOPE_OVERHEAD;
-use crate::link::{Limits, Room};
+use crate::link::{Capacity, Limits};
 use crate::message::Envelope;
-use crate::server::assembly::Parts;
+use crate::server::assembly::ServerParts;
 use crate::threads::shared::Plan;
 use crate::transport::memory::Departures;
 
@@ -17,7 +17,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Creates a server with one peer and an outbox for this many envelopes. Also returns the frames
 /// that it sends.
-fn server(outbox_capacity: usize) -> (Parts, Departures) {
+fn server(outbox_capacity: usize) -> (ServerParts, Departures) {
     let limits = Limits { window: 2 << 20, max_message: 1 << 20, ..Limits::TEST };
     let plan = Plan { limits, outbox_capacity, ..plan() };
     let (parts, departures, _) = assemble(plan, crossbeam_channel::unbounded(), at(0));
@@ -56,7 +56,7 @@ fn much_memory_in_the_outboxes_is_reported_once() {
 }
 
 /// Sends this many empty messages to a server, and lets the thread take them.
-fn flood(server: &mut Parts, to: Pid, messages: usize) {
+fn flood(server: &mut ServerParts, to: Pid, messages: usize) {
     for _ in 0..messages {
         server.mailbox.outbox.try_send(Envelope::to(to, "")).unwrap();
     }
@@ -64,7 +64,7 @@ fn flood(server: &mut Parts, to: Pid, messages: usize) {
 }
 
 #[test]
-fn tiny_returned_messages_get_more_room_only_if_the_application_reads() {
+fn tiny_returned_messages_get_more_space_only_if_the_application_reads() {
     let (mut server, _departures) = server(300_000);
     flood(&mut server, Pid::new(3), 300_000);
     assert_eq!(server.events.try_iter().count(), 250_000);
@@ -88,7 +88,7 @@ fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
     let (mut server, _departures) = server(1);
     let peer = &mut server.output.dispatcher.peers_mut()[0];
     let batch = pack(&[Envelope::to(PEER, "now or never").or_return()]);
-    peer.push(batch, StreamId::MAILBOX, None, Room::Wait, at(0));
+    peer.push(batch, StreamId::MAILBOX, None, Capacity::Wait, at(0));
     let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|returned| returned.reason);
     assert_eq!(reasons.collect::<Vec<_>>(), [Reason::PeerDown]);
 }

@@ -1,6 +1,6 @@
 //! What the simulation inspects.
 
-use super::{Answer, Asked, Passed, Questions};
+use super::{AskResult, Asked, Passed, Questions};
 
 impl Questions {
     /// Returns what the threads have reported since the last call, in order.
@@ -16,7 +16,7 @@ impl Questions {
 impl Asked {
     /// Returns the answer, or why there is none. Returns `None` before that is known, and after the
     /// first time.
-    pub(crate) fn poll(&self) -> Option<Answer> {
+    pub(crate) fn poll(&self) -> Option<AskResult> {
         self.answer.try_recv().ok()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 ///
 /// A peer may acknowledge frames that it does not read. That opens the window again and again, and
 /// each time more frames would wait. So a body is [dropped](Self::admits) if there is no
-/// room for it.
+/// space for it.
 ///
 /// All later bodies are dropped too, until nothing more is held. The peer cannot use them
 /// without the dropped one. Also, scattered pieces could each keep a whole large message in memory,
@@ -37,7 +37,7 @@ impl Held {
         self.bytes.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether there is room for another body of `len` bytes. There always is if nothing is
+    /// Returns whether there is space for another body of `len` bytes. There always is if nothing is
     /// held.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);

@@ -24,7 +24,7 @@ pub(super) struct TlsOpener {
     pub(super) url: String,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
-    /// How many encrypted bytes may wait for room in the socket. A single frame may exceed this limit.
+    /// How many encrypted bytes may wait for space in the socket. A single frame may exceed this limit.
     pub(super) max_held: usize,
 }
 
@@ -93,7 +93,7 @@ fn send_output(socket: &Socket, client: &mut Client) -> io::Result<()> {
 struct TlsConnection {
     socket: Watched,
     client: Client,
-    /// The encrypted frames for which the socket had no room. TLS cannot lose any of their bytes.
+    /// The encrypted frames for which the socket had no space. TLS cannot lose any of their bytes.
     backlog: VecDeque<Unsent>,
     /// Bounds the backlog. Further frames are dropped before they are encrypted.
     held: Held,
@@ -128,20 +128,20 @@ impl TlsConnection {
         self.flush()
     }
 
-    /// Writes the backlog until the socket is full. The input thread then watches for room.
+    /// Writes the backlog until the socket is full. The input thread then watches for space.
     fn flush(&mut self) -> io::Result<()> {
         while let Some(unsent) = self.backlog.front_mut() {
             let mut rest = &unsent.bytes[unsent.written..];
             match stream::write(self.socket.socket(), &mut rest) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     unsent.written = unsent.bytes.len() - rest.len();
-                    return self.socket.watch_room();
+                    return self.socket.watch_writable();
                 }
                 result => result?,
             }
             self.backlog.pop_front();
         }
-        self.socket.ignore_room()
+        self.socket.ignore_writable()
     }
 }
 

@@ -156,7 +156,7 @@ impl TlsInlet {
         }
     }
 
-    /// Sends bytes of a handshake. They are few, so only a lost connection has no room for them.
+    /// Sends bytes of a handshake. They are few, so only a lost connection has no space for them.
     fn send(&mut self, id: Token, mut bytes: &[u8]) {
         let Some(connection) = self.connections.get(&id) else { return };
         if stream::write(&connection.socket, &mut bytes).is_err() {

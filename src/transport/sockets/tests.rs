@@ -16,7 +16,7 @@ use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// The size of a frame's body. A socket has room for only a few of them.
+/// The size of a frame's body. A socket has space for only a few of them.
 const BODY_BYTES: usize = 100_000;
 
 /// Returns keys with which a server accepts itself as its peer.
@@ -77,7 +77,7 @@ impl Pair {
 }
 
 #[test]
-fn room_in_a_full_socket_wakes_the_output_thread() {
+fn space_in_a_full_socket_wakes_the_output_thread() {
     let mut pair = Pair::connect();
     pair.send(10);
     assert_eq!(pair.outlet.poll_timeout(), None, "no timer retries");

@@ -1,7 +1,7 @@
 //! Lets the input thread watch the sockets of the output thread.
 //!
 //! The output thread waits for channels, so it cannot wait for a socket too. The input thread notices
-//! when an outgoing socket has room again or is closed, and wakes the output thread.
+//! when an outgoing socket has space again or is closed, and wakes the output thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -79,13 +79,13 @@ impl Watched {
         self.has_event.swap(false, Ordering::SeqCst)
     }
 
-    /// Watches for room too. If there is room already, that is an event.
-    pub(super) fn watch_room(&mut self) -> io::Result<()> {
+    /// Watches for space too. If there is space already, that is an event.
+    pub(super) fn watch_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE | Interest::WRITABLE)
     }
 
-    /// Stops watching for room. A Unix socket would report each read of the other side.
-    pub(super) fn ignore_room(&mut self) -> io::Result<()> {
+    /// Stops watching for space. A Unix socket would report each read of the other side.
+    pub(super) fn ignore_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE)
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConnection;
 
-use super::admission::{Admission, Origin, Source, Turn};
+use super::admission::{Origin, PendingConnections, Source, Turn};
 use super::decrypt;
 use super::framing::Deframer;
 use super::handshake::{Handshake, PeerIdentity};
@@ -38,12 +38,12 @@ pub(crate) struct Acceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
     /// How many handshakes of each origin may be in progress, beside one for each peer.
-    spare_places: usize,
+    spare_slots: usize,
     addresses: PeerAddresses,
     /// The urls of the peers are not looked up before this time.
     next_lookup: Instant,
     /// All unauthenticated connections.
-    admission: Admission<Id>,
+    admission: PendingConnections<Id>,
     /// Those of them that have had a turn.
     handshakes: BTreeMap<Id, Box<Handshake>>,
     /// No handshake has a turn before this time.
@@ -90,17 +90,17 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         keys: Arc<Keyring>,
         addresses: PeerAddresses,
         max_body: usize,
-        spare_places: usize,
+        spare_slots: usize,
         now: Instant,
     ) -> Self {
         let opens_at = if keys.peers.is_empty() { now + START_GRACE } else { now };
         Self {
             keys,
             max_body,
-            spare_places,
+            spare_slots,
             addresses,
             next_lookup: now,
-            admission: Admission::new(now),
+            admission: PendingConnections::new(now),
             handshakes: BTreeMap::new(),
             opens_at,
             established: BTreeMap::new(),
@@ -110,7 +110,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Admits a new connection. If all places are taken, closes another connection.
+    /// Admits a new connection. If all slots are taken, closes another connection.
     pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
         let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
         let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
@@ -119,8 +119,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
             // A peer may have moved to this address. Its next connection then gets priority.
             self.request_lookup(now);
         }
-        let places = self.spare_places + self.keys.peers.len();
-        while let Some(surplus) = self.admission.surplus(origin, places) {
+        let slots = self.spare_slots + self.keys.peers.len();
+        while let Some(surplus) = self.admission.surplus(origin, slots) {
             self.reject(surplus, Rejection::Handshake);
         }
     }
@@ -256,7 +256,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
             Ok(Some(peer)) => {
                 self.admission.remove(id);
                 self.addresses.set_authenticated(peer.pid, source.address);
-                self.make_room_for(peer.pid);
+                self.free_slot_for(peer.pid);
                 let connection = Established {
                     tls: handshake.into_connection(),
                     deframer: Deframer::new(self.max_body),
@@ -272,7 +272,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     }
 
     /// Closes the longest idle connection of a peer that has reached its limit.
-    fn make_room_for(&mut self, peer: Pid) {
+    fn free_slot_for(&mut self, peer: Pid) {
         let connections = self.established.iter().filter(|(_, it)| it.peer.pid == peer);
         if connections.clone().count() < CONNECTIONS_PER_PEER {
             return;

@@ -1,9 +1,9 @@
 //! Decides which unauthenticated connections stay, and when each may use the processor.
 //!
-//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own places and its own
+//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own slots and its own
 //! share of the time. So no flood from elsewhere displaces or delays a handshake from a peer's address.
 //!
-//! Within a pool, the address with the most connections loses a place first, and gets a turn last. So a
+//! Within a pool, the address with the most connections loses a slot first, and gets a turn last. So a
 //! flood from a few addresses does not keep out a peer whose address is unknown.
 
 use std::cmp::Reverse;
@@ -52,14 +52,14 @@ pub(crate) struct Turn<Id> {
 }
 
 /// All unauthenticated connections of a server. An `Id` names a connection.
-pub(super) struct Admission<Id> {
+pub(super) struct PendingConnections<Id> {
     /// Has exactly the connections of both pools.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
 }
 
-impl<Id: Copy + Ord> Admission<Id> {
+impl<Id: Copy + Ord> PendingConnections<Id> {
     pub(super) fn new(now: Instant) -> Self {
         Self { sources: BTreeMap::new(), peer_addresses: Pool::new(now), elsewhere: Pool::new(now) }
     }
@@ -67,8 +67,8 @@ impl<Id: Copy + Ord> Admission<Id> {
     /// Adds a connection. The caller then removes the [surplus](Self::surplus).
     pub(super) fn insert(&mut self, id: Id, source: Source, now: Instant) {
         self.sources.insert(id, source);
-        let place = Place { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
-        self.pool(source.origin).insert(source.address, place);
+        let slot = Slot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
+        self.pool(source.origin).insert(source.address, slot);
     }
 
     pub(super) fn remove(&mut self, id: Id) {
@@ -82,14 +82,14 @@ impl<Id: Copy + Ord> Admission<Id> {
     }
 
     /// Returns the connection to close if a pool has more than this many.
-    pub(super) fn surplus(&mut self, origin: Origin, places: usize) -> Option<Id> {
-        self.pool(origin).surplus(places)
+    pub(super) fn surplus(&mut self, origin: Origin, slots: usize) -> Option<Id> {
+        self.pool(origin).surplus(slots)
     }
 
     /// Returns a connection whose handshake has timed out.
     pub(super) fn expired(&self, now: Instant) -> Option<Id> {
         let mut oldest = self.peer_addresses.oldest().chain(self.elsewhere.oldest());
-        oldest.find(|place| now >= place.deadline).map(|place| place.id)
+        oldest.find(|slot| now >= slot.deadline).map(|slot| slot.id)
     }
 
     /// Notes that a connection needs a turn.
@@ -131,14 +131,14 @@ impl<Id: Copy + Ord> Admission<Id> {
 /// The connections of one origin.
 struct Pool<Id> {
     /// The connections of each address, the oldest first. No queue is empty.
-    queues: BTreeMap<Option<IpAddr>, VecDeque<Place<Id>>>,
+    queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
     /// The time that the previous turns account for. It may be up to [`BURST`] ahead: a token bucket.
     paid_until: Instant,
 }
 
-struct Place<Id> {
+struct Slot<Id> {
     id: Id,
     deadline: Instant,
     is_readable: bool,
@@ -149,14 +149,14 @@ impl<Id: Copy + Ord> Pool<Id> {
         Self { queues: BTreeMap::new(), len: 0, paid_until: now }
     }
 
-    fn insert(&mut self, address: Option<IpAddr>, place: Place<Id>) {
-        self.queues.entry(address).or_default().push_back(place);
+    fn insert(&mut self, address: Option<IpAddr>, slot: Slot<Id>) {
+        self.queues.entry(address).or_default().push_back(slot);
         self.len += 1;
     }
 
     fn remove(&mut self, address: Option<IpAddr>, id: Id) {
         let Some(queue) = self.queues.get_mut(&address) else { return };
-        let Some(position) = queue.iter().position(|place| place.id == id) else { return };
+        let Some(position) = queue.iter().position(|slot| slot.id == id) else { return };
         queue.remove(position);
         self.len -= 1;
         if queue.is_empty() {
@@ -165,16 +165,16 @@ impl<Id: Copy + Ord> Pool<Id> {
     }
 
     /// Returns the oldest connection of each address.
-    fn oldest(&self) -> impl Iterator<Item = &Place<Id>> {
+    fn oldest(&self) -> impl Iterator<Item = &Slot<Id>> {
         self.queues.values().filter_map(VecDeque::front)
     }
 
     /// Returns the oldest connection of the address that has the most, if there are too many.
-    fn surplus(&self, places: usize) -> Option<Id> {
-        if self.len <= places {
+    fn surplus(&self, slots: usize) -> Option<Id> {
+        if self.len <= slots {
             return None;
         }
-        let rank = |queue: &&VecDeque<Place<Id>>| (Reverse(queue.len()), queue[0].deadline);
+        let rank = |queue: &&VecDeque<Slot<Id>>| (Reverse(queue.len()), queue[0].deadline);
         let longest = self.queues.values().min_by_key(rank)?;
         Some(longest[0].id)
     }
@@ -182,8 +182,8 @@ impl<Id: Copy + Ord> Pool<Id> {
     fn mark_readable(&mut self, address: Option<IpAddr>, id: Id) {
         let Some(queue) = self.queues.get_mut(&address) else { return };
         // Most bytes arrive on new connections.
-        if let Some(place) = queue.iter_mut().rfind(|place| place.id == id) {
-            place.is_readable = true;
+        if let Some(slot) = queue.iter_mut().rfind(|slot| slot.id == id) {
+            slot.is_readable = true;
         }
     }
 
@@ -194,12 +194,12 @@ impl<Id: Copy + Ord> Pool<Id> {
         }
         let candidates = self.queues.values_mut().filter_map(|queue| {
             let rivals = queue.len();
-            let place = queue.iter_mut().find(|place| place.is_readable)?;
-            Some((rivals, place))
+            let slot = queue.iter_mut().find(|slot| slot.is_readable)?;
+            Some((rivals, slot))
         });
-        let (_, place) = candidates.min_by_key(|(rivals, place)| (*rivals, place.deadline))?;
-        place.is_readable = false;
-        Some(place.id)
+        let (_, slot) = candidates.min_by_key(|(rivals, slot)| (*rivals, slot.deadline))?;
+        slot.is_readable = false;
+        Some(slot.id)
     }
 
     fn charge(&mut self, cost: Duration, now: Instant) {
@@ -207,8 +207,8 @@ impl<Id: Copy + Ord> Pool<Id> {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let deadline = self.oldest().map(|place| place.deadline).min()?;
-        let needs_turn = self.queues.values().flatten().any(|place| place.is_readable);
+        let deadline = self.oldest().map(|slot| slot.deadline).min()?;
+        let needs_turn = self.queues.values().flatten().any(|slot| slot.is_readable);
         if !needs_turn {
             return Some(deadline);
         }

@@ -24,7 +24,7 @@ const SERVER: Pid = Pid::new(1);
 const CLIENT: Pid = Pid::new(2);
 const URL: &str = "tcp://server.example:4001";
 const MAX_BODY: usize = 40_000;
-const SPARE_PLACES: usize = 16;
+const SPARE_SLOTS: usize = 16;
 
 fn new_key() -> SecretKey {
     SecretKey::generate().unwrap()
@@ -66,7 +66,7 @@ impl Bench {
         let addresses = PeerAddresses::default();
         let now = Instant::now();
         Self {
-            acceptor: Acceptor::new(keys, addresses.clone(), MAX_BODY, SPARE_PLACES, now),
+            acceptor: Acceptor::new(keys, addresses.clone(), MAX_BODY, SPARE_SLOTS, now),
             addresses,
             server_key,
             client_key,

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Changes, Envelope, Event, Pid, Recipient, Report};
+use raft_cluster::{Changes, Envelope, Event, Pid, Recipient, ShutdownReport};
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -78,7 +78,7 @@ impl Printer {
     }
 
     /// Prints the last line, and reports an error of stdout.
-    pub fn stopped(mut self, report: &Report) -> Exit {
+    pub fn stopped(mut self, report: &ShutdownReport) -> Exit {
         let counts = [
             ("sent", json!(report.stats.messages_sent)),
             ("received", json!(report.stats.messages_received)),

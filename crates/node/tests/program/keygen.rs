@@ -69,7 +69,7 @@ fn a_full_disk_leaves_no_incomplete_key() {
     assert_eq!(code, Some(2));
     assert!(stdout.is_empty(), "{stdout:#?}");
     assert!(stderr[0].contains("cannot write the secret key to ./server-1.key"), "{stderr:?}");
-    // Once there is room again, nothing is in the way.
+    // Once there is space again, nothing is in the way.
     site.succeeds("keygen --all");
 }
 

@@ -19,16 +19,16 @@ pub enum BackupError {
     #[error("cannot write the backup: {0}")]
     Write(io::Error),
     /// The data does not begin like a backup.
-    #[error("the file is not a backup, or its beginning is damaged")]
+    #[error("the file is not a backup, or its beginning is corrupt")]
     NotABackup,
     /// Another version of the library has written the backup, in this format.
     #[error(
         "the backup has format {0}, which this version of the library cannot read; use the version that wrote it"
     )]
     UnknownFormat(u32),
-    /// The backup is damaged or truncated after this many bytes.
-    #[error("the backup is damaged or truncated after byte {0}; use another copy")]
-    Damaged(u64),
+    /// The backup is corrupt or truncated after this many bytes.
+    #[error("the backup is corrupt or truncated after byte {0}; use another copy")]
+    Corrupt(u64),
     /// The checksums are correct, but no server could start from the content, for this reason.
     #[error("the backup has correct checksums, but {0}; use another backup")]
     Invalid(&'static str),

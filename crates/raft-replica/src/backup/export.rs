@@ -17,7 +17,7 @@ const SYNC_BYTES: usize = 8 << 20;
 /// The size of redb's cache while it verifies the file.
 const CACHE_BYTES: usize = 16 << 20;
 
-const DAMAGED: BackupError = BackupError::Invalid("its database is damaged");
+const CORRUPT: BackupError = BackupError::Invalid("its database is corrupt");
 
 /// Describes the file that [`export`](super::export()) has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ fn write_pages(backup: &mut Reader<impl Read>, to: &File) -> Result<(), BackupEr
     let mut offset = 0;
     let mut unsynced_bytes = 0;
     while let Some(piece) = backup.next_piece()? {
-        let runs = piece.runs(offset).map_err(|_| DAMAGED)?;
+        let runs = piece.runs(offset).map_err(|_| CORRUPT)?;
         for run in runs {
             to.write_all_at(run.bytes(), run.offset()).map_err(BackupError::Export)?;
             unsynced_bytes += run.bytes().len();
@@ -81,13 +81,13 @@ fn verify_and_close(file: &File) -> Result<(), BackupError> {
         builder.create_with_backend(backend)?.close()
     };
     // redb may panic on the pages of a forged database.
-    let Ok(result) = catch_unwind(AssertUnwindSafe(verify)) else { return Err(DAMAGED) };
+    let Ok(result) = catch_unwind(AssertUnwindSafe(verify)) else { return Err(CORRUPT) };
     match result.map_err(redb::Error::from) {
         Ok(()) => Ok(()),
         Err(redb::Error::Io(error)) if !is_caused_by_content(&error) => {
             Err(BackupError::Export(error))
         }
-        Err(_) => Err(DAMAGED),
+        Err(_) => Err(CORRUPT),
     }
 }
 

@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::format::{self, Reader};
 use super::manifest::Manifest;
-use crate::entry::{Batch, LogEntry, Payload, Timestamp};
+use crate::entry::{CommandBatch, LogEntry, Payload, Timestamp};
 use crate::id::{Index, Term};
 use crate::machine::Header;
 use crate::membership::Membership;
@@ -139,7 +139,7 @@ fn any_membership(original: &Membership, random: &mut Rng) -> Membership {
 
 fn remove_commands(entry: &mut LogEntry) {
     if let Payload::Command(command) = &mut entry.payload {
-        command.body = Batch::of_count(command.body.count());
+        command.body = CommandBatch::of_count(command.body.count());
     }
 }
 

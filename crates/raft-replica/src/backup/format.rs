@@ -29,7 +29,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// The format before the first release begins with this. It counts as version 0.
 const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
 
-/// More than the largest command. A damaged size cannot take more memory than this.
+/// More than the largest command. A corrupt size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 
 /// Writes a backup. `snapshot` is the content of the one that the manifest names.
@@ -161,7 +161,7 @@ impl<R: Read> Reader<R> {
         self.validator.check_end(&self.manifest)?;
         match self.records.stream.fill_buf().map_err(BackupError::Read)? {
             [] => Ok(BackupInfo::new(self.manifest, self.records.offset)),
-            _ => Err(BackupError::Damaged(self.records.offset)),
+            _ => Err(BackupError::Corrupt(self.records.offset)),
         }
     }
 }
@@ -222,7 +222,7 @@ impl<R: Read> Records<R> {
         record::fetch(&mut self.stream, MAX_RECORD_BYTES, &mut self.buffer)
             .map_err(BackupError::Read)?;
         let Record { value, checksum } = record::take(&mut &self.buffer[..], self.checksum)
-            .ok_or(BackupError::Damaged(self.offset))?;
+            .ok_or(BackupError::Corrupt(self.offset))?;
         self.checksum = checksum;
         self.offset += self.buffer.len() as u64;
         Ok(value)

@@ -34,8 +34,8 @@ pub struct BackupInfo {
     pub version: u32,
     /// The size of the backup in bytes.
     pub size: u64,
-    /// The first damage in the data directory. The server may have had entries after `index`.
-    pub damage: Option<String>,
+    /// The first corruption in the data directory. The server may have had entries after `index`.
+    pub corruption: Option<String>,
 }
 
 /// A member of the cluster that a backup comes from.
@@ -59,7 +59,15 @@ impl BackupInfo {
 
     pub(super) fn new(manifest: Manifest, size: u64) -> Self {
         let Manifest {
-            pid, member, snapshot_index, last, time, membership, version, damage, ..
+            pid,
+            member,
+            snapshot_index,
+            last,
+            time,
+            membership,
+            version,
+            corruption,
+            ..
         } = manifest;
         let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {
             let url = membership.address(pid)?.url.clone();
@@ -79,7 +87,7 @@ impl BackupInfo {
             time: time.to_system_time(),
             version,
             size,
-            damage,
+            corruption,
         }
     }
 }

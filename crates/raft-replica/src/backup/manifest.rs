@@ -24,5 +24,5 @@ pub(super) struct Manifest {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub version: u32,
-    pub damage: Option<String>,
+    pub corruption: Option<String>,
 }

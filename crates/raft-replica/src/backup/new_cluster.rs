@@ -200,7 +200,7 @@ fn copy_database(
         database.write(database.received(), &piece).map_err(BackupError::Directory)?;
     }
     checkpoints.finish(database).map_err(|error| match error.kind() {
-        ErrorKind::InvalidData => BackupError::Invalid("its database is damaged"),
+        ErrorKind::InvalidData => BackupError::Invalid("its database is corrupt"),
         _ => BackupError::Directory(error),
     })
 }

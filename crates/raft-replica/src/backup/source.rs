@@ -48,7 +48,7 @@ pub(crate) struct Source {
     entries: Box<dyn Entries>,
     /// The library's state after the last entry.
     end: Header,
-    damage: Option<String>,
+    corruption: Option<String>,
     standing: Standing,
 }
 
@@ -91,7 +91,7 @@ impl Source {
             snapshot,
             entries,
             end,
-            damage: None,
+            corruption: None,
             standing: Standing::Current,
         })
     }
@@ -100,14 +100,16 @@ impl Source {
     pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
         let Inspection { pid, recovered, replaced, standing, read_error, snapshots } =
             storage::inspect(directory)?;
-        let Recovered { member, snapshot, entries, damage, .. } = recovered;
+        let Recovered { member, snapshot, entries, corruption, .. } = recovered;
         let snapshot = snapshot.map(|id| StoredSnapshot::open(&snapshots, id));
         let snapshot = snapshot.transpose().map_err(BackupError::Directory)?;
         let entries = replaced.chain(entries.into_iter().map(Ok));
         let (entries, end) = replay(snapshot.as_ref(), entries)?;
-        let damage = match (damage, read_error) {
-            (Some(damage), Some(error)) => Some(format!("{damage}; the disk reports {error}")),
-            (Some(damage), None) => Some(damage.to_string()),
+        let corruption = match (corruption, read_error) {
+            (Some(corruption), Some(error)) => {
+                Some(format!("{corruption}; the disk reports {error}"))
+            }
+            (Some(corruption), None) => Some(corruption.to_string()),
             (None, Some(error)) => Some(format!("the disk reports {error}")),
             (None, None) => None,
         };
@@ -118,7 +120,7 @@ impl Source {
             snapshot,
             entries,
             end,
-            damage,
+            corruption,
             standing,
         })
     }
@@ -140,7 +142,8 @@ impl Source {
         if self.snapshot.is_some() || self.end.last.index > Index::ZERO {
             return Ok(self);
         }
-        let reason = self.damage.unwrap_or_else(|| "the server has not joined a cluster".into());
+        let reason =
+            self.corruption.unwrap_or_else(|| "the server has not joined a cluster".into());
         Err(BackupError::NoData(reason))
     }
 
@@ -175,7 +178,7 @@ impl Source {
             time: end.time,
             membership: Arc::clone(&end.membership),
             version: end.sessions.version(),
-            damage: self.damage.clone(),
+            corruption: self.corruption.clone(),
         }
     }
 }

@@ -166,8 +166,8 @@ impl Progress {
     /// Returns the index after which the follower needs compacted entries, if its window is at most half full.
     pub(super) fn wants_entries_after(&self, node: &Node) -> Option<Index> {
         let is_compacted = self.sent < node.log().start().index;
-        let has_room = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;
-        (self.state == State::Replicate && is_compacted && has_room).then_some(self.sent)
+        let has_capacity = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;
+        (self.state == State::Replicate && is_compacted && has_capacity).then_some(self.sent)
     }
 
     /// Sends compacted entries, as far as they are committed and continue the last message.
@@ -199,8 +199,9 @@ impl Progress {
         }
         let mut entries = Vec::new();
         if self.state == State::Replicate && self.sent >= log.start().index {
-            let room = node.config.max_inflight_bytes.saturating_sub(self.inflights.bytes());
-            entries = self.take_entries(node, log.entries_from(self.sent.next()), room);
+            let available_bytes =
+                node.config.max_inflight_bytes.saturating_sub(self.inflights.bytes());
+            entries = self.take_entries(node, log.entries_from(self.sent.next()), available_bytes);
         }
         if entries.is_empty() && !self.is_probe_due() {
             return None;
@@ -287,7 +288,7 @@ impl Progress {
             self.matched = durable;
             self.inflights.remove_up_to(durable.index);
             if self.state == State::Probe {
-                // The link has room again.
+                // The link has space again.
                 self.until_probe = Duration::ZERO;
             }
         }
@@ -316,15 +317,15 @@ impl Progress {
     }
 
     /// Returns as many of the unsent entries as fit into the next message, and records them as in flight. The
-    /// window has `room` bytes left.
+    /// window has `available_bytes` left.
     fn take_entries<'a>(
         &mut self,
         node: &Node,
         unsent: impl Iterator<Item = &'a LogEntry>,
-        room: usize,
+        available_bytes: usize,
     ) -> Vec<LogEntry> {
         // The first entry may exceed the limit for a message. On an idle link, it may exceed the window too.
-        let mut limit = if self.inflights.is_empty() { usize::MAX } else { room };
+        let mut limit = if self.inflights.is_empty() { usize::MAX } else { available_bytes };
         let mut entries = Vec::new();
         let mut bytes = 0;
         for entry in unsent {
@@ -333,7 +334,7 @@ impl Progress {
             }
             bytes += entry.size();
             entries.push(entry.clone());
-            limit = room.min(node.config.max_append_bytes);
+            limit = available_bytes.min(node.config.max_append_bytes);
         }
         if let Some(last) = entries.last() {
             self.sent = last.id.index;

@@ -20,7 +20,7 @@ pub(super) struct VoteRequest {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum VoteDecision {
     NewVote,
     RepeatedVote,
     Refusal,
@@ -28,26 +28,26 @@ pub(super) enum Answer {
 
 impl VoteRequest {
     /// Grants or refuses the vote of the current term (§3.4).
-    pub(super) fn answer(&self, node: &mut Node) -> Answer {
+    pub(super) fn answer(&self, node: &mut Node) -> VoteDecision {
         assert_eq!(self.term, node.term(), "a member votes only in its current term");
         if !self.is_up_to_date(node) {
             self.refuse(node);
-            return Answer::Refusal;
+            return VoteDecision::Refusal;
         }
         match node.vote() {
             None => {
                 node.vote_for(self.candidate);
                 node.send_after_write(self.candidate, self.grant());
-                Answer::NewVote
+                VoteDecision::NewVote
             }
             // The first response may be lost. Until the vote is durable, that response still waits for its write.
             Some(vote) if vote == self.candidate && node.is_state_durable() => {
                 node.send(self.candidate, self.grant());
-                Answer::RepeatedVote
+                VoteDecision::RepeatedVote
             }
             Some(_) => {
                 self.refuse(node);
-                Answer::Refusal
+                VoteDecision::Refusal
             }
         }
     }

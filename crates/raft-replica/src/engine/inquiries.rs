@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use self::evidence::Evidence;
 use super::availability::Availability;
-use super::output::Answer;
+use super::output::InquiryResult;
 use super::packet::{Goal, InquiryId, PeerIdentity, StatusRequest, StatusResponse};
 use super::routing::Router;
 use super::settings::Settings;
@@ -111,7 +111,7 @@ impl Inquiries {
         raft: &Raft,
         router: &Router,
         sessions: &Sessions,
-    ) -> Vec<(InquiryId, Answer)> {
+    ) -> Vec<(InquiryId, InquiryResult)> {
         self.has_news = false;
         let lifetime = self.settings.election_timeouts(MAX_WAIT);
         let mut answers = Vec::new();
@@ -137,7 +137,7 @@ impl Inquiries {
                     servers: evidence.servers(me, file, membership, sessions),
                     failure_tolerance: evidence.failure_tolerance(availability),
                 };
-                answers.push((id, Answer { status, verdict }));
+                answers.push((id, InquiryResult { status, verdict }));
             }
             !has_ended
         });

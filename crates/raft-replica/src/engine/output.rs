@@ -32,7 +32,7 @@ pub(crate) struct Output {
     pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
     /// The inquiries that have ended, by their ids.
-    pub answers: Vec<(InquiryId, Answer)>,
+    pub answers: Vec<(InquiryId, InquiryResult)>,
     pub events: Vec<Event>,
     /// Failures that leave no state behind. The engine moves them to its conditions before the turn ends.
     pub incidents: Vec<Condition>,
@@ -51,7 +51,7 @@ pub(crate) type CallError = ReconfigureError;
 
 /// The result of an inquiry.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct InquiryResult {
     /// It is complete only if the question was for the status. The other questions end at the first yes.
     pub status: ClusterStatus,
     pub verdict: Result<(), CheckError>,
@@ -122,7 +122,7 @@ pub(crate) enum ReadJob {
 
 /// The result of a job.
 #[derive(Debug)]
-pub(crate) enum Report {
+pub(crate) enum JobResult {
     /// All writes up to this number are durable.
     Written {
         number: WriteNumber,
@@ -131,7 +131,7 @@ pub(crate) enum Report {
     /// A write has failed, and the worker tries it again.
     WriteDelayed(io::Error),
     Retired,
-    /// The upkeep has measured the disk.
+    /// The log maintenance has measured the disk.
     Measured(DiskUsage),
     Applied(Applied),
     Snapshot(SnapshotReport),
@@ -189,7 +189,7 @@ pub(crate) enum Receipt {
     Complete(StoredSnapshot),
 }
 
-impl Report {
+impl JobResult {
     /// Returns whether the engine needs a turn now. `Applied` is urgent too while reads wait.
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {

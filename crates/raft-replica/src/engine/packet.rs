@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
-use crate::entry::{Batch, OpenSession, Timestamp};
+use crate::entry::{CommandBatch, OpenSession, Timestamp};
 use crate::id::{ClusterId, Index, MachineKind, MemberId, SessionId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
@@ -125,15 +125,15 @@ pub(crate) enum Content {
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
     /// The members repeat this while any of them has reached its reserve.
-    Room(Room),
+    FreeSpace(FreeSpace),
 }
 
 /// Whether a server has reached its reserve, and why. More free space compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Room {
+pub(crate) enum FreeSpace {
     /// The disk is almost full, or the log is full and snapshots fail. That lasts until an operator or a command frees
     /// space.
-    Short,
+    Exhausted,
     /// The log has been full for a while, because a snapshot is slow. That ends by itself.
     Overloaded,
     Enough,
@@ -156,7 +156,7 @@ pub(crate) struct Commands {
     /// The sequence number before the first command.
     pub previous: u64,
     pub acknowledged: u64,
-    pub commands: Vec<Batch>,
+    pub commands: Vec<CommandBatch>,
 }
 
 /// Rejects [`Commands`], since the leader has the commands of the session only up to `last`.
@@ -183,7 +183,7 @@ pub(crate) enum ChunkResult {
     /// The follower no longer needs the snapshot.
     Done,
     /// The snapshot has a wrong checksum.
-    Damaged,
+    Corrupt,
 }
 
 /// Asks the leader to replace the target, if the membership still has this version.

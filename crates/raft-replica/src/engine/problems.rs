@@ -74,7 +74,7 @@ impl Problems {
         self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
         // A server that is low on space has a warning instead.
         let is_snapshot_awaited =
-            !space.is_short() && (space.awaits_snapshot() || snapshots.are_awaited(raft));
+            !space.is_low_on_space() && (space.awaits_snapshot() || snapshots.are_awaited(raft));
         self.snapshot.tick(elapsed, is_snapshot_awaited.then(|| snapshots.completed_reads()));
         let pressure = space.pressure(snapshots.compaction(), raft);
         if pressure.admits(Work::Replication) {
@@ -122,7 +122,7 @@ impl Problems {
             let message = "the disk is very slow, or hangs; check it";
             return Some(Condition::problem(ConditionKind::DiskStalled, message));
         }
-        if let Some(cause) = snapshots.damage() {
+        if let Some(cause) = snapshots.corruption() {
             let message = format!(
                 "the snapshot is corrupt; do not restart the server until it has written a new one: {cause}"
             );
@@ -136,7 +136,7 @@ impl Problems {
             let message = "the state machine is blocked: `apply`, `snapshot` or a read closure does not return";
             return Some(Condition::problem(ConditionKind::ApplyStalled, message));
         }
-        if self.lacks_entries && space.is_short() {
+        if self.lacks_entries && space.is_low_on_space() {
             let message = "the log has no reserve left, so this server drops new entries until a snapshot succeeds";
             return Some(Condition::problem(ConditionKind::LogFull, message));
         }

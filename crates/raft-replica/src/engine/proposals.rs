@@ -3,5 +3,5 @@
 mod admission;
 mod proposer;
 
-pub(super) use self::admission::Admission;
+pub(super) use self::admission::ProposalFilter;
 pub(super) use self::proposer::Proposer;

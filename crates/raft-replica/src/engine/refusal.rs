@@ -1,6 +1,6 @@
 //! The reasons why a server rejects commands instead of proposing them.
 
-use crate::entry::Batch;
+use crate::entry::CommandBatch;
 use crate::machine::SpaceUse;
 
 /// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
@@ -28,5 +28,5 @@ impl Refusal {
 pub(crate) struct GateChange {
     pub refusal: Option<Refusal>,
     /// The last proposed batches. They were never sent, and the engine has forgotten them.
-    pub withdrawn: Vec<Batch>,
+    pub withdrawn: Vec<CommandBatch>,
 }

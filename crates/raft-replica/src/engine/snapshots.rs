@@ -81,8 +81,8 @@ impl Snapshots {
     }
 
     /// Returns why the next process could not read the latest snapshot.
-    pub(super) fn damage(&self) -> Option<&str> {
-        self.scrub.damage()
+    pub(super) fn corruption(&self) -> Option<&str> {
+        self.scrub.corruption()
     }
 
     pub(super) fn conditions(&self) -> Vec<Condition> {
@@ -193,7 +193,7 @@ impl Snapshots {
                     // Deleting data does not help, because this server applies no commands.
                     message.push_str(
                         "; enlarge the disk, or stop this server and start it with an empty data directory, so that \
-                         it needs room for only one copy",
+                         it needs space for only one copy",
                     );
                 }
                 output.incidents.push(Condition::warning(ConditionKind::TransferFailed, message));
@@ -217,7 +217,7 @@ impl Snapshots {
             raft.handle_snapshot_sent(from, chunk.snapshot.last.index);
         }
         // This counts even without a transfer, which the follower's check may have outlasted.
-        if result == ChunkResult::Damaged && self.compaction.uses_file_of(chunk.snapshot) {
+        if result == ChunkResult::Corrupt && self.compaction.uses_file_of(chunk.snapshot) {
             self.scrub.suspect();
         }
     }
@@ -235,7 +235,7 @@ impl Snapshots {
             Ok(data) => return router.send(to, Content::InstallSnapshot(chunk, Slice(data))),
             Err(error) => error,
         };
-        let ended = self.sender.handle_response(to, chunk, ChunkResult::Damaged);
+        let ended = self.sender.handle_response(to, chunk, ChunkResult::Corrupt);
         // A newer snapshot may have replaced this one before it was opened. The next transfer takes that one.
         let is_replaced = error.kind() == io::ErrorKind::NotFound;
         if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
@@ -358,12 +358,12 @@ impl Snapshots {
         result: Verified,
         output: &mut Output,
     ) {
-        let was_damaged = self.damage().is_some();
+        let was_corrupt = self.corruption().is_some();
         self.scrub.handle_verified(snapshot, offset, result, self.compaction.latest());
-        if was_damaged {
+        if was_corrupt {
             return;
         }
-        if let Some(cause) = self.damage() {
+        if let Some(cause) = self.corruption() {
             // A new snapshot ends the problem within moments, but the disk still needs attention.
             let message = format!("a snapshot was corrupt; check the disk: {cause}");
             output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
@@ -395,7 +395,7 @@ impl Snapshots {
         }
         // Only a snapshot that is at least as new replaces the corrupt one.
         let can_replace = dispatched >= self.compaction.latest_index();
-        if self.damage().is_some() && can_replace {
+        if self.corruption().is_some() && can_replace {
             self.request_unless_writing();
         }
         if raft.log().begins_before_origin() {

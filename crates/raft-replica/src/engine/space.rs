@@ -13,7 +13,7 @@ use std::time::Duration;
 use self::disk::{Disk, Level, Needs};
 pub(super) use self::pressure::{Pressure, Work};
 use super::output::LogJob;
-use super::packet::Room;
+use super::packet::FreeSpace;
 use super::refusal::Refusal;
 use super::routing::Router;
 use super::settings::Settings;
@@ -34,21 +34,21 @@ pub(super) struct Space {
     disk: Disk,
     /// Runs while the log is full, and waits for a snapshot.
     log_wait: Option<Timer>,
-    log_room: Room,
+    log_free_space: FreeSpace,
     /// Runs during a snapshot and shortly after it, until the measurements show the deletion of the old files.
     compacting: Timer,
     /// The recent reports of the other members.
-    reports: BTreeMap<MemberId, RoomReport>,
+    reports: BTreeMap<MemberId, FreeSpaceReport>,
     /// The last report of this server.
-    reported: Room,
+    reported: FreeSpace,
     next_report: Timer,
     /// Runs at the beginning of a shortage, until each voter has had the time to report.
     first_reports: Timer,
 }
 
 #[derive(Debug)]
-struct RoomReport {
-    room: Room,
+struct FreeSpaceReport {
+    free_space: FreeSpace,
     lifetime: Timer,
 }
 
@@ -59,30 +59,30 @@ impl Space {
             settings,
             disk: Disk::default(),
             log_wait: None,
-            log_room: Room::Enough,
+            log_free_space: FreeSpace::Enough,
             compacting: Timer::default(),
             reports: BTreeMap::new(),
-            reported: Room::Enough,
+            reported: FreeSpace::Enough,
             next_report: Timer::default(),
             first_reports: Timer::after(peer_timeout),
         }
     }
 
     pub(super) fn pressure(&self, compaction: &Compaction, raft: &Raft) -> Pressure {
-        Pressure::of(raft.log(), compaction, self.own_room(), &self.settings)
+        Pressure::of(raft.log(), compaction, self.own_free_space(), &self.settings)
     }
 
     /// Returns whether this server has reached its reserve, on its disk or in the limit of its log.
-    pub(super) fn is_short(&self) -> bool {
-        self.own_room() != Room::Enough
+    pub(super) fn is_low_on_space(&self) -> bool {
+        self.own_free_space() != FreeSpace::Enough
     }
 
     pub(super) fn is_disk_ample(&self) -> bool {
         self.disk.level() == Level::Ample
     }
 
-    pub(super) fn is_disk_short(&self) -> bool {
-        self.disk.level() == Level::Short
+    pub(super) fn is_disk_almost_full(&self) -> bool {
+        self.disk.level() == Level::AlmostFull
     }
 
     /// Returns whether the log has reached its limit, and a snapshot is due.
@@ -95,32 +95,36 @@ impl Space {
     /// A client takes `NoSpace` as final, and tries no other server. A server that does not hear a quorum therefore refuses
     /// nothing, whatever its own disk looks like: its commands wait, as they do during any partition.
     pub(super) fn refusal(&self, raft: &Raft, router: &Router) -> Option<Refusal> {
-        match self.room_of_quorum(raft, router)? {
-            Room::Enough => None,
-            Room::Overloaded => Some(Refusal::Busy),
-            Room::Short => Some(Refusal::NoSpace),
+        match self.free_space_of_quorum(raft, router)? {
+            FreeSpace::Enough => None,
+            FreeSpace::Overloaded => Some(Refusal::Busy),
+            FreeSpace::Exhausted => Some(Refusal::NoSpace),
         }
     }
 
     /// Returns the members that have less free space than a quorum of the voters has.
     pub(super) fn below_quorum(&self, raft: &Raft, router: &Router) -> BTreeSet<MemberId> {
-        let Some(needed) = self.room_of_quorum(raft, router) else { return BTreeSet::new() };
+        let Some(needed) = self.free_space_of_quorum(raft, router) else { return BTreeSet::new() };
         let members = raft.log().membership().members.keys().copied();
-        members.filter(|id| self.room_of(*id, raft).is_some_and(|room| room < needed)).collect()
+        members
+            .filter(|id| {
+                self.free_space_of(*id, raft).is_some_and(|free_space| free_space < needed)
+            })
+            .collect()
     }
 
     /// Returns the level of free space that a quorum of the voters has, or `None` if no member is low on space or no
     /// quorum is reachable.
-    fn room_of_quorum(&self, raft: &Raft, router: &Router) -> Option<Room> {
+    fn free_space_of_quorum(&self, raft: &Raft, router: &Router) -> Option<FreeSpace> {
         if !self.knows_of_shortage() {
             return None;
         }
-        raft.log().membership().quorum_value(|id| match self.room_of(id, raft) {
-            Some(room) => Some(room),
+        raft.log().membership().quorum_value(|id| match self.free_space_of(id, raft) {
+            Some(free_space) => Some(free_space),
             // A voter with enough free space reports only after it has heard of the shortage.
-            None if router.reaches_member(id) => Some(Room::Enough),
+            None if router.reaches_member(id) => Some(FreeSpace::Enough),
             // It may still report through a relay, so clients must not get a final refusal yet.
-            None if !self.first_reports.has_expired() => Some(Room::Overloaded),
+            None if !self.first_reports.has_expired() => Some(FreeSpace::Overloaded),
             None => None,
         })
     }
@@ -148,27 +152,28 @@ impl Space {
                 let message = "the disk is low on free space; enlarge it, or delete data";
                 conditions.push(Condition::warning(ConditionKind::DiskLow, message));
             }
-            Level::Short => {
+            Level::AlmostFull => {
                 let message = "the disk has only its reserve left; enlarge it, or delete data";
                 conditions.push(Condition::warning(ConditionKind::DiskAlmostFull, message));
             }
         }
-        if self.disk.lacks_room_for_transfer() {
-            let message = "the disk has no room for a second copy of the database, which this server needs if it \
+        if self.disk.lacks_space_for_transfer() {
+            let message = "the disk has no space for a second copy of the database, which this server needs if it \
                            falls far behind; enlarge the disk";
-            conditions.push(Condition::warning(ConditionKind::NoRoomForTransfer, message));
+            conditions.push(Condition::warning(ConditionKind::NoSpaceForTransfer, message));
         }
-        if self.log_room != Room::Enough {
+        if self.log_free_space != FreeSpace::Enough {
             let message = "the log is full, because snapshots fail or take too long";
             conditions.push(Condition::warning(ConditionKind::LogFull, message));
         }
         if self.refusal(raft, router) == Some(Refusal::NoSpace) {
-            let short = raft.log().membership().pids(self.short_voters(raft));
+            let out_of_space = raft.log().membership().pids(self.voters_out_of_space(raft));
             let message = format!(
                 "commands fail unless they free space, because there is no space left on {}",
-                list(&short)
+                list(&out_of_space)
             );
-            conditions.push(Condition::warning(ConditionKind::NoSpace, message).about(short));
+            conditions
+                .push(Condition::warning(ConditionKind::NoSpace, message).about(out_of_space));
         }
         conditions
     }
@@ -204,10 +209,10 @@ impl Space {
         }
     }
 
-    pub(super) fn handle_report(&mut self, from: MemberId, room: Room, raft: &Raft) {
+    pub(super) fn handle_report(&mut self, from: MemberId, free_space: FreeSpace, raft: &Raft) {
         if raft.log().membership().members.contains_key(&from) {
             let lifetime = Timer::after(self.settings.peer_timeout());
-            self.reports.insert(from, RoomReport { room, lifetime });
+            self.reports.insert(from, FreeSpaceReport { free_space, lifetime });
         }
     }
 
@@ -224,19 +229,20 @@ impl Space {
 
     fn check_log(&mut self, snapshots: &Snapshots, raft: &Raft) {
         let compaction = snapshots.compaction();
-        let without_reserve = Pressure::of(raft.log(), compaction, Room::Enough, &self.settings);
+        let without_reserve =
+            Pressure::of(raft.log(), compaction, FreeSpace::Enough, &self.settings);
         if without_reserve.admits(Work::Commands) || !compaction.is_due() {
             self.log_wait = None;
-            self.log_room = Room::Enough;
+            self.log_free_space = FreeSpace::Enough;
             return;
         }
         // A burst can outrun a healthy snapshot, which calls for backpressure rather than errors.
         let patience = Timer::after(self.settings.election_timeouts(MAX_LOG_WAIT));
         let wait = self.log_wait.get_or_insert(patience);
         if snapshots.are_failing() {
-            self.log_room = Room::Short;
-        } else if wait.has_expired() || self.log_room == Room::Short {
-            self.log_room = Room::Overloaded;
+            self.log_free_space = FreeSpace::Exhausted;
+        } else if wait.has_expired() || self.log_free_space == FreeSpace::Exhausted {
+            self.log_free_space = FreeSpace::Overloaded;
         }
     }
 
@@ -256,7 +262,7 @@ impl Space {
     /// When the disk is getting full, an early snapshot deletes entries while it still fits, and reveals the size of the
     /// state.
     pub(super) fn wants_snapshot(&self, snapshots: &Snapshots) -> bool {
-        if self.is_short() {
+        if self.is_low_on_space() {
             // In the pause between two attempts, the log can take the space that a failed one has given back.
             return self.compacting.has_expired();
         }
@@ -269,35 +275,36 @@ impl Space {
     /// shortage.
     ///
     /// A learner reports too, so that the leader knows of its shortage before it replaces a voter by that learner.
-    pub(super) fn poll_report(&mut self) -> Option<Room> {
-        let room = self.own_room();
+    pub(super) fn poll_report(&mut self) -> Option<FreeSpace> {
+        let free_space = self.own_free_space();
         let is_due = self.knows_of_shortage() && self.next_report.has_expired();
-        if room == self.reported && !is_due {
+        if free_space == self.reported && !is_due {
             return None;
         }
-        self.reported = room;
+        self.reported = free_space;
         self.next_report = Timer::after(self.settings.heartbeat_interval());
-        Some(room)
+        Some(free_space)
     }
 
     fn knows_of_shortage(&self) -> bool {
-        self.is_short() || self.reports.values().any(|report| report.room != Room::Enough)
+        self.is_low_on_space()
+            || self.reports.values().any(|report| report.free_space != FreeSpace::Enough)
     }
 
-    fn short_voters(&self, raft: &Raft) -> impl Iterator<Item = MemberId> {
+    fn voters_out_of_space(&self, raft: &Raft) -> impl Iterator<Item = MemberId> {
         let voters = raft.log().membership().voters();
-        voters.filter(move |id| self.room_of(*id, raft) == Some(Room::Short))
+        voters.filter(move |id| self.free_space_of(*id, raft) == Some(FreeSpace::Exhausted))
     }
 
-    fn room_of(&self, id: MemberId, raft: &Raft) -> Option<Room> {
+    fn free_space_of(&self, id: MemberId, raft: &Raft) -> Option<FreeSpace> {
         if id == raft.id() {
-            return Some(self.own_room());
+            return Some(self.own_free_space());
         }
-        self.reports.get(&id).map(|report| report.room)
+        self.reports.get(&id).map(|report| report.free_space)
     }
 
-    fn own_room(&self) -> Room {
-        if self.is_disk_short() { Room::Short } else { self.log_room }
+    fn own_free_space(&self) -> FreeSpace {
+        if self.is_disk_almost_full() { FreeSpace::Exhausted } else { self.log_free_space }
     }
 }
 
@@ -327,7 +334,7 @@ mod tests {
         }
 
         fn hear_of_shortage(&mut self, member: u64) {
-            self.space.handle_report(MemberId(member), Room::Short, &self.raft);
+            self.space.handle_report(MemberId(member), FreeSpace::Exhausted, &self.raft);
         }
 
         fn refusal(&self) -> Option<Refusal> {
@@ -336,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_refused_only_without_a_quorum_that_has_room() {
+    fn commands_are_refused_only_without_a_quorum_that_has_space() {
         let mut server = Server::new();
         server.hear_of_shortage(2);
         assert_eq!(server.refusal(), None);
@@ -348,12 +355,12 @@ mod tests {
     fn a_quorum_that_only_needs_a_snapshot_to_end_is_busy() {
         let mut server = Server::new();
         server.hear_of_shortage(2);
-        server.space.handle_report(MemberId(3), Room::Overloaded, &server.raft);
+        server.space.handle_report(MemberId(3), FreeSpace::Overloaded, &server.raft);
         assert_eq!(server.refusal(), Some(Refusal::Busy));
     }
 
     #[test]
-    fn a_disconnected_voter_counts_as_having_no_room_only_during_a_shortage() {
+    fn a_disconnected_voter_counts_as_having_no_space_only_during_a_shortage() {
         let mut server = Server::new();
         server.router.handle_disconnected(Pid::new(3));
         server.hear_of_shortage(2);
@@ -370,11 +377,11 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_with_room_reports_only_while_another_is_short() {
+    fn a_voter_with_space_reports_only_while_another_is_low_on_space() {
         let mut server = Server::new();
         assert_eq!(server.space.poll_report(), None);
         server.hear_of_shortage(2);
-        assert_eq!(server.space.poll_report(), Some(Room::Enough));
+        assert_eq!(server.space.poll_report(), Some(FreeSpace::Enough));
         assert_eq!(server.space.poll_report(), None);
     }
 }

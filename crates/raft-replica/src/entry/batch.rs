@@ -15,7 +15,7 @@ const PREFIX: usize = size_of::<u32>();
 
 /// Consecutive commands of one process. Only the state machine looks at them one by one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Batch {
+pub(crate) struct CommandBatch {
     /// The version that each command requires. Older programs cannot decode them.
     pub version: u32,
     count: NonZeroU16,
@@ -24,7 +24,7 @@ pub(crate) struct Batch {
     bytes: Bytes,
 }
 
-impl Batch {
+impl CommandBatch {
     pub(crate) fn count(&self) -> u16 {
         self.count.get()
     }
@@ -112,10 +112,10 @@ impl OpenBatch {
         Some(position.into())
     }
 
-    pub(crate) fn close(self) -> Batch {
+    pub(crate) fn close(self) -> CommandBatch {
         // The log must not hold spare capacity.
         let bytes = self.bytes.into_boxed_slice().into();
-        Batch { version: self.version, count: self.count, bytes }
+        CommandBatch { version: self.version, count: self.count, bytes }
     }
 }
 
@@ -143,13 +143,13 @@ mod tests {
         }
     }
 
-    impl<B: AsRef<[u8]>> From<B> for Batch {
+    impl<B: AsRef<[u8]>> From<B> for CommandBatch {
         fn from(command: B) -> Self {
             OpenBatch::from(command).close()
         }
     }
 
-    impl Batch {
+    impl CommandBatch {
         pub(crate) fn of_count(count: u16) -> Self {
             Self { version: 0, count: count.try_into().unwrap(), bytes: Bytes::new() }
         }

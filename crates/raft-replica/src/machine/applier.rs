@@ -20,7 +20,7 @@ use super::excerpt::Excerpt;
 use super::host::{Captured, Host, Machine};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
-use super::requests::{Answer, Request, RequestLimits};
+use super::requests::{KnownOutcome, Request, RequestLimits};
 use super::snapshot::{Header, StoredSnapshot, UnfinishedBatch};
 use crate::entry::{Command, LogEntry, Payload, Timestamp};
 use crate::id::{Index, SessionId};
@@ -234,7 +234,7 @@ impl<M: Machine> Applier<M> {
         &mut self,
         writer: &Writer<M>,
         request: Request,
-    ) -> Result<Option<Answer>, MachineError> {
+    ) -> Result<Option<KnownOutcome>, MachineError> {
         let now = self.header.time;
         let mut requests = self.machine.request_table(writer, &mut self.header.requests)?;
         requests.forget_old(now, self.request_limits)?;

@@ -47,10 +47,10 @@ impl Outcomes {
     /// Adds the next outcome. A response is lost if the whole batch would exceed `max_bytes`.
     #[inline]
     pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
-        let room = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
+        let available_bytes = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
         let start = self.responses.len();
         let range = match outcome {
-            Ok(response) if start + response.len() > room => Err(NoResponse::Lost),
+            Ok(response) if start + response.len() > available_bytes => Err(NoResponse::Lost),
             Ok(response) => {
                 self.responses.extend_from_slice(response);
                 Ok(start..self.responses.len())

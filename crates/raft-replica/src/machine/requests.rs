@@ -133,7 +133,7 @@ pub(crate) trait ResponseMap: SortedMap<ResponseKey, Response> {}
 impl<T: SortedMap<ResponseKey, Response>> ResponseMap for T {}
 
 /// The outcome of a request whose command must not be applied.
-pub(super) type Answer = Result<Arc<[u8]>, NoResponse>;
+pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
 
 impl Requests {
     /// Returns the table of a machine in memory.
@@ -200,7 +200,7 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         &self,
         request: Request,
         now: Timestamp,
-    ) -> Result<Option<Answer>, MachineError> {
+    ) -> Result<Option<KnownOutcome>, MachineError> {
         let answer = match self.records.get(request.id)? {
             Some(record) if record.digest == request.digest => self.first_outcome(&record)?,
             Some(_) => Err(NoResponse::Reused),
@@ -211,7 +211,7 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         Ok(Some(answer))
     }
 
-    fn first_outcome(&self, record: &Record) -> Result<Answer, MachineError> {
+    fn first_outcome(&self, record: &Record) -> Result<KnownOutcome, MachineError> {
         if let Some(pids) = &record.not_upgraded {
             return Ok(Err(NoResponse::NotUpgraded(pids.to_vec())));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
 
-use crate::engine::output::Report;
+use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
 use crate::id::MemberId;
 use crate::machine::{Host, Machine};
@@ -16,7 +16,7 @@ use crate::membership::{Key, servers_of};
 use crate::replica::error::StartError;
 use crate::replica::{Replica, admin};
 use crate::runtime::memory::Memory;
-use crate::runtime::workers::{CheckPolicy, Parts, default_settings};
+use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
 use crate::runtime::{DropOnLargeStack, Network, Threads};
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{self, Directory, OpenError, Opened, Owner};
@@ -215,7 +215,7 @@ impl<M: Machine> Builder<M> {
             let message = format!("cannot open the socket for `raftctl`: {error}");
             threads
                 .shared()
-                .report(Report::Conditions(kind, vec![Condition::warning(kind, message)]));
+                .report(JobResult::Conditions(kind, vec![Condition::warning(kind, message)]));
         }
         Ok(Replica {
             _last_reference: DropOnLargeStack::new(Arc::clone(&machine)),
@@ -256,7 +256,7 @@ impl<M: Machine> Builder<M> {
             settings,
             seed,
         };
-        let (parts, machine) = Parts::new(setup, opened, machine, self.snapshot_check)?;
+        let (parts, machine) = ProcessParts::new(setup, opened, machine, self.snapshot_check)?;
         Ok(Unstarted { directory, parts, machine })
     }
 
@@ -283,7 +283,7 @@ impl<M: Machine> Builder<M> {
 /// A server that has read its directory.
 struct Unstarted<M: Machine> {
     directory: Directory,
-    parts: Parts<Directory>,
+    parts: ProcessParts<Directory>,
     machine: Arc<M::Host>,
 }
 

@@ -100,7 +100,7 @@ pub enum ProposeError<R> {
     /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership changes still work.
     /// [`Replica::status`](crate::Replica::status) names the servers.
     #[error(
-        "the cluster is short of space, and accepts only commands that free some; nothing was proposed"
+        "the cluster is low on space, and accepts only commands that free some; nothing was proposed"
     )]
     NoSpace,
     /// This server has [diverged](crate::ConditionKind::Diverged). Nothing was proposed. Use another server.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
 use crate::engine::{GateChange, Refusal};
-use crate::entry::{Batch, OpenBatch};
+use crate::entry::{CommandBatch, OpenBatch};
 use crate::machine::{Outcomes, SpaceUse};
 
 /// How many commands may wait, and how many bytes they may have.
@@ -107,10 +107,10 @@ impl Commands {
     }
 
     /// Returns the batches to propose now.
-    pub(crate) fn poll(&self, now: Instant) -> Vec<Batch> {
+    pub(crate) fn poll(&self, now: Instant) -> Vec<CommandBatch> {
         let State { fresh, proposed, held_until, .. } = &mut *self.state.lock();
-        let has_room = fresh.last().is_some_and(|(batch, _)| batch.size() < self.batch_bytes);
-        let held = usize::from(has_room && held_until.is_some_and(|time| now < time));
+        let has_capacity = fresh.last().is_some_and(|(batch, _)| batch.size() < self.batch_bytes);
+        let held = usize::from(has_capacity && held_until.is_some_and(|time| now < time));
         let mut batches = Vec::new();
         for (batch, waiting) in fresh.drain(..fresh.len() - held) {
             batches.push(batch.close());
@@ -121,7 +121,7 @@ impl Commands {
     }
 
     /// Begins or ends to refuse commands, including those that wait. Returns the batches to propose now.
-    pub(crate) fn change_gate(&self, change: GateChange) -> Vec<Batch> {
+    pub(crate) fn change_gate(&self, change: GateChange) -> Vec<CommandBatch> {
         let mut state = self.state.lock();
         state.refusal = change.refusal;
         let Some(refusal) = change.refusal else { return Vec::new() };
@@ -211,7 +211,7 @@ impl State {
     }
 
     /// Takes all batches that have not left this process, in order. The withdrawn ones are the last proposed ones.
-    fn take_unsent(&mut self, withdrawn: Vec<Batch>) -> Vec<(Batch, Waiting)> {
+    fn take_unsent(&mut self, withdrawn: Vec<CommandBatch>) -> Vec<(CommandBatch, Waiting)> {
         // A closed queue has forgotten its batches.
         let first = self.proposed.len().saturating_sub(withdrawn.len());
         let withdrawn = withdrawn.into_iter().zip(self.proposed.drain(first..));
@@ -242,7 +242,7 @@ impl Waiting {
     }
 
     /// Removes the refused commands from the batch. Returns the rest, if there is any.
-    fn refuse(&mut self, batch: Batch, refusal: Refusal) -> Option<Batch> {
+    fn refuse(&mut self, batch: CommandBatch, refusal: Refusal) -> Option<CommandBatch> {
         if refusal.applies_to(SpaceUse::Frees) {
             return None;
         }
@@ -269,7 +269,7 @@ mod tests {
         for _ in 0..count {
             commands.submit("".into(), MayGrow).unwrap();
         }
-        commands.poll(now).iter().map(Batch::count).collect()
+        commands.poll(now).iter().map(CommandBatch::count).collect()
     }
 
     #[test]
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_spares_sent_and_freeing_commands_and_gives_the_room_of_the_others_back() {
+    fn a_refusal_spares_sent_and_freeing_commands_and_gives_the_space_of_the_others_back() {
         let commands = Commands::new(Signal::new().0, BATCH_BYTES);
         let submit = |text: &str, space_use| commands.submit(text.into(), space_use).unwrap();
         let refuse = |withdrawn| {
@@ -334,7 +334,7 @@ mod tests {
         let fresh = submit("fresh", MayGrow);
 
         let rest = refuse(withdrawn);
-        assert_eq!(refuse(rest), [Batch::from("delete")]);
+        assert_eq!(refuse(rest), [CommandBatch::from("delete")]);
         assert_eq!(fresh.refusal(), Some(Refusal::NoSpace));
         let rejection = commands.submit("late".into(), MayGrow).unwrap_err();
         assert_eq!(rejection, Rejection::Refused(Refusal::NoSpace));
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn small_commands_are_limited_by_count_and_give_all_their_room_back() {
+    fn small_commands_are_limited_by_count_and_give_all_their_space_back() {
         let commands = Commands::new(Signal::new().0, BATCH_BYTES);
         let now = Instant::now();
         for _ in 0..MAX_COUNT {

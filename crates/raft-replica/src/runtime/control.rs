@@ -6,7 +6,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::signal::deliver;
 use crate::backup::Excerpt;
-use crate::engine::{Answer, Call, CallError, Question};
+use crate::engine::{Call, CallError, InquiryResult, Question};
 use crate::id::Index;
 use crate::membership::Servers;
 use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
@@ -20,7 +20,7 @@ pub(crate) struct Control {
 pub(super) enum Request {
     Call(Call, Duration, Sender<Result<(), CallError>>),
     Status(Sender<Status>),
-    Inquire(Question, Duration, Sender<Answer>),
+    Inquire(Question, Duration, Sender<InquiryResult>),
     Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
     Target(Sender<Servers>),
     Snapshot(Sender<Result<u64, SnapshotError>>),
@@ -70,7 +70,7 @@ impl Control {
         self.request(|reply| Request::Call(call, timeout, reply))
     }
 
-    pub(crate) fn inquire(&self, question: Question, timeout: Duration) -> Option<Answer> {
+    pub(crate) fn inquire(&self, question: Question, timeout: Duration) -> Option<InquiryResult> {
         self.request(|reply| Request::Inquire(question, timeout, reply))
     }
 

@@ -17,7 +17,7 @@ use super::survey::Survey;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
-use crate::engine::output::{ApplyJob, LogJob, ReadJob, Report, SnapshotJob};
+use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
 use crate::engine::{Engine, GateChange, Link, PeerFault, Question, Refusal, Stop, TransportFault};
 use crate::entry::Timestamp;
 use crate::status::ConditionKind;
@@ -158,7 +158,7 @@ impl EngineThread {
         if let Some(peers) = &output.peers {
             let result = self.network.set_peers(peers);
             let unusable = result.map_err(|error| Failure::Network(error.to_string()))?;
-            self.engine.handle_report(Report::Conditions(ConditionKind::Unreachable, unusable));
+            self.engine.handle_report(JobResult::Conditions(ConditionKind::Unreachable, unusable));
         }
         for (to, packet) in output.packets.drain(..) {
             if !self.network.lanes().send(to, &packet) {

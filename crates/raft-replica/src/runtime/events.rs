@@ -61,7 +61,7 @@ fn supersedes(event: &Event, earlier: &Event) -> bool {
     }
 }
 
-/// Sends an event if there is room. Returns whether the subscriber still exists.
+/// Sends an event if there is space. Returns whether the subscriber still exists.
 fn offer(subscriber: &Sender<Event>, event: &Event) -> bool {
     !matches!(subscriber.try_send(event.clone()), Err(TrySendError::Disconnected(_)))
 }

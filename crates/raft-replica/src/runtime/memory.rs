@@ -136,7 +136,7 @@ fn free_bytes(root: &Path) -> Option<u64> {
 }
 
 impl Cgroups {
-    /// Returns the least room in the cgroup of this process and its ancestors. A container may see only the last ones.
+    /// Returns the least space in the cgroup of this process and its ancestors. A container may see only the last ones.
     fn free_bytes(&self, root: &Path) -> Option<u64> {
         let memberships = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
         let own = memberships.lines().find_map(|line| self.path_in(line))?;

@@ -118,7 +118,7 @@ fn with_peer(
 }
 
 impl Lanes {
-    /// Sends a packet, or drops it if there is no room. Returns whether it was sent.
+    /// Sends a packet, or drops it if there is no space. Returns whether it was sent.
     pub(super) fn send(&self, to: Pid, packet: &Packet) -> bool {
         let lanes = self.0.read();
         let Some(outboxes) = lanes.get(&to) else { return false };

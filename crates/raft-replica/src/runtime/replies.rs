@@ -7,7 +7,7 @@ use crossbeam_channel::Sender;
 use super::control::{Request, SnapshotError};
 use super::signal::deliver;
 use crate::engine::output::Output;
-use crate::engine::{Answer, CallError, CallId, Engine, InquiryId};
+use crate::engine::{CallError, CallId, Engine, InquiryId, InquiryResult};
 use crate::event::Event;
 use crate::id::Index;
 
@@ -15,7 +15,7 @@ use crate::id::Index;
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     calls: BTreeMap<CallId, Sender<Result<(), CallError>>>,
-    inquiries: BTreeMap<InquiryId, Sender<Answer>>,
+    inquiries: BTreeMap<InquiryId, Sender<InquiryResult>>,
     snapshots: Vec<AwaitedSnapshot>,
 }
 

@@ -19,7 +19,7 @@ use super::slot::Completion;
 use super::stop::{Failure, StopFlag};
 use super::survey::FailureTolerance;
 use crate::backup::{BackupError, BackupInfo, Source};
-use crate::engine::output::{Report, SnapshotReport};
+use crate::engine::output::{JobResult, SnapshotReport};
 use crate::engine::{Call, Settings};
 use crate::status::{Role, Status};
 use crate::storage::{Directory, Snapshots};
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pid: Pid,
     engine: Signal,
     /// Each job has one report, and the engine limits the jobs.
-    reports: Sender<Report>,
+    reports: Sender<JobResult>,
     /// `None` once the server has stopped, since this holds the lock of the directory.
     snapshots: Mutex<Option<Snapshots<Directory>>>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 pub(super) struct Inputs {
     pub signal: Receiver<()>,
     pub requests: Receiver<Request>,
-    pub reports: Receiver<Report>,
+    pub reports: Receiver<JobResult>,
 }
 
 impl Shared {
@@ -121,15 +121,15 @@ impl Shared {
         tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
         let result = source.and_then(|source| source.write(to));
         if let Err(BackupError::Directory(_)) = result {
-            self.report(Report::Snapshot(SnapshotReport::Unreadable));
+            self.report(JobResult::Snapshot(SnapshotReport::Unreadable));
         }
         result
     }
 
     /// Passes a report to the engine. Most reports wait until it wakes up anyway.
-    pub(crate) fn report(&self, report: Report) {
+    pub(crate) fn report(&self, report: JobResult) {
         let is_urgent = report.is_urgent(&self.settings);
-        let is_applied = matches!(report, Report::Applied(_));
+        let is_applied = matches!(report, JobResult::Applied(_));
         deliver(&self.reports, report);
         if is_urgent || is_applied && self.reads.are_waiting() {
             self.engine.notify();

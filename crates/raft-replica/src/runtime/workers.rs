@@ -11,7 +11,7 @@ use raft_cluster::Pid;
 
 use super::memory::{Memory, MeteredReader};
 use crate::engine::output::{
-    ApplyJob, LogJob, LogWrite, ReadJob, Receipt, Report, SnapshotJob, SnapshotReport,
+    ApplyJob, JobResult, LogJob, LogWrite, ReadJob, Receipt, SnapshotJob, SnapshotReport,
     WrittenSnapshot,
 };
 use crate::engine::packet::{Chunk, ChunkResult, Packet};
@@ -23,12 +23,12 @@ use crate::machine::{
     SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
-    Checkpoints, DiskSpace, Files, History, Incoming, Opened, Outgoing, Snapshots, Upkeep, Wal,
-    WriteError,
+    Checkpoints, DiskSpace, Files, History, Incoming, LogMaintenance, Opened, Outgoing, Snapshots,
+    Wal, WriteError,
 };
 
-/// The time between two runs of the upkeep.
-const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two runs of the log maintenance.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the default settings for a kind of machine. The engine sees only these numbers, and not the kind.
 pub(crate) fn default_settings(machine: MachineKind) -> Settings {
@@ -45,16 +45,16 @@ pub(crate) fn default_settings(machine: MachineKind) -> Settings {
 }
 
 /// The parts of a process, one for each thread.
-pub(crate) struct Parts<F: Files> {
+pub(crate) struct ProcessParts<F: Files> {
     pub engine: Engine,
     pub log: LogWorker<F>,
-    pub upkeep: Upkeep<F>,
+    pub maintenance: LogMaintenance<F>,
     pub apply: Box<dyn ApplyWorker>,
     pub snapshots: SnapshotWorker<F>,
     pub reader: ReadWorker<F>,
 }
 
-impl<F: Files> Parts<F> {
+impl<F: Files> ProcessParts<F> {
     /// Returns the parts, and the state machine for its readers.
     pub(crate) fn new<M: Machine>(
         mut setup: Setup,
@@ -62,7 +62,7 @@ impl<F: Files> Parts<F> {
         machine: M,
         check: CheckPolicy,
     ) -> io::Result<(Self, Arc<M::Host>)> {
-        let Opened { wal, upkeep, snapshots, history, recovered } = opened;
+        let Opened { wal, maintenance, snapshots, history, recovered } = opened;
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let machine = Arc::new(M::Host::open(machine, &snapshots)?);
@@ -82,7 +82,7 @@ impl<F: Files> Parts<F> {
         );
         let parts = Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
-            upkeep,
+            maintenance,
             apply: Box::new(MachineWorker {
                 applier,
                 database_reserve_bytes,
@@ -111,7 +111,7 @@ pub(crate) struct LogWorker<F: Files> {
 
 /// A report of the log, and the packets that have waited for it.
 pub(crate) struct LogResult {
-    pub report: Report,
+    pub report: JobResult,
     pub packets: Vec<(Pid, Packet)>,
 }
 
@@ -139,7 +139,7 @@ impl<F: Files> LogWorker<F> {
         self.jobs.is_empty()
     }
 
-    /// Does jobs until there is something to report. Pause after [`Report::WriteDelayed`].
+    /// Does jobs until there is something to report. Pause after [`JobResult::WriteDelayed`].
     ///
     /// After an error, the server must stop: Linux reports a failed write only once.
     pub(crate) fn run(&mut self) -> io::Result<Option<LogResult>> {
@@ -151,7 +151,7 @@ impl<F: Files> LogWorker<F> {
                 LogJob::DeleteFormerFiles(cluster) => self.wal.delete_former_files(cluster),
                 LogJob::Retire => {
                     self.wal.retire()?;
-                    return Ok(Some(LogResult { report: Report::Retired, packets: Vec::new() }));
+                    return Ok(Some(LogResult { report: JobResult::Retired, packets: Vec::new() }));
                 }
             }
         }
@@ -162,7 +162,7 @@ impl<F: Files> LogWorker<F> {
         let LogWrite { number, cluster, state, is_awaited, .. } = write;
         match self.wal.write(cluster, state, &write.entries) {
             Ok(()) => {
-                let report = Report::Written { number, is_awaited };
+                let report = JobResult::Written { number, is_awaited };
                 Ok(LogResult { report, packets: write.then })
             }
             Err(WriteError::Failed(error)) => Err(error),
@@ -174,37 +174,39 @@ impl<F: Files> LogWorker<F> {
                     }
                 }
                 self.jobs.push_front(LogJob::Write(write));
-                Ok(LogResult { report: Report::WriteDelayed(error), packets: Vec::new() })
+                Ok(LogResult { report: JobResult::WriteDelayed(error), packets: Vec::new() })
             }
         }
     }
 }
 
-/// The space on the disk, and the pause before the next run of the upkeep.
-pub(crate) struct UpkeepResult {
-    pub report: Report,
+/// The space on the disk, and the pause before the next run of the log maintenance.
+pub(crate) struct MaintenanceResult {
+    pub report: JobResult,
     pub pause: Duration,
 }
 
-/// Runs the upkeep once.
-pub(crate) fn run_upkeep<F: Files>(upkeep: &mut Upkeep<F>) -> io::Result<UpkeepResult> {
-    let result = upkeep.run();
-    let mut usage = upkeep.measure()?;
+/// Runs the log maintenance once.
+pub(crate) fn run_maintenance<F: Files>(
+    maintenance: &mut LogMaintenance<F>,
+) -> io::Result<MaintenanceResult> {
+    let result = maintenance.run();
+    let mut usage = maintenance.measure()?;
     let pause = match result {
         Ok(true) => Duration::ZERO,
-        Ok(false) => UPKEEP_INTERVAL,
+        Ok(false) => MAINTENANCE_INTERVAL,
         Err(WriteError::Failed(error)) => return Err(error),
-        // The log reports the error when it needs the room.
+        // The log reports the error when it needs the space.
         Err(WriteError::Retry(error)) => {
             if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 // The file system does not tell the quota of a user.
                 usage.space = usage.space.map(|space| DiskSpace { free_bytes: 0, ..space });
                 usage.history_bytes = 0;
             }
-            UPKEEP_INTERVAL
+            MAINTENANCE_INTERVAL
         }
     };
-    Ok(UpkeepResult { report: Report::Measured(usage), pause })
+    Ok(MaintenanceResult { report: JobResult::Measured(usage), pause })
 }
 
 /// Runs the state machine, and hides its type.
@@ -214,7 +216,7 @@ pub(crate) trait ApplyWorker: Send {
 
 /// A report of the state machine, and the outcomes of the next batches of this process.
 pub(crate) struct ApplyResult {
-    pub report: Report,
+    pub report: JobResult,
     pub outcomes: Vec<Arc<Outcomes>>,
 }
 
@@ -270,8 +272,8 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
     fn max_changed_bytes(&self) -> u64 {
         let Some(checkpoints) = &self.checkpoints else { return u64::MAX };
         let free_bytes = checkpoints.disk_space().map_or(u64::MAX, |space| space.free_bytes);
-        let room = free_bytes.saturating_add(self.applier.changed_bytes());
-        self.usual_changed_bytes().min(room / 2)
+        let available_bytes = free_bytes.saturating_add(self.applier.changed_bytes());
+        self.usual_changed_bytes().min(available_bytes / 2)
     }
 
     fn applied(&self) -> Applied {
@@ -299,10 +301,13 @@ impl<M: Machine, F: Files> ApplyWorker for MachineWorker<M, F> {
                         SnapshotReport::Written(Ok(written))
                     }
                 };
-                return Ok(ApplyResult { report: Report::Snapshot(report), outcomes: Vec::new() });
+                return Ok(ApplyResult {
+                    report: JobResult::Snapshot(report),
+                    outcomes: Vec::new(),
+                });
             }
         };
-        Ok(ApplyResult { report: Report::Applied(self.applied()), outcomes })
+        Ok(ApplyResult { report: JobResult::Applied(self.applied()), outcomes })
     }
 }
 
@@ -324,7 +329,7 @@ pub(crate) struct ReadWorker<F: Files> {
 }
 
 impl<F: Files> ReadWorker<F> {
-    pub(crate) fn run(&mut self, job: ReadJob) -> Option<Report> {
+    pub(crate) fn run(&mut self, job: ReadJob) -> Option<JobResult> {
         let report = match job {
             ReadJob::Entries { wanted, committed } => {
                 let entries = self.history.read(wanted.after, &committed, wanted.bytes);
@@ -339,7 +344,7 @@ impl<F: Files> ReadWorker<F> {
                 return None;
             }
         };
-        Some(Report::Snapshot(report))
+        Some(JobResult::Snapshot(report))
     }
 
     fn read_chunk(&mut self, chunk: Chunk, length: u64) -> io::Result<Bytes> {
@@ -377,11 +382,11 @@ impl<F: Files> SnapshotWorker<F> {
     }
 
     /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
-    pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> Report {
+    pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> JobResult {
         if matches!(job, SnapshotJob::Verify { .. }) {
             self.close_abandoned_transfer();
         }
-        Report::Snapshot(match job {
+        JobResult::Snapshot(match job {
             SnapshotJob::Write(snapshot) => {
                 SnapshotReport::Written(self.write(snapshot, has_stopped))
             }
@@ -456,7 +461,7 @@ impl<F: Files> SnapshotWorker<F> {
         }
         match incoming.finish() {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
-                Ok(Receipt::Respond(ChunkResult::Damaged))
+                Ok(Receipt::Respond(ChunkResult::Corrupt))
             }
             result => {
                 result?;

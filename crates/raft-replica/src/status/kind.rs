@@ -89,8 +89,8 @@ condition_kinds! {
     DiskLow = "disk_low",
     /// This server's disk has only its reserve left.
     DiskAlmostFull = "disk_almost_full",
-    /// This server's disk has no room for a second copy of its database, which it needs if it falls far behind.
-    NoRoomForTransfer = "no_room_for_transfer",
+    /// This server's disk has no space for a second copy of its database, which it needs if it falls far behind.
+    NoSpaceForTransfer = "no_space_for_transfer",
     /// The log has reached its limit, because snapshots fail or take too long.
     LogFull = "log_full",
     /// Too few voters have free space, so commands fail with [`NoSpace`](crate::ProposeError::NoSpace) unless they

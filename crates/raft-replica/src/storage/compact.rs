@@ -1,6 +1,6 @@
 //! Compacts the database of a server that does not run.
 //!
-//! The compaction works in place, because it is needed most when the disk has no room for a second database.
+//! The compaction works in place, because it is needed most when the disk has no space for a second database.
 //!
 //! # Invariant
 //!
@@ -43,8 +43,8 @@ pub(crate) fn compact(directory: &impl Files) -> Result<Compacted, OpenError> {
     let files = MemberFiles::new(directory, identity.member);
     let found = Found::read_all(&files)?;
     // A backup may have to salvage such a directory, so it stays as it is.
-    if let Some(damage) = members.damage.or(found.damage) {
-        return Err(io::Error::from(damage).into());
+    if let Some(corruption) = members.corruption.or(found.corruption) {
+        return Err(io::Error::from(corruption).into());
     }
     let Some(database) = found.database else {
         let text =
@@ -85,7 +85,7 @@ fn free_unused_blocks(volume: &Arc<Volume>) -> io::Result<()> {
 
 fn explain_shortage(error: io::Error) -> io::Error {
     let text = format!(
-        "{error}; the database is intact. A compaction needs room for a copy of the rows that it moves in one step, so \
+        "{error}; the database is intact. A compaction needs space for a copy of the rows that it moves in one step, so \
          free some space, and try again"
     );
     if is_shortage(&error) { io::Error::new(error.kind(), text) } else { error }

@@ -33,7 +33,7 @@ pub(crate) enum OpenError {
     #[error("it belongs to {found}, but this program has {expected}")]
     OtherMachine { found: MachineKind, expected: MachineKind },
     #[error("{0}, and no other server has a copy. `raftctl backup` saves what is left")]
-    OnlyCopy(Damage),
+    OnlyCopy(Corruption),
     #[error(
         "{0}. If this read error stays, move the data directory aside, and start the server with an empty one. It \
          then rejoins, if the other voters are a majority. Otherwise `raftctl backup` saves what is readable"
@@ -60,26 +60,26 @@ pub(crate) enum OpenError {
 
 /// A place in a file whose content differs from the bytes that were written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{path} is missing, damaged or incomplete at byte {offset}")]
-pub(crate) struct Damage {
+#[error("{path} is missing, corrupt or incomplete at byte {offset}")]
+pub(crate) struct Corruption {
     pub path: PathBuf,
     pub offset: u64,
 }
 
-impl Damage {
+impl Corruption {
     /// Returns the corruption that an error reports, if it does.
     pub(super) fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
 
-impl From<Damage> for io::Error {
-    fn from(damage: Damage) -> Self {
-        Self::new(ErrorKind::InvalidData, damage)
+impl From<Corruption> for io::Error {
+    fn from(corruption: Corruption) -> Self {
+        Self::new(ErrorKind::InvalidData, corruption)
     }
 }
 
-/// Why the log or its upkeep could not write.
+/// Why the log or its log maintenance could not write.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     /// Space or file descriptors have run out. Nothing is lost, and a later attempt can succeed.
@@ -110,7 +110,7 @@ pub(super) fn is_disk_error(error: &io::Error) -> bool {
 
 /// Returns whether a corrupt file can cause this error of a read.
 pub(super) fn may_be_corruption(error: &io::Error) -> bool {
-    Damage::of(error).is_some() || is_disk_error(error)
+    Corruption::of(error).is_some() || is_disk_error(error)
 }
 
 /// Returns the code that the operating system has reported, even if a path or an offset was added to the error.

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::error::{Damage, OpenError};
+use super::error::{Corruption, OpenError};
 use super::files::Files;
 use super::names::{self, Name};
 use super::record;
@@ -42,7 +42,7 @@ pub(super) struct Identity {
 pub(super) struct Members {
     pub identity: Option<Identity>,
     /// The identity is missing, unreadable, or older than other files.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
     /// The current member, and the former ones that have files.
     pub all: BTreeSet<MemberId>,
     /// Members whose creation was interrupted. They have never run.
@@ -98,8 +98,8 @@ impl Members {
         if all.is_empty() && lacks_magic && !salvage.has_failed() {
             return Err(OpenError::ForeignFile(path));
         }
-        let is_damaged = (content.is_some() && identity.is_none()) || !all.iter().all(is_known);
-        let damage = is_damaged.then_some(Damage { path, offset: 0 });
-        Ok(Self { identity, damage, all, unfinished })
+        let is_corrupt = (content.is_some() && identity.is_none()) || !all.iter().all(is_known);
+        let corruption = is_corrupt.then_some(Corruption { path, offset: 0 });
+        Ok(Self { identity, corruption, all, unfinished })
     }
 }

@@ -65,7 +65,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
     }
 
     let own = candidates.iter().find(|candidate| Some(candidate.member) == current);
-    let own_damage = own.and_then(|own| own.found.damage.clone());
+    let own_corruption = own.and_then(|own| own.found.corruption.clone());
     let cluster = match own.and_then(|own| own.found.cluster()) {
         Some(cluster) => Some(cluster),
         None => only_cluster(&candidates)?,
@@ -88,7 +88,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
     } else {
         Standing::Former
     };
-    found.damage = found.damage.or(own_damage).or(members.damage);
+    found.corruption = found.corruption.or(own_corruption).or(members.corruption);
     let machine = match (found.database, found.snapshot, &members.identity) {
         (Some(_), ..) => MachineKind::OnDisk,
         (None, None, Some(identity)) => identity.machine,
@@ -109,7 +109,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
 /// Returns the member that has run last, if the directory shows that.
 fn current_member(members: &Members) -> Option<MemberId> {
     match &members.identity {
-        Some(identity) if members.damage.is_none() => Some(identity.member),
+        Some(identity) if members.corruption.is_none() => Some(identity.member),
         _ if members.all.len() == 1 => members.all.first().copied(),
         _ => None,
     }

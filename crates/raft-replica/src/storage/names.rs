@@ -8,7 +8,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::error::{Damage, if_found};
+use super::error::{Corruption, if_found};
 use super::files::{File, Files};
 use crate::id::{Index, LogId, MemberId, Term};
 
@@ -160,8 +160,8 @@ impl<F: Files> MemberFiles<F> {
         self.directory.path(&name.of(self.member))
     }
 
-    pub(super) fn damage(&self, name: Name, offset: u64) -> Damage {
-        Damage { path: self.path(name), offset }
+    pub(super) fn corruption(&self, name: Name, offset: u64) -> Corruption {
+        Corruption { path: self.path(name), offset }
     }
 
     /// Returns the error for an open file that is no longer in its place.

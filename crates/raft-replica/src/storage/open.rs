@@ -13,7 +13,7 @@ use std::io;
 use raft_cluster::Pid;
 
 use super::database::checkpoints::{Access, Checkpoints, Depth};
-use super::error::{Damage, OpenError, READ_ATTEMPTS, is_shortage};
+use super::error::{Corruption, OpenError, READ_ATTEMPTS, is_shortage};
 use super::files::{File, Files};
 use super::identity::{IDENTITY, Identity, Members};
 use super::log::batch::{self, Header};
@@ -21,12 +21,12 @@ use super::log::history::History;
 use super::log::notes::{self, Note};
 use super::log::segment::{self, Segment};
 use super::log::wal::Wal;
+use super::log_maintenance::LogMaintenance;
 use super::names::{MemberFiles, Name};
 use super::record;
 use super::recovery::Found;
 use super::salvage::Salvage;
 use super::snapshots::Snapshots;
-use super::upkeep::Upkeep;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 
@@ -49,7 +49,7 @@ pub(crate) struct Owner {
 #[derive(Debug)]
 pub(crate) struct Opened<F: Files> {
     pub wal: Wal<F>,
-    pub upkeep: Upkeep<F>,
+    pub maintenance: LogMaintenance<F>,
     pub snapshots: Snapshots<F>,
     pub history: History<F>,
     pub recovered: Recovered,
@@ -62,7 +62,7 @@ pub(crate) struct Recovered {
     /// The directory had another member before, so this one must never bootstrap a cluster.
     pub is_join_only: bool,
     /// The corruption that this process has found.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
     pub state: HardState,
     pub snapshot: Option<SnapshotId>,
     /// The entries after the snapshot.
@@ -78,10 +78,10 @@ impl Recovered {
     ) -> Self {
         let state = found.batch.header.state;
         let is_join_only = identity.is_none_or(|identity| identity.is_join_only);
-        let Found { damage, snapshot, entries, .. } = found;
+        let Found { corruption, snapshot, entries, .. } = found;
         // The id of a checkpoint is new in each process.
         let snapshot = checkpoints.map_or(snapshot, Checkpoints::latest);
-        Self { member, is_join_only, damage, state, snapshot, entries }
+        Self { member, is_join_only, corruption, state, snapshot, entries }
     }
 }
 
@@ -90,34 +90,34 @@ impl Recovered {
 /// When this returns, everything that was recovered is on the disk.
 pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
     let mut salvage = Salvage::default();
-    let Members { identity, mut damage, all, unfinished } =
+    let Members { identity, mut corruption, all, unfinished } =
         Members::read(&directory, &mut salvage)?;
     salvage.require_all()?;
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
         check_owner(&files, &identity, owner)?;
         let mut found = read_member(&files)?;
-        damage = damage.or(found.damage.take());
-        if damage.is_none() && !found.is_retired {
+        corruption = corruption.or(found.corruption.take());
+        if corruption.is_none() && !found.is_retired {
             return Ok(resume(files, &identity, owner, found)?);
         }
     }
-    if let Some(damage) = &damage {
+    if let Some(corruption) = &corruption {
         if owner.listed_servers == 1 {
-            return Err(OpenError::OnlyCopy(damage.clone()));
+            return Err(OpenError::OnlyCopy(corruption.clone()));
         }
     }
     for member in unfinished {
         remove_unfinished(&MemberFiles::new(&directory, member))?;
     }
     let member = owner.new_member;
-    let is_join_only = damage.is_some() || !all.is_empty();
+    let is_join_only = corruption.is_some() || !all.is_empty();
     let identity =
         Identity { pid: owner.pid, member, machine: owner.machine, is_join_only, former: all };
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
     files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
-    let found = Found { damage, ..Found::read_all(&files)? };
+    let found = Found { corruption, ..Found::read_all(&files)? };
     Ok(resume(files, &identity, owner, found)?)
 }
 
@@ -239,13 +239,20 @@ fn resume<F: Files>(
     let access = Access::Server(owner.new_member.0);
     let checkpoints = Checkpoints::open(&files, identity.machine, found.database, access)?;
     let former = identity.former.clone();
-    let mut upkeep = Upkeep::open(files.clone(), wal.shared(), checkpoints.clone(), former)?;
-    // The server starts without these writes. The upkeep retries the note, and the next start the name.
-    ignore_shortage(upkeep.write_note())?;
+    let mut maintenance =
+        LogMaintenance::open(files.clone(), wal.shared(), checkpoints.clone(), former)?;
+    // The server starts without these writes. The log maintenance retries the note, and the next start the name.
+    ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found, checkpoints.as_ref());
     let history = History::new(files.clone());
-    Ok(Opened { wal, upkeep, snapshots: Snapshots::new(files, checkpoints), history, recovered })
+    Ok(Opened {
+        wal,
+        maintenance,
+        snapshots: Snapshots::new(files, checkpoints),
+        history,
+        recovered,
+    })
 }
 
 fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {

@@ -15,9 +15,9 @@ use std::io;
 use std::ops::Range;
 
 use super::database::checkpoints::{Depth, FoundDatabase};
-use super::error::{Damage, OpenError, if_found};
+use super::error::{Corruption, OpenError, if_found};
 use super::files::Files;
-use super::log::batch::{self, Batch};
+use super::log::batch::{self, BatchInfo};
 use super::log::notes::Note;
 use super::log::segment::{self, Content, Needed};
 use super::names::{MemberFiles, Name};
@@ -42,11 +42,11 @@ pub(crate) struct Found {
     /// The segments with these entries, the oldest first.
     pub segments: Vec<Needed>,
     /// The last batch of the last segment.
-    pub batch: Batch,
+    pub batch: BatchInfo,
     /// The remains of a torn batch after it.
     pub torn: Range<usize>,
     /// The first corruption that was found.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
 }
 
 impl Found {
@@ -70,27 +70,27 @@ impl Found {
         let notes = salvage.read(&files.directory, &Name::Notes.of(files.member))?;
         found.note = notes.and_then(|content| Note::decode(&content, files.member));
         if found.note.is_none() {
-            found.report(files.damage(Name::Notes, 0));
+            found.report(files.corruption(Name::Notes, 0));
         }
 
         found.read_snapshot(files, &names, salvage)?;
         found.read_databases(files, &names, depth, salvage)?;
-        if depth == Depth::Header && found.damage.is_some() {
+        if depth == Depth::Header && found.corruption.is_some() {
             // A starting server abandons this member, whatever its log contains.
             return Ok(found);
         }
         let numbers = found.find_segments(files, &names, salvage)?;
-        let log_damage = found.read_log(files, &numbers, salvage)?;
+        let log_corruption = found.read_log(files, &numbers, salvage)?;
 
         // A missing snapshot also breaks the log, so it is reported first.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
             let name =
                 found.database.map_or(Name::Snapshot(expected), |old| Name::Database(old.origin));
-            found.report(files.damage(name, 0));
+            found.report(files.corruption(name, 0));
         }
-        if let Some(damage) = log_damage {
-            found.report(damage);
+        if let Some(corruption) = log_corruption {
+            found.report(corruption);
         }
         Ok(found)
     }
@@ -116,8 +116,8 @@ impl Found {
         self.batch.header.cluster.or(self.note.and_then(|note| note.cluster))
     }
 
-    fn report(&mut self, damage: Damage) {
-        self.damage.get_or_insert(damage);
+    fn report(&mut self, corruption: Corruption) {
+        self.corruption.get_or_insert(corruption);
     }
 
     /// Finds the latest intact snapshot.
@@ -135,7 +135,7 @@ impl Found {
                     self.snapshot = Some(SnapshotId::of_file(last, size));
                     break;
                 }
-                Ok(None) => self.report(files.damage(name, 0)),
+                Ok(None) => self.report(files.corruption(name, 0)),
                 Err(error) => self.report(error.downcast()?),
             }
         }
@@ -156,11 +156,11 @@ impl Found {
             match salvage.tolerate(FoundDatabase::read(files, origin, depth)) {
                 Ok(Some(database)) => {
                     if database.is_marked {
-                        self.report(files.damage(name, 0));
+                        self.report(files.corruption(name, 0));
                     }
                     intact.push(database);
                 }
-                Ok(None) => self.report(files.damage(name, 0)),
+                Ok(None) => self.report(files.corruption(name, 0)),
                 Err(error) => self.report(error.downcast()?),
             }
         }
@@ -199,7 +199,7 @@ impl Found {
         files: &MemberFiles<impl Files>,
         numbers: &[u64],
         salvage: &mut Salvage,
-    ) -> io::Result<Option<Damage>> {
+    ) -> io::Result<Option<Corruption>> {
         let mut log = Replay::default();
         let mut segments = Vec::new();
         let mut is_chain = true;
@@ -214,14 +214,14 @@ impl Found {
         }
         let Some(entries) = log.into_entries_after(self.before_entries()) else {
             let missing = self.segments.first().map_or(1, |first| first.number.saturating_sub(1));
-            return Ok(Some(files.damage(Name::Segment(missing), 0)));
+            return Ok(Some(files.corruption(Name::Segment(missing), 0)));
         };
         self.entries = entries;
 
         let lacks_batches = self.batch.header.number < self.last_synced_batch(&segments);
         if !is_chain || self.segments.is_empty() || lacks_batches {
             let name = Name::Segment(self.last_segment());
-            return Ok(Some(files.damage(name, self.batch.range.end as u64)));
+            return Ok(Some(files.corruption(name, self.batch.range.end as u64)));
         }
         Ok(self.check_tails(files, segments))
     }
@@ -231,14 +231,14 @@ impl Found {
         &mut self,
         files: &MemberFiles<impl Files>,
         segments: Vec<Content>,
-    ) -> Option<Damage> {
+    ) -> Option<Corruption> {
         let last_segment = self.last_segment();
         for segment in segments {
             // The chain shows that no batch follows in an earlier segment, so its tail does not matter.
-            let may_hide_batch = segment.is_tail_damaged && segment.number >= last_segment;
+            let may_hide_batch = segment.is_tail_corrupt && segment.number >= last_segment;
             if may_hide_batch || !segment.has_recorded_size {
                 return Some(
-                    files.damage(Name::Segment(segment.number), segment.tail.start as u64),
+                    files.corruption(Name::Segment(segment.number), segment.tail.start as u64),
                 );
             }
             if segment.number == last_segment {
@@ -273,7 +273,13 @@ impl Found {
     }
 
     /// Replays a batch of the segment `number`. Returns whether it continues the log.
-    fn add(&mut self, log: &mut Replay, number: u64, batch: Batch, entries: Vec<LogEntry>) -> bool {
+    fn add(
+        &mut self,
+        log: &mut Replay,
+        number: u64,
+        batch: BatchInfo,
+        entries: Vec<LogEntry>,
+    ) -> bool {
         let header = batch.header;
         if self.segments.is_empty() {
             *log = Replay::after(header.last);

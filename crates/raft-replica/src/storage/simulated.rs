@@ -292,7 +292,7 @@ impl SimulatedDisk {
     }
 
     /// Changes the content of a file, in the page cache and on the disk.
-    pub(crate) fn damage(&self, name: &str, mut change: impl FnMut(&mut Vec<u8>)) {
+    pub(crate) fn corrupt(&self, name: &str, mut change: impl FnMut(&mut Vec<u8>)) {
         if let Some(content) = self.state.lock().directory.get(name) {
             let mut content = content.lock();
             change(&mut content.cached);

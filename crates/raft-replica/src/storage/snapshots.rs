@@ -154,7 +154,7 @@ impl<F: Files> SnapshotFile<F> {
     pub(crate) fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
         let size = self.file.size()?;
         if size != self.id.size {
-            return Err(self.files.damage(Name::Snapshot(self.id.last), size).into());
+            return Err(self.files.corruption(Name::Snapshot(self.id.last), size).into());
         }
         if offset.saturating_add(length) > size {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -171,7 +171,7 @@ pub(crate) enum Verified {
     /// The part is intact, and the last one.
     ToEnd,
     /// The file is missing, corrupt or unreadable.
-    Damaged(String),
+    Corrupt(String),
     /// The process has no file descriptor left, or the disk has no space for a frozen view.
     Postponed,
 }
@@ -184,7 +184,7 @@ impl Verified {
             Ok(None) => Self::ToEnd,
             Err(error) if is_shortage(&error) => Self::Postponed,
             // btrfs and ZFS report a flipped bit as an I/O error.
-            Err(error) => Self::Damaged(error.to_string()),
+            Err(error) => Self::Corrupt(error.to_string()),
         }
     }
 }
@@ -293,7 +293,7 @@ impl<F: Files> IncomingSnapshot<F> {
         self.file.sync()?;
         let error = match SnapshotReader::open(&self.files, name, self.id.last)?.verify() {
             Ok(size) if size == self.id.size => return publish(&self.files, name, self.id.last),
-            Ok(size) => self.files.damage(name, size).into(),
+            Ok(size) => self.files.corruption(name, size).into(),
             Err(error) => error,
         };
         self.files.remove(name)?;

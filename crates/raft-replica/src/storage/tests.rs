@@ -1,7 +1,7 @@
 //! Tests on a simulated disk: a server works, crashes, and starts again.
 
+mod corruption;
 mod crashes;
-mod damage;
 mod databases;
 mod directory;
 mod disk_errors;
@@ -19,14 +19,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use raft_cluster::Pid;
 
-use super::log::batch::Batch;
+use super::log::batch::BatchInfo;
 use super::log::history::{History, Retention};
 use super::log::segment::Content;
 use super::names::{MemberFiles, Name};
 use super::simulated::Unsynced;
 use super::{
-    OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles, Snapshots, Upkeep, Wal,
-    WriteError, open,
+    LogMaintenance, OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles, Snapshots,
+    Wal, WriteError, open,
 };
 use crate::entry::{HardState, LogEntry, Payload, Timestamp};
 use crate::id::{ClusterId, Index, LogId, MachineKind, MemberId, SessionId, SnapshotId, Term};
@@ -73,7 +73,7 @@ fn contents(disk: &SimulatedDisk, prefix: &str) -> Vec<(String, Vec<u8>)> {
 }
 
 /// Returns the intact batches of a segment.
-fn batches(disk: &SimulatedDisk, number: u64) -> Vec<Batch> {
+fn batches(disk: &SimulatedDisk, number: u64) -> Vec<BatchInfo> {
     let bytes = disk.content(&segment(number)).unwrap();
     let content = Content::decode(number, &bytes, FIRST);
     content.batches.into_iter().map(|(batch, _)| batch).collect()
@@ -173,7 +173,7 @@ impl Expected {
 
 impl From<Recovered> for Expected {
     fn from(found: Recovered) -> Self {
-        assert!(!found.is_join_only, "a new member: {:?}", found.damage);
+        assert!(!found.is_join_only, "a new member: {:?}", found.corruption);
         let snapshot = found.snapshot.map_or(LogId::default(), |snapshot| snapshot.last);
         Self { state: found.state, snapshot, entries: found.entries }
     }
@@ -182,7 +182,7 @@ impl From<Recovered> for Expected {
 /// A process of a server.
 struct Server {
     wal: Wal<SimulatedFiles>,
-    upkeep: Upkeep<SimulatedFiles>,
+    maintenance: LogMaintenance<SimulatedFiles>,
     snapshots: Snapshots<SimulatedFiles>,
     history: History<SimulatedFiles>,
     state: HardState,
@@ -190,10 +190,10 @@ struct Server {
 
 impl Server {
     fn start(disk: &SimulatedDisk) -> Result<(Self, Recovered), OpenError> {
-        let Opened { mut wal, upkeep, snapshots, history, recovered } =
+        let Opened { mut wal, maintenance, snapshots, history, recovered } =
             open(disk.start_process(), &owner(disk.changes()))?;
         wal.retain(Retention::NOTHING);
-        Ok((Self { wal, upkeep, snapshots, history, state: recovered.state }, recovered))
+        Ok((Self { wal, maintenance, snapshots, history, state: recovered.state }, recovered))
     }
 
     /// Starts a server on a new disk.
@@ -211,7 +211,7 @@ impl Server {
             server.write(&[entry(1, index)]).unwrap();
         }
         server.do_action(&Action::Create(at(1, 2))).unwrap();
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         (disk, server)
     }
 
@@ -237,9 +237,9 @@ impl Server {
         Ok(())
     }
 
-    /// Runs the upkeep until it is idle.
-    fn run_upkeep(&mut self) -> Result<(), WriteError> {
-        while self.upkeep.run()? {}
+    /// Runs the log maintenance until it is idle.
+    fn run_maintenance(&mut self) -> Result<(), WriteError> {
+        while self.maintenance.run()? {}
         Ok(())
     }
 }

@@ -249,7 +249,7 @@ impl<M: Machine> Cluster<M> {
         let server = self.server(pid);
         if let Some(process) = &mut server.process {
             let mut changes = 8;
-            let mut workers = vec![Worker::Log, Worker::Snapshots, Worker::Upkeep];
+            let mut workers = vec![Worker::Log, Worker::Snapshots, Worker::LogMaintenance];
             if machine == MachineKind::OnDisk {
                 workers.extend([Worker::Apply, Worker::Reader]);
                 changes = 32;

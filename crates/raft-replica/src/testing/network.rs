@@ -60,7 +60,7 @@ impl Network {
         !self.broken.contains(&(from, to))
     }
 
-    /// Returns how long a packet of this size takes in its lane, or `None` if there is no room for it.
+    /// Returns how long a packet of this size takes in its lane, or `None` if there is no space for it.
     pub(crate) fn transmit(
         &mut self,
         link: (Pid, Pid),

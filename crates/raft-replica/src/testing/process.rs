@@ -11,9 +11,9 @@ use crossbeam_channel::Receiver;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::engine::output::{ApplyJob, LogJob, Output, ReadJob, Report, SnapshotJob};
+use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
-use crate::engine::{Answer, Call, CallId, InquiryId, Link, Setup, Stop};
+use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
 use crate::entry::{Terms, Timestamp};
 use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{Host, Machine, MachineError, Outcomes};
@@ -23,7 +23,7 @@ use crate::runtime::commands::{BATCH_BYTES, Commands};
 use crate::runtime::memory::Memory;
 use crate::runtime::reads::Reads;
 use crate::runtime::signal::Signal;
-use crate::runtime::workers::{CheckPolicy, Parts, run_upkeep};
+use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
 use crate::storage::{self, OpenError, Owner, SimulatedFiles};
 
 /// The threads of a process, beside that of the engine.
@@ -33,12 +33,12 @@ pub(crate) enum Worker {
     Apply,
     Snapshots,
     Reader,
-    Upkeep,
+    LogMaintenance,
 }
 
 impl Worker {
     pub(crate) const ALL: [Self; 5] =
-        [Self::Log, Self::Apply, Self::Snapshots, Self::Reader, Self::Upkeep];
+        [Self::Log, Self::Apply, Self::Snapshots, Self::Reader, Self::LogMaintenance];
 }
 
 /// Why a process has ended.
@@ -61,7 +61,7 @@ pub(crate) enum Input {
 }
 
 pub(crate) struct Process {
-    pub parts: Parts<SimulatedFiles>,
+    pub parts: ProcessParts<SimulatedFiles>,
     /// The [`Host`] of the state machine.
     pub machine: Arc<dyn Any>,
     /// The configuration file at the start.
@@ -83,13 +83,13 @@ pub(crate) struct Process {
     epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
-    pub answers: BTreeMap<InquiryId, Answer>,
+    pub answers: BTreeMap<InquiryId, InquiryResult>,
     /// The last entry that the state machine has applied.
     pub applied: Index,
     /// When the engine needs its next turn.
     pub next_turn: Duration,
     last_turn: Duration,
-    reports: Vec<Report>,
+    reports: Vec<JobResult>,
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
@@ -142,7 +142,8 @@ impl Process {
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
-        let (parts, machine) = Parts::new(setup, storage::open(files, &owner)?, machine, check)?;
+        let (parts, machine) =
+            ProcessParts::new(setup, storage::open(files, &owner)?, machine, check)?;
         Ok(Self {
             url: file.get(&pid).expect("the file lists its server").url.clone(),
             key,
@@ -236,7 +237,7 @@ impl Process {
             Worker::Apply => !self.apply_jobs.is_empty(),
             Worker::Snapshots => !self.snapshot_jobs.is_empty(),
             Worker::Reader => !self.read_jobs.is_empty(),
-            Worker::Upkeep => true,
+            Worker::LogMaintenance => true,
         };
         self.is_busy[worker as usize]
     }
@@ -244,7 +245,7 @@ impl Process {
     /// Returns whether the job of a worker writes or reads the whole state.
     pub(crate) fn copies_state(&self, worker: Worker) -> bool {
         match worker {
-            Worker::Log | Worker::Reader | Worker::Upkeep => false,
+            Worker::Log | Worker::Reader | Worker::LogMaintenance => false,
             Worker::Apply => matches!(self.apply_jobs.front(), Some(ApplyJob::LoadSnapshot(_))),
             Worker::Snapshots => matches!(self.snapshot_jobs.front(), Some(SnapshotJob::Write(_))),
         }
@@ -257,8 +258,8 @@ impl Process {
         let Some(report) = self.run(worker, &mut work)? else { return Ok(work) };
         work.is_urgent = report.is_urgent(self.parts.engine.settings());
         match &report {
-            Report::WriteDelayed(_) => work.pause = WRITE_RETRY,
-            Report::Applied(applied) => {
+            JobResult::WriteDelayed(_) => work.pause = WRITE_RETRY,
+            JobResult::Applied(applied) => {
                 self.applied = applied.index;
                 work.is_urgent |= self.reads.are_waiting();
             }
@@ -276,7 +277,7 @@ impl Process {
         work.is_urgent |= self.signal.try_recv().is_ok();
     }
 
-    fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<Report>, Exit> {
+    fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<JobResult>, Exit> {
         let disk_failed = |error: std::io::Error| Exit::DiskFailed(error.to_string());
         let machine_failed = |error| match error {
             MachineError::TooOld(cause) => Exit::Stopped(Stop::TooOld(cause)),
@@ -312,10 +313,11 @@ impl Process {
                 }
                 return Ok(self.parts.reader.run(job));
             }
-            Worker::Upkeep => {
-                let upkeep = run_upkeep(&mut self.parts.upkeep).map_err(disk_failed)?;
-                report = upkeep.report;
-                work.pause = upkeep.pause;
+            Worker::LogMaintenance => {
+                let maintenance =
+                    run_maintenance(&mut self.parts.maintenance).map_err(disk_failed)?;
+                report = maintenance.report;
+                work.pause = maintenance.pause;
             }
         }
         Ok(Some(report))
@@ -330,7 +332,7 @@ impl Process {
                 break;
             }
         }
-        self.end_work(Worker::Upkeep)?;
+        self.end_work(Worker::LogMaintenance)?;
         Ok(())
     }
 }

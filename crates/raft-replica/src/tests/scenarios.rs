@@ -6,7 +6,7 @@ mod backups;
 mod bootstrap;
 mod catch_up;
 mod conditional_changes;
-mod damage;
+mod corruption;
 mod databases;
 mod deadlines;
 mod disks;

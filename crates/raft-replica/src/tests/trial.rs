@@ -20,7 +20,7 @@
 mod backups;
 mod bootstrap;
 mod clients;
-mod damage;
+mod corruption;
 mod divergence;
 mod durability;
 mod faults;
@@ -251,7 +251,7 @@ fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut 
     cluster
 }
 
-/// Damages one voter, and damages or wipes others, until no quorum is left. None of them has `join_only`.
+/// Corrupts one voter, and corrupts or wipes others, until no quorum is left. None of them has `join_only`.
 /// They must neither answer nor bootstrap another cluster.
 fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     let file = site.with_real_urls(site.membership().unwrap().target.clone());
@@ -262,7 +262,7 @@ fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
         let disk = site.cluster.disk(pid).copy();
         site.wipe(pid);
         if pid == victims[0] || random.bool() {
-            disk.damage("identity", |content| content.truncate(10));
+            disk.corrupt("identity", |content| content.truncate(10));
             site.cluster.replace_disk(pid, disk);
         }
         site.copy_file(pid, &file);

@@ -113,7 +113,7 @@ fn a_failed_backup_or_restore_says_why_and_changes_nothing() {
     let before = contents(&used);
     assert!(matches!(error(&file, &used, 1), BackupError::NotEmpty(_)));
     assert!(matches!(error(&file, &missing, 2), BackupError::NotAVoter(_)));
-    assert!(matches!(error(&file[..file.len() - 1], &missing, 1), BackupError::Damaged(_)));
+    assert!(matches!(error(&file[..file.len() - 1], &missing, 1), BackupError::Corrupt(_)));
     assert!(backup::inspect_directory(&missing).is_err());
     assert!(contents(&used) == before && !cluster.data(2).exists());
 }

@@ -1,4 +1,4 @@
-//! Data directories that are deleted, damaged or mixed up.
+//! Data directories that are deleted, corrupt or mixed up.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ fn a_deleted_directory_stops_its_server() {
 }
 
 #[test]
-fn a_server_with_a_damaged_directory_rejoins_and_counts_for_the_majority() {
+fn a_server_with_a_corrupt_directory_rejoins_and_counts_for_the_majority() {
     let cluster = Cluster::new(3);
     let [one, two, three] = [1, 2, 3].map(|pid| cluster.start(pid).unwrap());
     assert_eq!(one.propose(vec![5]).unwrap(), 5);
@@ -30,7 +30,7 @@ fn a_server_with_a_damaged_directory_rejoins_and_counts_for_the_majority() {
         wait_until_ready(server);
     }
     drop(one);
-    damage_log(&cluster.data(1));
+    corrupt_log(&cluster.data(1));
     let one = cluster.start(1).unwrap();
     wait_for_event(
         &one.events(),
@@ -58,8 +58,8 @@ fn a_refused_directory_is_not_changed() {
     };
     start("orders").unwrap().propose(vec![1]).unwrap();
     assert_refused("locks", r#"belongs to the cluster "orders", not to "locks""#);
-    damage_log(&cluster.data(1));
-    assert_refused("orders", "00000001.log is missing, damaged or incomplete");
+    corrupt_log(&cluster.data(1));
+    assert_refused("orders", "00000001.log is missing, corrupt or incomplete");
 }
 
 pub(crate) fn contents(directory: impl AsRef<Path>) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -67,7 +67,7 @@ pub(crate) fn contents(directory: impl AsRef<Path>) -> BTreeMap<PathBuf, Vec<u8>
     paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
-fn damage_log(directory: &Path) {
+fn corrupt_log(directory: &Path) {
     let mut paths = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let segment = paths.find(|path| path.to_string_lossy().ends_with("-00000001.log"));
     fs::write(segment.unwrap(), "rubbish").unwrap();

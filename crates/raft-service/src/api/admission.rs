@@ -23,7 +23,7 @@ const SMALL_BYTES: usize = 4 << 10;
 
 /// Small and large requests have separate limits. Otherwise a few large ones could keep out all others.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct RequestLimiter {
     small_requests: Arc<Semaphore>,
     large_bytes: Arc<Semaphore>,
 }
@@ -43,7 +43,7 @@ pub(super) struct Admitted {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Admission {
+impl RequestLimiter {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             small_requests: Arc::new(Semaphore::new(limits.small_requests)),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use raft_replica::RequestId;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::admission::{Admission, Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT};
+use super::admission::{Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter};
 use super::concurrency::{ConcurrencyLimit, InFlight};
 use super::response_budget::{Content, ResponseBudget};
 use crate::backend::{Backend, Committed};
@@ -33,7 +33,7 @@ const OVERLOAD_QUEUE_TIME: Duration = Duration::from_millis(500);
 pub(super) struct Commands {
     backend: Arc<dyn Backend>,
     pool: Pool,
-    admission: Admission,
+    admission: RequestLimiter,
     /// When a command has last got no turn.
     last_refusal: Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
@@ -45,7 +45,7 @@ impl Commands {
         Self {
             backend,
             pool,
-            admission: Admission::new(REQUEST_LIMITS),
+            admission: RequestLimiter::new(REQUEST_LIMITS),
             last_refusal: Mutex::new(None),
             concurrency: Arc::new(ConcurrencyLimit::new()),
             responses: Arc::new(responses),

@@ -11,7 +11,7 @@ use raft_replica::prometheus::prometheus_client::registry::Registry;
 use tokio::time::timeout;
 
 use super::access::Grant;
-use super::admission::{Admission, REQUEST_LIMITS, REQUEST_TIMEOUT};
+use super::admission::{REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter};
 use super::commands::Commands;
 use super::endpoint::Endpoint;
 use super::leader::Leader;
@@ -42,8 +42,8 @@ pub(super) struct Handlers {
     backend: Arc<dyn Backend>,
     commands: Commands,
     /// Writers need ids, so readers must not be able to use up this limit.
-    id_admission: Admission,
-    query_admission: Admission,
+    id_admission: RequestLimiter,
+    query_admission: RequestLimiter,
     queries: Arc<Queries>,
     watches: Watches,
     readiness: Readiness,
@@ -76,8 +76,8 @@ impl Handlers {
             readiness: Readiness::follow(&backend)?,
             backend,
             commands,
-            id_admission: Admission::new(REQUEST_LIMITS),
-            query_admission: Admission::new(REQUEST_LIMITS),
+            id_admission: RequestLimiter::new(REQUEST_LIMITS),
+            query_admission: RequestLimiter::new(REQUEST_LIMITS),
             watches: Watches::new(Arc::clone(&queries), metrics.clone()),
             queries,
             scrapes: Scrapes::new(registry, scrape_pool, budget(Endpoint::Metrics)),

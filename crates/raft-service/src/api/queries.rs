@@ -21,7 +21,7 @@ pub(super) struct Queries {
 
 /// An answer that is ready to be sent.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct EncodedAnswer {
     pub digest: Digest,
     pub content: Content,
 }
@@ -32,7 +32,7 @@ impl Queries {
         self: &Arc<Self>,
         caller: Caller,
         query: Admitted,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<EncodedAnswer, Failure> {
         let queries = Arc::clone(self);
         let answer = async {
             self.catch_up().await?;
@@ -60,9 +60,9 @@ impl Queries {
         })
     }
 
-    pub(super) fn store(&self, evaluation: Evaluation) -> Result<Answer, Failure> {
+    pub(super) fn store(&self, evaluation: Evaluation) -> Result<EncodedAnswer, Failure> {
         let content = self.responses.try_store(evaluation.bytes)?;
-        Ok(Answer { digest: evaluation.digest, content })
+        Ok(EncodedAnswer { digest: evaluation.digest, content })
     }
 
     fn evaluate(
@@ -70,7 +70,7 @@ impl Queries {
         caller: &Caller,
         query: &Admitted,
         queued: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<EncodedAnswer, Failure> {
         if queued.elapsed() > MAX_QUEUE_TIME {
             return Err(Failure::overloaded());
         }

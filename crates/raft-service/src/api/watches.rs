@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::admission::{Admission, Admitted, Limits, REQUEST_TIMEOUT};
+use super::admission::{Admitted, Limits, REQUEST_TIMEOUT, RequestLimiter};
 use super::pacer::Pacer;
-use super::queries::{Answer, Queries};
+use super::queries::{EncodedAnswer, Queries};
 use crate::caller::Caller;
 use crate::digest::Digest;
 use crate::failure::Failure;
@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 /// How many watchers with a small query may wait.
 const MAX_WATCHERS: u32 = 10_240;
 
-/// Each round decodes the queries again, so large ones get little room.
+/// Each round decodes the queries again, so large ones get little space.
 const LIMITS: Limits = Limits { small_requests: MAX_WATCHERS as usize, large_bytes: 4 << 20 };
 
 /// The average time between two admitted watchers.
@@ -45,7 +45,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Watches {
     queries: Arc<Queries>,
     metrics: Metrics,
-    admission: Admission,
+    admission: RequestLimiter,
     pacer: Pacer,
     /// The first watcher starts the task, since only a request is sure to run in an async runtime. Each queued watcher
     /// holds its permit, which bounds the queue.
@@ -63,12 +63,12 @@ struct Watcher {
     query: Arc<Admitted>,
     /// `None` takes any answer.
     unless: Option<Digest>,
-    reply: oneshot::Sender<Result<Answer, Failure>>,
+    reply: oneshot::Sender<Result<EncodedAnswer, Failure>>,
 }
 
 impl Watches {
     pub(super) fn new(queries: Arc<Queries>, metrics: Metrics) -> Self {
-        let admission = Admission::new(LIMITS);
+        let admission = RequestLimiter::new(LIMITS);
         let pacer = Pacer::new(ADMISSION_INTERVAL, MAX_WATCHERS);
         Self { queries, metrics, admission, pacer, arrivals: OnceLock::new() }
     }
@@ -80,7 +80,7 @@ impl Watches {
         caller: Caller,
         query: Payload,
         watch: Watch,
-    ) -> Result<Option<Answer>, Failure> {
+    ) -> Result<Option<EncodedAnswer>, Failure> {
         let deadline = Instant::now() + watch.wait;
         let query = Arc::new(self.admission.admit(query)?);
         self.pacer.take_turn().await;
@@ -99,7 +99,7 @@ impl Watches {
         &self,
         query: &Arc<Admitted>,
         unless: Option<Digest>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<EncodedAnswer, Failure> {
         let arrivals = self.arrivals.get_or_init(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
             tokio::spawn(run_rounds(Arc::clone(&self.queries), self.metrics.clone(), receiver));
@@ -232,7 +232,7 @@ impl Topic {
     }
 }
 
-fn reply(watchers: Vec<Watcher>, result: &Result<Answer, Failure>) {
+fn reply(watchers: Vec<Watcher>, result: &Result<EncodedAnswer, Failure>) {
     for watcher in watchers {
         // The client may have disconnected.
         let _ = watcher.reply.send(result.clone());

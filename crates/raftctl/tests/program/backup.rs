@@ -25,7 +25,7 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
         [("online", "--reset-time", "Request ids", 3), ("offline", "--keep-time", "Restored", 7)]
     {
         fs::remove_dir_all(site.path("1")).unwrap();
-        site.expect(&format!("inspect {file} --json"), 0, r#""damage": null"#);
+        site.expect(&format!("inspect {file} --json"), 0, r#""corruption": null"#);
         let restore = format!("-d 1 restore {file} --config config.json --pid 1 {time}");
         site.expect(&restore, 0, text);
         assert_eq!(site.start(1).propose(0).unwrap(), sum);

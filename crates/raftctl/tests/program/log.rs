@@ -37,20 +37,20 @@ fn a_running_server_a_stopped_one_and_a_backup_list_the_commands_after_the_snaps
 }
 
 #[test]
-fn damaged_input_fails_with_its_cause() {
+fn corrupt_input_fails_with_its_cause() {
     let site = Site::of(&[1]);
     site.start(1).propose(7).unwrap();
     site.expect("-d 1 backup file", 0, "written and verified");
     let mut content = fs::read(site.path("file")).unwrap();
     content.pop();
     fs::write(site.path("file"), content).unwrap();
-    site.expect("log file", 1, "damaged or truncated");
+    site.expect("log file", 1, "corrupt or truncated");
     site.expect("log config.json", 1, "not a backup");
 
     fs::create_dir(site.path("empty")).unwrap();
     site.expect("log empty", 1, "cannot use the data directory");
     site.write("1/identity", "RAFTDATA");
-    site.expect("log 1", 1, "the data directory is damaged");
+    site.expect("log 1", 1, "the data directory is corrupt");
     site.expect("log 1", 1, r#""command":7"#);
 }
 

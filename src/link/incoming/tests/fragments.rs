@@ -119,7 +119,7 @@ fn fragments_that_do_not_form_their_payload_are_malformed() {
 }
 
 #[test]
-fn first_fragment_is_accepted_only_if_the_whole_payload_has_room() {
+fn first_fragment_is_accepted_only_if_the_whole_payload_has_capacity() {
     let cost = TEXT.len() + FRAME_OVERHEAD;
     let mut incoming = incoming(5 * cost - 1);
     let whole = single(TEXT);

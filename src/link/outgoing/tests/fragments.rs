@@ -43,7 +43,7 @@ fn partly_sent() -> Outgoing {
 }
 
 #[test]
-fn large_payload_is_sent_as_the_window_has_room() {
+fn large_payload_is_sent_as_the_window_has_capacity() {
     let mut outgoing = partly_sent();
     let stats = outgoing.stats(at(2));
     assert_eq!(stats.queued, 0);

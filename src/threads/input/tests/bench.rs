@@ -7,7 +7,7 @@ use crossbeam_channel::{bounded, unbounded};
 use super::*;
 use crate::fixtures::{assemble, pack, plan};
 use crate::link::Limits;
-use crate::server::assembly::Parts;
+use crate::server::assembly::ServerParts;
 
 pub(super) const HEARTBEAT: Duration = at(1_000);
 
@@ -85,7 +85,7 @@ impl Bench {
         let plan = Plan { limits, inbox_capacity: inbox, idle_timeout, ..plan() };
         let (feedback_end, feedback) = bounded(bounds.feedback);
         let (parts, ..) = assemble(plan, (feedback_end, feedback.clone()), at(0));
-        let Parts { mut input, mailbox, events, .. } = parts;
+        let ServerParts { mut input, mailbox, events, .. } = parts;
 
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();

@@ -51,7 +51,7 @@ fn the_end_waits_briefly_for_parting_peers() {
     // The turn was due after 110 ms, and came ten seconds late.
     bench.waits(10_110);
     for tenth in 2..=9 {
-        assert!(!bench.waits(10_000 + tenth * 100).room);
+        assert!(!bench.waits(10_000 + tenth * 100).for_inbox);
     }
     assert_eq!(bench.waits(10_999).timeout, Some(at(1)));
     assert_eq!(bench.turn(11_000), Next::End);

@@ -74,7 +74,7 @@ fn handshakes_take_a_bounded_share_of_the_time() {
         let turns = bench.flood(0..CONNECTIONS, address).len();
         let share = (STEP * turns as u32).div_duration_f64(duration);
         assert!((expected..expected * 1.1).contains(&share), "{share}");
-        assert_eq!(bench.closed.len(), CONNECTIONS - SPARE_PLACES - 1);
+        assert_eq!(bench.closed.len(), CONNECTIONS - SPARE_SLOTS - 1);
     }
 }
 
@@ -161,7 +161,7 @@ fn a_server_that_starts_without_peers_waits_for_their_keys() {
     let start_alone = |bench: &mut Bench| {
         let keys = Arc::new(Keyring { secret: bench.server_key.clone(), peers: [].into() });
         let addresses = PeerAddresses::default();
-        bench.acceptor = Acceptor::new(keys, addresses, MAX_BODY, SPARE_PLACES, bench.now);
+        bench.acceptor = Acceptor::new(keys, addresses, MAX_BODY, SPARE_SLOTS, bench.now);
         bench.arrive(PEER, PEER_ADDRESS);
         assert_eq!(bench.take_turn(STEP), None);
     };

@@ -253,7 +253,7 @@ impl Search {
     }
 
     /// Returns whether a server takes further input. This limits the writes that are under way.
-    fn has_room(&self, server: u32) -> bool {
+    fn has_capacity(&self, server: u32) -> bool {
         self.servers.get(server).disk.jobs.len() < 2
     }
 
@@ -308,7 +308,7 @@ impl Model for Search {
                 add(Action::EndWrite);
             }
             add(Action::Crash);
-            if !self.has_room(number) {
+            if !self.has_capacity(number) {
                 continue;
             }
             add(Action::Read);
@@ -324,7 +324,7 @@ impl Model for Search {
         }
         for &InFlight { link, message } in &state.network {
             let position = usize::from(link.to) - 1;
-            if self.has_room(state.servers[position]) {
+            if self.has_capacity(state.servers[position]) {
                 actions.push((position, Action::Receive(message)));
             }
         }

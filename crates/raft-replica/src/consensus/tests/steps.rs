@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, Nonce, Progress, Raft, ReadNumber, VoteKind};
-use crate::entry::{Batch, Payload, Timestamp};
+use crate::entry::{CommandBatch, Payload, Timestamp};
 use crate::id::{Index, LogId, SessionId, Term};
 
 pub(super) fn request_vote(kind: VoteKind, last: LogId) -> Body {
@@ -69,7 +69,7 @@ impl Cluster {
     pub(super) fn command(&mut self, number: u64) -> Payload {
         self.number += 1;
         let session = SessionId { member: id(number), nonce: 1 };
-        Payload::command(session, self.number, Batch::of_count(self.batch))
+        Payload::command(session, self.number, CommandBatch::of_count(self.batch))
     }
 
     /// Server 1 is cut off, and has nine entries that the others lack. Server 2 leads them, and has committed one.

@@ -230,7 +230,7 @@ impl Joining {
         if self.state == State::JoinOnly
             || self.heard.values().any(|heard| *heard == Heard::JoinOnly)
         {
-            let message = "cannot join: no listed server has a cluster, and join-only or damaged servers bootstrap none";
+            let message = "cannot join: no listed server has a cluster, and join-only or corrupt servers bootstrap none";
             return Condition::problem(ConditionKind::NoCluster, message);
         }
         let different = self.others(|heard| heard == Some(Heard::OtherList));

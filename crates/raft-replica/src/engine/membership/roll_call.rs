@@ -23,7 +23,7 @@ const PATIENCE: u32 = 4;
 pub(super) struct RollCall {
     settings: Settings,
     /// The listed servers that have answered recently.
-    answers: BTreeMap<Pid, Answer>,
+    answers: BTreeMap<Pid, RollCallReply>,
     /// Until this expires, silent servers may still answer. It begins again whenever a server appears or falls silent.
     /// A partition does not begin or end for all links at once, and the first answer must not decide.
     wait: Timer,
@@ -31,7 +31,7 @@ pub(super) struct RollCall {
 }
 
 #[derive(Debug, Default)]
-struct Answer {
+struct RollCallReply {
     lifetime: Timer,
     /// Until this expires, the server counts as part of another cluster. Other packets do not end that: they may be
     /// late, or come from a second process with this pid.

@@ -9,7 +9,7 @@ use crate::machine::Sessions;
 
 /// Admits only entries that will take effect, so that duplicates never fill the log and proposers can retransmit freely.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Admission {
+pub(in crate::engine) struct ProposalFilter {
     /// The term that this server leads.
     term: Term,
     /// The last entry that `sessions` includes.
@@ -27,7 +27,7 @@ pub(in crate::engine) struct Admitted {
     pub gap: Option<Retransmit>,
 }
 
-impl Admission {
+impl ProposalFilter {
     /// Decides about a proposal to this leader. The caller must append the entries before anything else.
     pub(in crate::engine) fn admit(
         &mut self,
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn only_the_new_part_of_a_proposal_is_admitted_and_a_gap_is_reported() {
-        let mut admission = Admission::default();
+        let mut admission = ProposalFilter::default();
         let mut raft = leader(voters(&[1]));
         let committed = ApplyQueue::default();
         let acknowledge = Proposal::Acknowledge { session: SESSION, sequence: 3 };
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_membership_counts_although_it_was_compacted_between_two_proposals() {
-        let mut admission = Admission::default();
+        let mut admission = ProposalFilter::default();
         let mut raft = leader(voters(&[1]));
         let mut committed = ApplyQueue::default();
         append(admission.admit(open(SESSION), &raft, &committed), &mut raft);

@@ -7,7 +7,7 @@ use crate::engine::packet::{Commands, Proposal, Retransmit};
 use crate::engine::refusal::{GateChange, Refusal};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
-use crate::entry::{Batch, OpenSession};
+use crate::entry::{CommandBatch, OpenSession};
 use crate::id::{SessionId, Term};
 use crate::machine::Sessions;
 
@@ -23,7 +23,7 @@ pub(in crate::engine) struct Proposer {
     /// The sequence number of the last committed batch.
     committed: u64,
     /// The batches after it, and the number of their commands.
-    pending: VecDeque<Batch>,
+    pending: VecDeque<CommandBatch>,
     pending_commands: usize,
     /// How many of the batches were sent.
     sent: usize,
@@ -94,7 +94,7 @@ impl Proposer {
         self.pending_commands
     }
 
-    pub(in crate::engine) fn push(&mut self, batch: Batch) {
+    pub(in crate::engine) fn push(&mut self, batch: CommandBatch) {
         self.pending_commands += usize::from(batch.count());
         self.pending.push_back(batch);
     }
@@ -167,7 +167,7 @@ impl Proposer {
         let arrived = usize::try_from(request.last.saturating_sub(self.committed));
         self.attempt += 1;
         self.sent = self.sent.min(arrived.unwrap_or(usize::MAX));
-        self.in_flight_bytes = self.pending.range(..self.sent).map(Batch::size).sum();
+        self.in_flight_bytes = self.pending.range(..self.sent).map(CommandBatch::size).sum();
     }
 
     /// Returns the next proposal for the leader of a term.

@@ -20,11 +20,11 @@ impl SnapshotReceiver {
 
     /// Returns whether another chunk may be written. If so, [`handle_written`](Self::handle_written) must follow.
     pub(super) fn admit(&mut self) -> bool {
-        let has_room = self.queued < MAX_QUEUED_CHUNKS && !self.is_paused();
-        if has_room {
+        let has_capacity = self.queued < MAX_QUEUED_CHUNKS && !self.is_paused();
+        if has_capacity {
             self.queued += 1;
         }
-        has_room
+        has_capacity
     }
 
     pub(super) fn is_paused(&self) -> bool {

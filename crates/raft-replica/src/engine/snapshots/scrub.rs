@@ -27,7 +27,7 @@ enum Condition {
     Intact,
     /// A reader of the file has failed. The cause may be elsewhere, such as on the disk of a follower.
     Suspect,
-    Damaged(String),
+    Corrupt(String),
 }
 
 impl Scrub {
@@ -41,9 +41,9 @@ impl Scrub {
         self.condition == Condition::Intact
     }
 
-    pub(super) fn damage(&self) -> Option<&str> {
+    pub(super) fn corruption(&self) -> Option<&str> {
         match &self.condition {
-            Condition::Damaged(cause) => Some(cause),
+            Condition::Corrupt(cause) => Some(cause),
             Condition::Intact | Condition::Suspect => None,
         }
     }
@@ -101,7 +101,7 @@ impl Scrub {
             }
             // This also clears a report of corruption that came from a transient read error.
             Verified::ToEnd => self.handle_replaced(),
-            Verified::Damaged(cause) => self.condition = Condition::Damaged(cause),
+            Verified::Corrupt(cause) => self.condition = Condition::Corrupt(cause),
             Verified::Postponed => {}
         }
     }

@@ -46,7 +46,7 @@ struct Transfer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transferred {
     Intact,
-    Damaged,
+    Corrupt,
 }
 
 impl SnapshotSender {
@@ -117,7 +117,7 @@ impl SnapshotSender {
         let end = match result {
             _ if chunk.snapshot != transfer.next.snapshot => return None,
             ChunkResult::Done => Transferred::Intact,
-            ChunkResult::Damaged => Transferred::Damaged,
+            ChunkResult::Corrupt => Transferred::Corrupt,
             ChunkResult::Received(bytes) => {
                 let before = transfer.received;
                 transfer.handle_received(chunk, bytes.min(chunk.snapshot.size));
@@ -128,7 +128,7 @@ impl SnapshotSender {
             }
         };
         self.transfers.remove(&from);
-        if end == Transferred::Damaged {
+        if end == Transferred::Corrupt {
             // This closes the file. Its repair may have the same id, and the other followers resume with that.
             self.transfers.retain(|_, transfer| transfer.next.snapshot != chunk.snapshot);
         }
@@ -257,11 +257,11 @@ mod tests {
     }
 
     #[test]
-    fn damage_closes_a_snapshot_although_another_follower_receives_it() {
+    fn corruption_closes_a_snapshot_although_another_follower_receives_it() {
         let mut sender = sender();
         sender.begin(&[MemberId(3)], SNAPSHOT);
         respond(&mut sender, 0, 0);
-        sender.handle_response(FOLLOWER, FIRST, ChunkResult::Damaged);
+        sender.handle_response(FOLLOWER, FIRST, ChunkResult::Corrupt);
         assert!(matches!(sender.poll_reads()[..], [ReadJob::Close(SNAPSHOT)]));
     }
 

@@ -11,7 +11,7 @@ const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 const LOW_TRIM_FACTOR: u32 = 120;
 
 /// How many election timeouts pass between two trims of a server that has reached its reserve.
-const SHORT_TRIM_INTERVAL: u32 = 2;
+const ALMOST_FULL_TRIM_INTERVAL: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Disk {
@@ -22,7 +22,7 @@ pub(super) struct Disk {
     /// The server has reached its reserve when the free space falls to this.
     reserved_bytes: u64,
     level: Level,
-    lacks_room_for_transfer: bool,
+    lacks_space_for_transfer: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub(super) enum Level {
     /// The server will soon reach its reserve if its state grows.
     Low,
     /// The server has reached its reserve.
-    Short,
+    AlmostFull,
 }
 
 /// The sizes that decide the level, in bytes.
@@ -60,8 +60,8 @@ impl Disk {
     }
 
     /// Returns whether the leader's database would not fit beside this server's own, or soon will not.
-    pub(super) fn lacks_room_for_transfer(&self) -> bool {
-        self.lacks_room_for_transfer
+    pub(super) fn lacks_space_for_transfer(&self) -> bool {
+        self.lacks_space_for_transfer
     }
 
     pub(super) fn reserved_bytes(&self) -> u64 {
@@ -78,7 +78,7 @@ impl Disk {
         Some(match self.level {
             Level::Ample => ample,
             Level::Low => ample / LOW_TRIM_FACTOR,
-            Level::Short => SHORT_TRIM_INTERVAL,
+            Level::AlmostFull => ALMOST_FULL_TRIM_INTERVAL,
         })
     }
 
@@ -98,7 +98,7 @@ impl Disk {
             *self = Self { usage: self.usage, ..Self::default() };
             return;
         };
-        // The upkeep deletes old segments before their space is needed.
+        // The log maintenance deletes old segments before their space is needed.
         let free_bytes = free_bytes.saturating_add(self.usage.history_bytes);
         // A small disk must not be at its reserve from the start.
         let reserve = needs.reserve.min(total_bytes / 4);
@@ -111,7 +111,7 @@ impl Disk {
         // The files of a compaction may use the space for the next snapshot, but not the reserves.
         let lasting_bytes = self.capacity_bytes.saturating_sub(needs.snapshot + needs.entries);
         let reached = if free_bytes <= needs.reserve + needs.growth {
-            Level::Short
+            Level::AlmostFull
         } else {
             needs.level_at(lasting_bytes.max(free_bytes))
         };
@@ -119,17 +119,17 @@ impl Disk {
         let margin = needs.reserve / 4;
         let kept = self.level.min(needs.level_at(free_bytes.saturating_sub(margin)));
         self.level = reached.max(kept);
-        self.check_room_for_transfer(free_bytes, needs.reserve);
+        self.check_space_for_transfer(free_bytes, needs.reserve);
     }
 
-    fn check_room_for_transfer(&mut self, free_bytes: u64, reserve: u64) {
+    fn check_space_for_transfer(&mut self, free_bytes: u64, reserve: u64) {
         let database_bytes = self.usage.database_bytes;
         // The leader's database may have grown meanwhile.
         let copy_bytes = database_bytes + database_bytes / 4;
         // The margin keeps the warning from coming and going with the size of the log.
-        let margin = if self.lacks_room_for_transfer { reserve } else { 0 };
-        let has_room = free_bytes >= copy_bytes + reserve + margin;
-        self.lacks_room_for_transfer = database_bytes > 0 && !has_room;
+        let margin = if self.lacks_space_for_transfer { reserve } else { 0 };
+        let has_space = free_bytes >= copy_bytes + reserve + margin;
+        self.lacks_space_for_transfer = database_bytes > 0 && !has_space;
     }
 }
 
@@ -139,10 +139,10 @@ impl Needs {
     }
 
     fn level_at(self, free_bytes: u64) -> Level {
-        let short_at = self.reserved_bytes();
-        let low_at = short_at + self.reserve + self.snapshot / 4 + self.entries;
-        if free_bytes <= short_at {
-            Level::Short
+        let almost_full_at = self.reserved_bytes();
+        let low_at = almost_full_at + self.reserve + self.snapshot / 4 + self.entries;
+        if free_bytes <= almost_full_at {
+            Level::AlmostFull
         } else if free_bytes <= low_at {
             Level::Low
         } else {
@@ -153,7 +153,7 @@ impl Needs {
 
 #[cfg(test)]
 mod tests {
-    use super::Level::{Ample, Low, Short};
+    use super::Level::{AlmostFull, Ample, Low};
     use super::*;
 
     const IDLE: Needs =
@@ -172,22 +172,22 @@ mod tests {
         let mut disk = Disk::default();
         let levels =
             [211, 210, 141, 140, 150, 151, 220, 221].map(|free| measure(&mut disk, free, IDLE));
-        assert_eq!(levels, [Ample, Low, Low, Short, Short, Low, Low, Ample]);
+        assert_eq!(levels, [Ample, Low, Low, AlmostFull, AlmostFull, Low, Low, Ample]);
     }
 
     #[test]
-    fn a_snapshot_may_take_its_room_but_not_the_reserve() {
+    fn a_snapshot_may_take_its_space_but_not_the_reserve() {
         let mut disk = Disk::default();
         measure(&mut disk, 211, IDLE);
         let levels = [41, 40, 150, 151].map(|free| measure(&mut disk, free, COMPACTING));
-        assert_eq!(levels, [Ample, Short, Short, Low]);
+        assert_eq!(levels, [Ample, AlmostFull, AlmostFull, Low]);
     }
 
     #[test]
-    fn entries_do_not_take_the_room_of_a_snapshot_that_is_under_way() {
+    fn entries_do_not_take_the_space_of_a_snapshot_that_is_under_way() {
         let mut disk = Disk::default();
         measure(&mut disk, 211, IDLE);
-        assert_eq!(measure(&mut disk, 100, Needs { entries: 76, ..COMPACTING }), Short);
+        assert_eq!(measure(&mut disk, 100, Needs { entries: 76, ..COMPACTING }), AlmostFull);
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
         let level = |free_bytes, growth| {
             measure(&mut Disk::default(), free_bytes, Needs { snapshot: 0, growth, ..IDLE })
         };
-        assert_eq!([level(240, 200), level(290, 900)], [Short; 2]);
+        assert_eq!([level(240, 200), level(290, 900)], [AlmostFull; 2]);
         assert_eq!([level(241, 200), level(291, 900)], [Low; 2]);
     }
 
@@ -204,14 +204,17 @@ mod tests {
         let mut disk = Disk::default();
         let needs = Needs { snapshot: 0, growth: 200, ..IDLE };
         measure(&mut disk, 500, needs);
-        assert_eq!(measure(&mut disk, 240, Needs { is_compacting: true, ..needs }), Short);
+        assert_eq!(measure(&mut disk, 240, Needs { is_compacting: true, ..needs }), AlmostFull);
     }
 
     #[test]
     fn old_segments_count_as_free_space() {
         let mut disk = Disk::default();
         disk.usage.history_bytes = 35;
-        assert_eq!([176, 106, 105].map(|free| measure(&mut disk, free, IDLE)), [Ample, Low, Short]);
+        assert_eq!(
+            [176, 106, 105].map(|free| measure(&mut disk, free, IDLE)),
+            [Ample, Low, AlmostFull]
+        );
     }
 
     #[test]
@@ -220,7 +223,7 @@ mod tests {
         disk.usage.database_bytes = 400;
         let warnings = [540, 539, 579, 580].map(|free| {
             measure(&mut disk, free, IDLE);
-            disk.lacks_room_for_transfer()
+            disk.lacks_space_for_transfer()
         });
         assert_eq!(warnings, [false, true, true, false]);
     }
@@ -231,6 +234,6 @@ mod tests {
         measure(&mut disk, 300, IDLE);
         disk.handle_logged(160);
         disk.update(IDLE);
-        assert_eq!(disk.level(), Short);
+        assert_eq!(disk.level(), AlmostFull);
     }
 }

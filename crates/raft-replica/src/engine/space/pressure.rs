@@ -6,7 +6,7 @@
 //! ```
 
 use crate::consensus::Log;
-use crate::engine::packet::Room;
+use crate::engine::packet::FreeSpace;
 use crate::engine::settings::Settings;
 use crate::engine::snapshots::Compaction;
 
@@ -42,13 +42,18 @@ pub(in crate::engine) enum Work {
 
 impl Pressure {
     /// Returns the pressure of a server with this level of free space.
-    pub(super) fn of(log: &Log, compaction: &Compaction, room: Room, settings: &Settings) -> Self {
+    pub(super) fn of(
+        log: &Log,
+        compaction: &Compaction,
+        free_space: FreeSpace,
+        settings: &Settings,
+    ) -> Self {
         let limit = compaction.max_log_bytes();
         let reserve = settings.reserve_bytes(log.membership());
         // Removed members may have used their share of the reserve, so this limit falls only with a snapshot.
         let largest_reserve = settings.reserve_bytes(log.largest_membership());
         let hard_limit = limit.saturating_add(largest_reserve + largest_reserve / 2);
-        let has_shortage = room != Room::Enough;
+        let has_shortage = free_space != FreeSpace::Enough;
         let command_limit = if has_shortage { limit.saturating_add(reserve) } else { limit };
 
         if compaction.committed_bytes() > hard_limit {
@@ -106,40 +111,40 @@ mod tests {
             self.log.push(LogEntry { id, time: Timestamp(0), payload });
         }
 
-        fn pressure(&self, room: Room) -> Pressure {
-            Pressure::of(&self.log, &self.compaction, room, &self.settings)
+        fn pressure(&self, free_space: FreeSpace) -> Pressure {
+            Pressure::of(&self.log, &self.compaction, free_space, &self.settings)
         }
     }
 
-    fn pressure(entries: usize, committed: usize, room: Room) -> Pressure {
+    fn pressure(entries: usize, committed: usize, free_space: FreeSpace) -> Pressure {
         let mut server = Server::of(&[1, 2, 3]);
         for _ in 0..entries {
             server.append(Payload::Noop);
         }
         server.compaction.handle_committed(committed * INDEX_OVERHEAD);
-        server.pressure(room)
+        server.pressure(free_space)
     }
 
     #[test]
     fn a_full_log_waits_for_commits_until_a_snapshot_is_due() {
-        assert_eq!(pressure(20, 20, Room::Enough), Normal);
-        assert_eq!(pressure(21, 10, Room::Enough), AwaitingCommit);
-        assert_eq!(pressure(99, 10, Room::Enough), AwaitingCommit);
-        assert_eq!(pressure(21, 11, Room::Enough), AwaitingSnapshot);
+        assert_eq!(pressure(20, 20, FreeSpace::Enough), Normal);
+        assert_eq!(pressure(21, 10, FreeSpace::Enough), AwaitingCommit);
+        assert_eq!(pressure(99, 10, FreeSpace::Enough), AwaitingCommit);
+        assert_eq!(pressure(21, 11, FreeSpace::Enough), AwaitingSnapshot);
     }
 
     #[test]
     fn a_shortage_opens_one_reserve_to_commands() {
-        assert_eq!(pressure(28, 28, Room::Short), Normal);
-        assert_eq!(pressure(29, 29, Room::Short), AwaitingSnapshot);
+        assert_eq!(pressure(28, 28, FreeSpace::Exhausted), Normal);
+        assert_eq!(pressure(29, 29, FreeSpace::Exhausted), AwaitingSnapshot);
     }
 
     #[test]
     fn only_committed_entries_stop_the_replication() {
-        assert!(pressure(32, 32, Room::Short).admits(Work::Bookkeeping));
-        assert!(!pressure(33, 32, Room::Short).admits(Work::Bookkeeping));
-        assert!(pressure(99, 32, Room::Short).admits(Work::Replication));
-        assert!(!pressure(33, 33, Room::Short).admits(Work::Replication));
+        assert!(pressure(32, 32, FreeSpace::Exhausted).admits(Work::Bookkeeping));
+        assert!(!pressure(33, 32, FreeSpace::Exhausted).admits(Work::Bookkeeping));
+        assert!(pressure(99, 32, FreeSpace::Exhausted).admits(Work::Replication));
+        assert!(!pressure(33, 33, FreeSpace::Exhausted).admits(Work::Replication));
     }
 
     #[test]
@@ -147,6 +152,6 @@ mod tests {
         let mut server = Server::of(&[1, 2, 3, 4, 5, 6, 7]);
         server.compaction.handle_committed(44 * INDEX_OVERHEAD);
         server.append(Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into()));
-        assert!(server.pressure(Room::Short).admits(Work::Replication));
+        assert!(server.pressure(FreeSpace::Exhausted).admits(Work::Replication));
     }
 }

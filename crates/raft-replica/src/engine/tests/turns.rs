@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::consensus::{Attempt, Body, Message};
-use crate::engine::output::{LogJob, Receipt, Report, SnapshotReport};
+use crate::engine::output::{JobResult, LogJob, Receipt, SnapshotReport};
 use crate::engine::packet::Chunk;
 use crate::engine::{Engine, Stop};
 use crate::entry::{LogEntry, OpenSession, Payload};
@@ -21,7 +21,7 @@ fn engine() -> Engine {
     let recovered = Recovered {
         member: MemberId(1),
         is_join_only: false,
-        damage: None,
+        corruption: None,
         state: HardState::default(),
         snapshot: None,
         entries: Vec::new(),
@@ -42,13 +42,13 @@ fn commit(engine: &mut Engine, payload: Payload) {
 }
 
 /// Passes a snapshot to the engine. Returns the report that it is durable.
-fn receive_snapshot(engine: &mut Engine, index: u64) -> Report {
+fn receive_snapshot(engine: &mut Engine, index: u64) -> JobResult {
     let snapshot = StoredSnapshot::of(LogId { term: Term(1), index: Index(index) }, io::empty());
     let chunk = Chunk { snapshot: snapshot.id, attempt: 0, offset: 0 };
     engine.handle_chunk(LEADER, chunk, Bytes::new());
     assert_eq!(engine.poll_output().snapshots.len(), 1);
     let result = Ok(Receipt::Complete(snapshot));
-    Report::Snapshot(SnapshotReport::ChunkWritten { from: LEADER, chunk, result })
+    JobResult::Snapshot(SnapshotReport::ChunkWritten { from: LEADER, chunk, result })
 }
 
 #[test]

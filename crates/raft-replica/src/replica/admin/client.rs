@@ -83,7 +83,8 @@ impl Client {
         self.call(Operation::Ready, io::sink())
     }
 
-    /// Checks that the others keep a majority without the server.
+    /// Checks that the cluster keeps working without the server: a quorum of the voters stays healthy and connected, and
+    /// has enough free space for the commands that the cluster accepts now. See [`Replica::can_stop`](crate::Replica::can_stop).
     pub fn can_stop(&self) -> Result<(), AdminError> {
         self.call(Operation::CanStop, io::sink())
     }

@@ -127,8 +127,8 @@ impl Listener {
 impl Incomplete {
     /// Reads the bytes that have arrived. Returns the request if it is complete.
     fn read(&mut self) -> io::Result<Option<Request>> {
-        let room = MAX_REQUEST_BYTES - self.bytes.len();
-        match (&self.stream).take(room as u64).read_to_end(&mut self.bytes) {
+        let available_bytes = MAX_REQUEST_BYTES - self.bytes.len();
+        match (&self.stream).take(available_bytes as u64).read_to_end(&mut self.bytes) {
             _ if self.bytes.ends_with(b"\n") => Ok(Some(serde_json::from_slice(&self.bytes)?)),
             Ok(_) => Err(io::Error::other("it is incomplete or too large")),
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),

@@ -186,7 +186,7 @@ impl<F: Files> Checkpoints<F> {
                 self.files.rename(name, Name::Database(id.last))?;
                 return self.add(id.last, id).map(drop);
             }
-            Ok(_) => self.files.damage(name, 0).into(),
+            Ok(_) => self.files.corruption(name, 0).into(),
             Err(error) => error,
         };
         // A server that stops during the check keeps the file.
@@ -254,7 +254,7 @@ impl<F: Files> Checkpoints<F> {
     /// Removes the databases that the one in use has overtaken.
     ///
     /// Fails if that one was deleted or has failed. A server whose queries fail thus stops, even if no command arrives.
-    pub(crate) fn keep_up(&self) -> io::Result<()> {
+    pub(crate) fn maintain_log(&self) -> io::Result<()> {
         let Some(in_use) = self.in_use() else { return Ok(()) };
         in_use.volume().check_failure()?;
         if !in_use.volume().is_in_place()? {

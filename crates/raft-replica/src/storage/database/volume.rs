@@ -34,7 +34,8 @@ use self::checksums::{Checksum, Commit, Index, Source, Table};
 use self::saved::Saved;
 pub(crate) use self::view::View;
 use crate::storage::error::{
-    Damage, READ_ATTEMPTS, error_code, is_disk_error, is_shortage, may_be_corruption, with_offset,
+    Corruption, READ_ATTEMPTS, error_code, is_disk_error, is_shortage, may_be_corruption,
+    with_offset,
 };
 use crate::storage::files::{File, is_zero};
 
@@ -83,7 +84,7 @@ impl Volume {
         Ok(Self::new(file, path, Commit::default()))
     }
 
-    /// Continues from the last commit in a file. Fails with [`Damage`] if that commit is unreadable.
+    /// Continues from the last commit in a file. Fails with [`Corruption`] if that commit is unreadable.
     pub(crate) fn open(file: Box<dyn File>, path: PathBuf) -> io::Result<Arc<Self>> {
         let commit = Commit::read(&Stored { file: &*file, path: &path })?;
         Ok(Self::new(file, path, commit))
@@ -432,7 +433,7 @@ impl Volume {
     fn mark_corrupt(&self, cause: &io::Error) -> io::Error {
         let mut text = cause.to_string();
         if is_disk_error(cause) {
-            text.push_str("; the error repeats although the disk works, so the file is damaged");
+            text.push_str("; the error repeats although the disk works, so the file is corrupt");
         }
         let _only_one = self.syncing.lock();
         let _no_changes = self.views.lock();
@@ -493,6 +494,6 @@ impl Source for Stored<'_> {
     }
 
     fn mismatch(&self, offset: u64) -> io::Error {
-        Damage { path: self.path.into(), offset }.into()
+        Corruption { path: self.path.into(), offset }.into()
     }
 }

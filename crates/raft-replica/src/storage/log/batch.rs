@@ -60,7 +60,7 @@ pub(crate) struct Header {
 
 /// Describes a batch in a segment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct BatchInfo {
     pub header: Header,
     pub checksum: u64,
     pub range: Range<usize>,
@@ -109,7 +109,7 @@ pub(crate) fn decode(
     segment: &[u8],
     start: usize,
     member: MemberId,
-) -> Option<(Batch, Vec<LogEntry>)> {
+) -> Option<(BatchInfo, Vec<LogEntry>)> {
     let bytes = segment.get(start..)?;
     let frame = Frame::decode(bytes, member)?;
     let size = usize::try_from(frame.size).ok()?;
@@ -120,7 +120,7 @@ pub(crate) fn decode(
         return None;
     }
     let batch =
-        Batch { header: header.value, checksum: entries.checksum, range: start..start + size };
+        BatchInfo { header: header.value, checksum: entries.checksum, range: start..start + size };
     Some((batch, entries.value))
 }
 
@@ -218,8 +218,8 @@ fn count_zero_parts(batch: &[u8], offset: u64) -> u32 {
 /// Splits the bytes at an offset of a segment where their first sector ends.
 #[expect(clippy::cast_possible_truncation, reason = "the remainder is less than a sector")]
 fn split_first_part(bytes: &[u8], offset: u64) -> (&[u8], &[u8]) {
-    let room = SECTOR - (offset % SECTOR as u64) as usize;
-    bytes.split_at(room.min(bytes.len()))
+    let available_bytes = SECTOR - (offset % SECTOR as u64) as usize;
+    bytes.split_at(available_bytes.min(bytes.len()))
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

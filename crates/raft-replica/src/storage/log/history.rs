@@ -76,7 +76,7 @@ impl<F: Files> History<F> {
     ) -> io::Result<Vec<LogEntry>> {
         if let Some(start) = self.take_bookmark(after) {
             let entries = self.read_from(start, committed, bytes)?;
-            // The upkeep may have deleted the segment of the bookmark, although the next one has the entry.
+            // The log maintenance may have deleted the segment of the bookmark, although the next one has the entry.
             if !entries.is_empty() {
                 return Ok(entries);
             }

@@ -11,7 +11,7 @@
 use std::io;
 use std::ops::Range;
 
-use super::batch::{self, Batch};
+use super::batch::{self, BatchInfo};
 use crate::entry::LogEntry;
 use crate::id::{Index, MemberId};
 use crate::storage::files::{File, Files};
@@ -58,13 +58,13 @@ impl<F: Files> Segment<F> {
 pub(crate) struct Content {
     pub number: u64,
     /// The batches that precede the first torn or corrupt one.
-    pub batches: Vec<(Batch, Vec<LogEntry>)>,
+    pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
     /// Begins after these batches, and covers all further bytes that are not zero.
     pub tail: Range<usize>,
     /// The greatest number of a batch whose header is in the tail.
     pub last_in_tail: Option<u64>,
     /// No power cut explains the tail.
-    pub is_tail_damaged: bool,
+    pub is_tail_corrupt: bool,
     pub has_recorded_size: bool,
 }
 
@@ -82,7 +82,7 @@ impl Content {
             batches,
             tail: end..end + batch::used_size(tail),
             last_in_tail: batch::find_headers(tail, member).map(|header| header.number).max(),
-            is_tail_damaged: !batch::is_torn_or_unwritten(tail, end as u64, member),
+            is_tail_corrupt: !batch::is_torn_or_unwritten(tail, end as u64, member),
             has_recorded_size: record::read(bytes, member.0) == Some(bytes.len() as u64),
         }
     }

@@ -25,9 +25,9 @@ use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, LogId};
 use crate::storage::error::{StickyError, WriteError};
 use crate::storage::files::{File, Files};
+use crate::storage::log_maintenance::{Progress, Shared};
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::recovery::Found;
-use crate::storage::upkeep::{Progress, Shared};
 
 /// The memory that the log keeps for the next batch, in bytes.
 const MAX_BUFFER: usize = 8 << 20;
@@ -204,7 +204,7 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Lets the upkeep delete the segments that a snapshot on the disk replaces. Further batches still
+    /// Lets the log maintenance delete the segments that a snapshot on the disk replaces. Further batches still
     /// continue the old log.
     pub(crate) fn release(&mut self, snapshot: LogId) {
         let mut progress = self.shared.progress.lock();
@@ -215,7 +215,7 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Tells the upkeep how many of the released segments to keep.
+    /// Tells the log maintenance how many of the released segments to keep.
     pub(crate) fn retain(&mut self, retention: Retention) {
         self.shared.progress.lock().retention = retention;
     }
@@ -227,7 +227,7 @@ impl<F: Files> Wal<F> {
         self.files.directory.sync()
     }
 
-    /// Lets the upkeep delete the files of former members, unless they belong to another cluster.
+    /// Lets the log maintenance delete the files of former members, unless they belong to another cluster.
     /// Call this when the promotion of this member is committed.
     pub(crate) fn delete_former_files(&mut self, cluster: ClusterId) {
         self.shared.progress.lock().promoted_in = Some(cluster);

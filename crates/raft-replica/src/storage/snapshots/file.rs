@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::id::LogId;
-use crate::storage::error::{Damage, StickyError};
+use crate::storage::error::{Corruption, StickyError};
 use crate::storage::files::{File, Files};
 use crate::storage::names::{MemberFiles, Name};
 
@@ -74,9 +74,9 @@ impl<T: File> Appender<T> {
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.failure.check()?;
         while !bytes.is_empty() {
-            let room = SYNC_INTERVAL - self.size % SYNC_INTERVAL;
-            let room = usize::try_from(room).map_err(io::Error::other)?;
-            let (part, rest) = bytes.split_at(bytes.len().min(room));
+            let available_bytes = SYNC_INTERVAL - self.size % SYNC_INTERVAL;
+            let available_bytes = usize::try_from(available_bytes).map_err(io::Error::other)?;
+            let (part, rest) = bytes.split_at(bytes.len().min(available_bytes));
             let written = self.file.write_at(part, self.size);
             self.failure.record(written)?;
             self.size += part.len() as u64;
@@ -136,7 +136,7 @@ impl<F: Files> SnapshotReader<F> {
         if self.size == expected {
             return Ok(());
         }
-        Err(Damage { path: self.path.clone(), offset: self.size.min(expected) }.into())
+        Err(Corruption { path: self.path.clone(), offset: self.size.min(expected) }.into())
     }
 
     /// Verifies some blocks from the one at `offset` on. Returns where the next one begins, or `None` at the end.
@@ -162,7 +162,7 @@ impl<F: Files> SnapshotReader<F> {
         let checksum = block.split_off(block.len().saturating_sub(CHECKSUM));
         let expected = self.checksums.add(&block);
         if checksum != expected {
-            return Err(Damage { path: self.path.clone(), offset }.into());
+            return Err(Corruption { path: self.path.clone(), offset }.into());
         }
         self.next = (block.len() == BLOCK).then_some(offset + length);
         self.block = Cursor::new(block);

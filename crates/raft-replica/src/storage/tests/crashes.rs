@@ -1,7 +1,7 @@
 //! After a crash at any moment, a server finds everything that was synced.
 
 use super::*;
-use crate::entry::Batch;
+use crate::entry::CommandBatch;
 use crate::storage::Fault;
 
 /// Small, so that most actions begin a new segment.
@@ -33,10 +33,10 @@ fn actions() -> Vec<Action> {
 
 /// Starts a server, lets it work until it fails, and returns the states that it may find afterwards.
 fn work(disk: &SimulatedDisk, actions: &[Action]) -> Vec<Expected> {
-    work_and(disk, actions, Server::run_upkeep)
+    work_and(disk, actions, Server::run_maintenance)
 }
 
-fn work_without_upkeep(disk: &SimulatedDisk, actions: &[Action]) -> Vec<Expected> {
+fn work_without_maintenance(disk: &SimulatedDisk, actions: &[Action]) -> Vec<Expected> {
     work_and(disk, actions, |_| Ok(()))
 }
 
@@ -113,7 +113,7 @@ fn any_operation_can_be_retried_after_a_full_disk() {
             if server.do_action(&action).is_err() {
                 server.do_action(&action).unwrap();
             }
-            assert!(!matches!(server.run_upkeep(), Err(WriteError::Failed(_))));
+            assert!(!matches!(server.run_maintenance(), Err(WriteError::Failed(_))));
         }
         disk.cut_power(|_| false);
         check_restart(&disk, &expected);
@@ -138,7 +138,7 @@ fn a_crash_during_a_restart_loses_nothing() {
         let worked = || {
             let disk = SimulatedDisk::new(SEGMENT);
             disk.inject(last_sync, Fault::Crash);
-            let expected = work_without_upkeep(&disk, &actions);
+            let expected = work_without_maintenance(&disk, &actions);
             (disk, expected)
         };
         let (disk, _) = worked();
@@ -188,7 +188,7 @@ fn random_work(random: &mut fastrand::Rng) {
                 }
                 possible = vec![next.clone()];
                 expected = next;
-                if random.bool() && server.upkeep.run().is_err() {
+                if random.bool() && server.maintenance.run().is_err() {
                     break;
                 }
             }
@@ -237,7 +237,7 @@ fn random_entries(random: &mut fastrand::Rng, term: u64, first: u64) -> Vec<LogE
         let mut entry = entry(term, last);
         if let Payload::Command(command) = &mut entry.payload {
             if count > 1 {
-                command.body = Batch::of_count(count);
+                command.body = CommandBatch::of_count(count);
             }
         }
         entries.push(entry);

@@ -141,9 +141,9 @@ fn database_name(disk: &SimulatedDisk) -> String {
 }
 
 /// Flips a bit in each copy of a recent value.
-fn damage_a_value(disk: &SimulatedDisk, process: &Process) {
+fn corrupt_a_value(disk: &SimulatedDisk, process: &Process) {
     let value = value(process.applied - 1);
-    disk.damage(&database_name(disk), |file| {
+    disk.corrupt(&database_name(disk), |file| {
         for at in 0..file.len() {
             if file[at] == value[0] && file[at..].starts_with(&value) {
                 file[at + 100] ^= 1;
@@ -164,7 +164,7 @@ fn a_clean_close_keeps_no_command_after_the_checkpoint() {
 }
 
 #[test]
-fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_damage() {
+fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_corruption() {
     for seed in 0..10 {
         let mut random = Rng::with_seed(seed);
         let disk = new_disk();
@@ -212,7 +212,7 @@ fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_damage() {
 }
 
 #[test]
-fn a_kill_during_a_checkpoint_and_a_power_cut_during_the_next_start_are_no_damage() {
+fn a_kill_during_a_checkpoint_and_a_power_cut_during_the_next_start_are_not_corruption() {
     let original = new_disk();
     drop(Process::filled(&original));
     for change in 0.. {
@@ -242,7 +242,7 @@ fn checkpoints_at_the_same_entry_have_different_ids() {
 }
 
 #[test]
-fn no_wrong_bit_gives_a_wrong_answer() {
+fn no_flipped_bit_gives_a_wrong_answer() {
     let original = new_disk();
     drop(Process::filled(&original));
     let name = database_name(&original);
@@ -258,15 +258,15 @@ fn no_wrong_bit_gives_a_wrong_answer() {
             _ => random.choice(&written).unwrap() * 4096 + random.usize(..4096),
         };
         let disk = original.copy();
-        disk.damage(&name, |file| file[place] ^= 1 << (place % 9 % 8));
+        disk.corrupt(&name, |file| file[place] ^= 1 << (place % 9 % 8));
         let is_intact = Process::start(&disk).is_ok_and(|process| {
             assert_eq!(process.applied, 3 * KEYS, "byte {place}");
             process.audit().is_ok()
         });
         if !is_intact {
             noticed += 1;
-            let error = Process::start(&disk).err().expect("the next start notices the damage");
-            assert!(error.to_string().contains("damaged"), "byte {place}: {error}");
+            let error = Process::start(&disk).err().expect("the next start notices the corruption");
+            assert!(error.to_string().contains("corrupt"), "byte {place}: {error}");
         }
     }
     assert!((300..1_000).contains(&noticed), "{noticed}");
@@ -276,8 +276,8 @@ fn no_wrong_bit_gives_a_wrong_answer() {
 fn the_scrub_marks_a_cold_page_and_an_inspection_finds_it() {
     let disk = new_disk();
     let process = Process::filled(&disk);
-    damage_a_value(&disk, &process);
-    assert!(inspect(disk.copy().start_process()).unwrap().recovered.damage.is_some());
+    corrupt_a_value(&disk, &process);
+    assert!(inspect(disk.copy().start_process()).unwrap().recovered.corruption.is_some());
     assert!(Process::start(&disk.copy()).is_ok(), "a start reads the whole database");
 
     assert_eq!(process.scrub().unwrap_err().kind(), io::ErrorKind::InvalidData);
@@ -341,7 +341,7 @@ fn a_transfer_resumes_after_a_power_cut() {
 }
 
 #[test]
-fn a_view_without_room_ends_and_the_database_goes_on() {
+fn a_view_without_space_ends_and_the_database_goes_on() {
     // The fault hits the view, or the write after it.
     for later in 0..4 {
         let disk = new_disk();
@@ -362,12 +362,12 @@ fn a_received_database_that_is_never_loaded_replaces_nothing() {
     let disk = new_disk();
     let mut follower = Process::start(&disk).unwrap();
     follower.receive(&frozen, frozen.id().size).unwrap();
-    follower.checkpoints.keep_up().unwrap();
+    follower.checkpoints.maintain_log().unwrap();
     follower.apply(4 * KEYS).unwrap();
     follower.checkpoint().unwrap();
     assert_eq!(Process::start(&disk.copy()).unwrap().applied, 4 * KEYS);
 
-    follower.checkpoints.keep_up().unwrap();
+    follower.checkpoints.maintain_log().unwrap();
     assert!(database_name(&disk).ends_with("-000000000000-0.database"));
 }
 
@@ -406,7 +406,7 @@ fn a_trim_frees_the_pages_of_deleted_rows_but_none_that_a_reader_needs() {
     assert!(disk.used_space() < before / 3, "{} of {before} bytes stay", disk.used_space());
     process.audit().unwrap();
     frozen.check().unwrap();
-    assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.damage, None);
+    assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.corruption, None);
 }
 
 #[test]

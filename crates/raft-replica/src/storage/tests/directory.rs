@@ -19,7 +19,7 @@ fn a_directory_is_used_by_one_process_and_keeps_the_log() {
     let path = parent.path().join("data/1");
     let mut opened = start(&path);
     opened.wal.write(CLUSTER, voted(1, 2), &entries(1, 1..10)).unwrap();
-    opened.upkeep.run().unwrap();
+    opened.maintenance.run().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(matches!(Directory::open(&path), Err(OpenError::InUse(_)))));
         assert!(matches!(Directory::open_read_only(&path), Err(OpenError::InUse(_))));
@@ -90,7 +90,7 @@ fn a_deleted_or_replaced_directory_stops_the_server() {
     let path = parent.path().join("data");
     let mut opened = start(&path);
     let mut check = || {
-        let Err(WriteError::Failed(error)) = opened.upkeep.run() else { panic!() };
+        let Err(WriteError::Failed(error)) = opened.maintenance.run() else { panic!() };
         assert!(error.to_string().contains("deleted or replaced"), "{error}");
     };
     fs::remove_dir_all(&path).unwrap();

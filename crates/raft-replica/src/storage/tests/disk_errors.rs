@@ -31,7 +31,7 @@ fn after_a_failed_sync_nothing_is_written() {
 fn a_write_never_waits_for_a_new_segment() {
     let (disk, mut server) = Server::new(1024);
     for index in 1..50 {
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         let changes = disk.changes();
         server.write(&entries(1, [index])).unwrap();
         assert_eq!(disk.changes(), changes + 2, "a write and a sync");
@@ -47,7 +47,7 @@ fn only_a_small_batch_in_unwritten_space_is_padded() {
         for batch in earlier {
             server.write(&entries(1, batch.clone())).unwrap();
         }
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         disk.inject(disk.changes() + 1, Fault::Crash);
         server.write(&entries(1, last.clone())).unwrap_err();
         let mut sectors = 0;
@@ -84,7 +84,7 @@ fn the_log_takes_bounded_space() {
         if index % 10 == 0 {
             server.do_action(&Action::Create(at(1, index))).unwrap();
         }
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         let used = disk.used_space();
         assert!(used < 12_000, "{used} bytes after entry {index}: {:?}", disk.names());
     }
@@ -109,7 +109,7 @@ fn a_full_copy_on_write_disk_delays_a_growing_batch() {
 }
 
 #[test]
-fn released_segments_are_deleted_although_the_note_finds_no_room() {
+fn released_segments_are_deleted_although_the_note_finds_no_space() {
     let (disk, mut server) = Server::with_data();
     create_snapshot(&server.snapshots, at(1, 15)).unwrap();
     disk.use_copy_on_write();
@@ -117,7 +117,7 @@ fn released_segments_are_deleted_although_the_note_finds_no_room() {
     // This batch begins a segment, but does not reach the disk, so the previous segment has to stay.
     assert!(matches!(server.write(&entries(1, 16..22)), Err(WriteError::Retry(_))));
     server.wal.release(at(1, 15));
-    assert!(matches!(server.run_upkeep(), Err(WriteError::Retry(_))));
+    assert!(matches!(server.run_maintenance(), Err(WriteError::Retry(_))));
     assert!(!disk.names().contains(&segment(1)));
     disk.cut_power(|_| true);
     assert_eq!(Expected::from(restart(&disk)).last(), at(1, 15));
@@ -126,7 +126,7 @@ fn released_segments_are_deleted_although_the_note_finds_no_room() {
 #[test]
 fn a_server_starts_on_a_full_disk() {
     let (disk, mut server) = Server::new(1024);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     server.write(&entries(1, [1])).unwrap();
     let copy_on_write = disk.copy();
     disk.limit_space(Some(0));
@@ -148,7 +148,7 @@ fn missing_descriptors_delay_the_log() {
     assert_ne!(error.kind(), ErrorKind::StorageFull);
     let named = crate::storage::error::with_path::<()>("file".as_ref(), Err(error)).unwrap_err();
     assert!(matches!(named.into(), WriteError::Retry(_)));
-    assert!(matches!(server.upkeep.run(), Err(WriteError::Retry(_))));
+    assert!(matches!(server.maintenance.run(), Err(WriteError::Retry(_))));
     disk.free_descriptors();
     server.write(&entries(1, 1..20)).unwrap();
     assert_eq!(restart(&disk).entries, entries(1, 1..20));
@@ -160,16 +160,16 @@ fn a_file_that_is_replaced_while_in_use_stops_the_server() {
         let (disk, mut server) = Server::new(1024);
         disk.put(&name, &disk.content(&name).unwrap());
         server.write(&entries(1, [1])).unwrap();
-        let Err(WriteError::Failed(error)) = server.upkeep.run() else { panic!("{name}") };
+        let Err(WriteError::Failed(error)) = server.maintenance.run() else { panic!("{name}") };
         assert!(error.to_string().starts_with(&name), "{error}");
-        assert_eq!(restart(&disk).damage.is_some(), name == segment(1));
+        assert_eq!(restart(&disk).corruption.is_some(), name == segment(1));
     }
 }
 
 #[test]
 fn a_deleted_spare_segment_takes_no_batch() {
     let (disk, mut server) = Server::new(1024);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     disk.remove(&segment(2));
     server.write(&entries(1, 1..4)).unwrap();
     assert!(matches!(server.write(&entries(1, 4..9)), Err(WriteError::Failed(_))));
@@ -180,6 +180,6 @@ fn an_idle_server_writes_nothing() {
     let (disk, mut server) = Server::with_data();
     let changes = disk.changes();
     server.write(&[]).unwrap();
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert_eq!(disk.changes(), changes);
 }

@@ -24,7 +24,7 @@ fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
     for _ in 0..random.usize(1..12) {
         let action = random_action(random, &expected, &mut term);
         server.do_action(&action).unwrap();
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         expected = expected.after(&action);
         history.push(Version { expected: expected.clone(), files: contents(&disk, "") });
     }
@@ -34,7 +34,7 @@ fn random_history(random: &mut Rng) -> (SimulatedDisk, Vec<Version>) {
 /// Checks that recovery returns a well-formed log, and the same one after a power cut.
 fn recover(disk: &SimulatedDisk) -> Recovered {
     let inspection = inspect(disk.start_process()).unwrap();
-    let Recovered { snapshot, entries, damage, .. } = inspection.recovered;
+    let Recovered { snapshot, entries, corruption, .. } = inspection.recovered;
     let mut end = match snapshot {
         Some(id) => read_snapshot(&inspection.snapshots, id.last).unwrap().len() as u64,
         None => 0,
@@ -44,11 +44,11 @@ fn recover(disk: &SimulatedDisk) -> Recovered {
         end = entry.id.index.0;
     }
     let (mut server, found) = Server::start(disk).unwrap();
-    assert_eq!(found.member != FIRST, damage.is_some());
-    assert_eq!(found.is_join_only, damage.is_some());
-    server.run_upkeep().unwrap();
+    assert_eq!(found.member != FIRST, corruption.is_some());
+    assert_eq!(found.is_join_only, corruption.is_some());
+    server.run_maintenance().unwrap();
     disk.cut_power(|_| false);
-    assert_eq!(restart(disk), Recovered { damage: None, ..found.clone() });
+    assert_eq!(restart(disk), Recovered { corruption: None, ..found.clone() });
     found
 }
 

@@ -21,7 +21,7 @@ fn compacted() -> (SimulatedDisk, Server) {
         server.write(&[entry(1, index)]).unwrap();
     }
     server.do_action(&Action::Create(at(1, 40))).unwrap();
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     (disk, server)
 }
 
@@ -37,8 +37,9 @@ fn count_segments(disk: &SimulatedDisk) -> usize {
 #[test]
 fn the_history_survives_a_restart() {
     let (disk, _) = compacted();
-    let Opened { mut upkeep, mut history, .. } = open(disk.start_process(), &owner(1)).unwrap();
-    while upkeep.run().unwrap() {}
+    let Opened { mut maintenance, mut history, .. } =
+        open(disk.start_process(), &owner(1)).unwrap();
+    while maintenance.run().unwrap() {}
     let committed = entries(1, 1..=40);
     assert_eq!(history.read(Index(3), &terms(&committed), ALL_BYTES).unwrap(), committed[3..]);
 }
@@ -96,7 +97,7 @@ fn an_installed_snapshot_ends_the_history() {
 }
 
 #[test]
-fn damage_in_an_old_segment_only_shortens_the_history() {
+fn corruption_in_an_old_segment_only_shortens_the_history() {
     let (disk, _) = compacted();
     let intact = disk.content(&segment(2)).unwrap();
     let committed = entries(1, 1..=40);
@@ -105,7 +106,7 @@ fn damage_in_an_old_segment_only_shortens_the_history() {
         content[position] ^= 1;
         disk.put(&segment(2), &content);
         let (mut server, recovered) = Server::start(&disk).unwrap();
-        assert_eq!(recovered.damage, None);
+        assert_eq!(recovered.corruption, None);
         assert!(committed.starts_with(&read_after(&mut server, 0)));
         assert_eq!(read_after(&mut server, 20), committed[20..]);
     }
@@ -122,7 +123,7 @@ fn the_history_replaces_a_lost_snapshot_without_being_held_in_memory() {
     disk.remove(&Name::Snapshot(at(3, 60)).of(FIRST));
 
     let found = crate::storage::inspect(disk.start_process()).unwrap();
-    assert!(found.recovered.damage.is_some());
+    assert!(found.recovered.corruption.is_some());
     assert_eq!(found.recovered.entries, later[2]);
     let replaced: Vec<LogEntry> = found.replaced.map(Result::unwrap).collect();
     assert_eq!(replaced, [&entries(1, 1..=40), &later[0][..5], &later[1]].concat());
@@ -132,25 +133,25 @@ fn the_history_replaces_a_lost_snapshot_without_being_held_in_memory() {
 fn the_oldest_segments_go_beyond_the_limit() {
     let (disk, mut server) = compacted();
     server.wal.retain(Retention::NOTHING);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     let needed = count_segments(&disk);
 
     let (disk, mut server) = compacted();
     server.wal.retain(Retention { max_bytes: 2 * 1024, reserved_bytes: 0 });
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert_eq!(count_segments(&disk), needed + 2);
     assert_eq!(read_after(&mut server, 0), []);
     assert_eq!(read_after(&mut server, 33), entries(1, 34..=40));
 }
 
 #[test]
-fn old_segments_take_half_of_the_room_above_the_reserve() {
+fn old_segments_take_half_of_the_space_above_the_reserve() {
     let (disk, mut server) = compacted();
-    let history_bytes = |server: &Server| server.upkeep.measure().unwrap().history_bytes;
+    let history_bytes = |server: &Server| server.maintenance.measure().unwrap().history_bytes;
     assert!(history_bytes(&server) > 3 * 1024);
     let other_bytes = disk.used_space() - history_bytes(&server) as usize;
     disk.limit_space(Some(other_bytes + 11 * 1024));
     server.wal.retain(Retention { max_bytes: u64::MAX, reserved_bytes: 5 * 1024 });
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert_eq!(history_bytes(&server), 3 * 1024);
 }

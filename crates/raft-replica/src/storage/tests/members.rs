@@ -13,20 +13,20 @@ fn a_member_retires_on_a_full_disk() {
     disk.limit_space(None);
     let found = restart(&disk);
     assert!(found.member != FIRST && found.is_join_only);
-    assert_eq!(found.damage, None);
+    assert_eq!(found.corruption, None);
     assert_eq!(found.entries, []);
 }
 
 #[test]
 fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
     for missing in ["identity".into(), segment(2)] {
-        let (damaged, _) = Server::with_data();
-        damaged.remove(&missing);
-        let complete = damaged.copy();
+        let (corrupted, _) = Server::with_data();
+        corrupted.remove(&missing);
+        let complete = corrupted.copy();
         open(complete.start_process(), &owner(999)).unwrap();
         for change in 0..complete.changes() {
             for power_cut in POWER_CUTS {
-                let disk = damaged.copy();
+                let disk = corrupted.copy();
                 disk.inject(change, Fault::Crash);
                 assert!(open(disk.start_process(), &owner(999)).is_err());
                 if let Some(survives) = power_cut {
@@ -38,7 +38,7 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
                 disk.cut_power(|_| false);
                 assert_eq!(restart(&disk).member, found.member);
                 assert!(
-                    contents(&disk, &FIRST.to_string()) == contents(&damaged, &FIRST.to_string())
+                    contents(&disk, &FIRST.to_string()) == contents(&corrupted, &FIRST.to_string())
                 );
             }
         }
@@ -46,7 +46,7 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
 }
 
 #[test]
-fn repeated_crashes_of_the_first_start_are_no_damage() {
+fn repeated_crashes_of_the_first_start_are_not_corruption() {
     for seed in 0..500 {
         let disk = SimulatedDisk::new(256);
         let mut random = fastrand::Rng::with_seed(seed);
@@ -71,13 +71,13 @@ fn former_files_stay_until_the_promotion_in_their_cluster() {
         further.wal.retire().unwrap();
         for (cluster, left) in [(ClusterId(8), count()), (CLUSTER, 0)] {
             let (mut server, _) = Server::start(&disk).unwrap();
-            server.run_upkeep().unwrap();
+            server.run_maintenance().unwrap();
             server.wal.delete_former_files(cluster);
-            server.run_upkeep().unwrap();
+            server.run_maintenance().unwrap();
             assert_eq!(count(), left);
         }
         let found = restart(&disk);
-        assert!(found.is_join_only && found.damage.is_none());
+        assert!(found.is_join_only && found.corruption.is_none());
     }
 }
 
@@ -93,7 +93,7 @@ fn former_files_belong_to_the_cluster_of_their_last_batch() {
     for (cluster, is_deleted) in [(ClusterId(8), false), (CLUSTER, true)] {
         let (mut server, _) = Server::start(&disk).unwrap();
         server.wal.delete_former_files(cluster);
-        server.run_upkeep().unwrap();
+        server.run_maintenance().unwrap();
         assert_eq!(contents(&disk, &FIRST.to_string()).is_empty(), is_deleted);
     }
 }
@@ -106,14 +106,14 @@ fn former_files_stay_while_read_errors_hide_their_cluster() {
     assert_ne!(found.member, FIRST);
     disk.fail_all_reads();
     server.wal.delete_former_files(CLUSTER);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert!(!contents(&disk, &FIRST.to_string()).is_empty());
 
     // The segments name the cluster too.
     disk.cancel_faults();
     let (mut server, _) = Server::start(&disk).unwrap();
     server.wal.delete_former_files(CLUSTER);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert!(contents(&disk, &FIRST.to_string()).is_empty());
 }
 
@@ -151,16 +151,16 @@ fn with_former_cluster(entries: &[LogEntry]) -> (SimulatedDisk, Server, MemberId
     former.wal.retire().unwrap();
     let (mut server, found) = Server::start(&disk).unwrap();
     server.wal.write(ClusterId(8), voted(1, 2), entries).unwrap();
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     (disk, server, found.member)
 }
 
 #[test]
 fn inspect_ignores_a_former_cluster_although_the_current_member_has_no_entries() {
     let (waiting, _, member) = with_former_cluster(&[]);
-    let (damaged, ..) = with_former_cluster(&entries(1, [1]));
-    damaged.remove(&Name::Segment(1).of(member));
-    for disk in [waiting, damaged] {
+    let (corrupted, ..) = with_former_cluster(&entries(1, [1]));
+    corrupted.remove(&Name::Segment(1).of(member));
+    for disk in [waiting, corrupted] {
         let found = inspect(disk.start_process()).unwrap().recovered;
         assert_eq!(found.member, member);
         assert_eq!(found.entries, []);
@@ -229,6 +229,6 @@ fn foreign_files_are_kept() {
     let (mut server, _) = Server::start(&disk).unwrap();
     server.do_action(&Action::Receive(at(2, 9))).unwrap();
     server.wal.delete_former_files(CLUSTER);
-    server.run_upkeep().unwrap();
+    server.run_maintenance().unwrap();
     assert!(names.iter().all(|name| disk.content(name).unwrap() == b"text"));
 }

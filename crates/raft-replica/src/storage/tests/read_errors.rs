@@ -6,7 +6,7 @@ use crate::storage::identity::IDENTITY;
 use crate::storage::inspect;
 
 #[test]
-fn a_passing_read_error_is_no_damage() {
+fn a_passing_read_error_is_not_corruption() {
     let (disk, _) = Server::with_data();
     let intact = disk.copy();
     let expected = restart(&intact);
@@ -52,7 +52,7 @@ fn a_member_with_an_unreadable_file_is_replaced() {
             assert_eq!(disk.changes(), 0);
         } else {
             let recovered = open(disk.start_process(), &owner(2)).unwrap().recovered;
-            assert!(recovered.damage.is_some() && recovered.member != FIRST, "{name}");
+            assert!(recovered.corruption.is_some() && recovered.member != FIRST, "{name}");
         }
     }
 }
@@ -66,13 +66,13 @@ fn an_inspection_takes_all_that_precedes_an_unreadable_sector() {
         }
         for offset in (0..content.len()).step_by(SECTOR) {
             let truncated = intact.copy();
-            truncated.damage(&name, |content| content.truncate(offset));
+            truncated.corrupt(&name, |content| content.truncate(offset));
             let expected = inspect(truncated.start_process()).unwrap().recovered;
 
             let disk = intact.copy();
             disk.make_unreadable(&name, offset);
             let found = inspect(disk.start_process()).unwrap();
-            assert!(found.recovered.damage.is_some(), "{name} at {offset}");
+            assert!(found.recovered.corruption.is_some(), "{name} at {offset}");
             assert_eq!(found.recovered, expected);
             assert!(found.read_error.unwrap().to_string().starts_with(&name));
         }

@@ -21,20 +21,20 @@ fn a_snapshot_returns_what_was_written() {
 }
 
 #[test]
-fn damage_at_any_byte_of_a_snapshot_is_reported() {
+fn corruption_at_any_byte_of_a_snapshot_is_reported() {
     let (disk, server) = Server::new(1024);
     let snapshots = server.snapshots;
     let size = create_snapshot(&snapshots, at(1, 50)).unwrap().size;
     let name = &Name::Snapshot(at(1, 50)).of(FIRST);
     for byte in 0..usize::try_from(size).unwrap() {
-        disk.damage(name, |content| content[byte] ^= 1);
+        disk.corrupt(name, |content| content[byte] ^= 1);
         let error = read_snapshot(&snapshots, at(1, 50)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidData);
         assert!(error.to_string().starts_with(name), "{error}");
-        disk.damage(name, |content| content[byte] ^= 1);
+        disk.corrupt(name, |content| content[byte] ^= 1);
     }
     for _ in 0..size {
-        disk.damage(name, |content| content.truncate(content.len() - 1));
+        disk.corrupt(name, |content| content.truncate(content.len() - 1));
         let error = read_snapshot(&snapshots, at(1, 50)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidData);
     }
@@ -128,12 +128,12 @@ fn an_ignored_read_error_fails_later_reads() {
 }
 
 #[test]
-fn a_damaged_snapshot_can_be_written_again() {
+fn a_corrupt_snapshot_can_be_written_again() {
     let (disk, server) = Server::new(1024);
     let id = create_snapshot(&server.snapshots, at(1, 50)).unwrap();
     let read = |offset, length| server.snapshots.open_file(id).unwrap().read_chunk(offset, length);
     assert_eq!(read(1, u64::MAX).unwrap_err().kind(), ErrorKind::UnexpectedEof);
-    disk.damage(&Name::Snapshot(id.last).of(FIRST), |content| content.truncate(20));
+    disk.corrupt(&Name::Snapshot(id.last).of(FIRST), |content| content.truncate(20));
     assert_eq!(read(1, 2).unwrap_err().kind(), ErrorKind::InvalidData);
     create_snapshot(&server.snapshots, id.last).unwrap();
     assert_eq!(read(1, 2).unwrap()[..], [7, 7]);

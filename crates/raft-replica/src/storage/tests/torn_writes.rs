@@ -39,7 +39,7 @@ fn a_batch_with_any_selection_of_its_sectors_is_complete_or_cut_off() {
                 println!("after {length} bytes, with the sectors {bits:b}");
                 let (disk, mut server) = Server::new(SEGMENT);
                 server.write(&log[..1]).unwrap();
-                server.run_upkeep().unwrap();
+                server.run_maintenance().unwrap();
                 write_without_sync(&disk, &mut server, log[1].clone());
                 keep_sectors(&disk, bits);
                 check_restart(&disk, &[log_of(&log[..1]), log_of(&log)]);

@@ -118,7 +118,7 @@ impl<M: Machine> Cluster<M> {
         };
         process.complete(&mut work, self.agenda.now());
         self.plan_work(pid, &[worker], work.pause);
-        if worker != Worker::Upkeep {
+        if worker != Worker::LogMaintenance {
             self.send(pid, work.packets);
         }
         if work.is_urgent {

@@ -9,7 +9,7 @@ use crate::backup::{
     BackupError, BackupInfo, NewCluster, Prepared, Reader, RestoreOptions, RestoreTime, Source,
 };
 use crate::engine::Call;
-use crate::engine::output::{Report, SnapshotReport};
+use crate::engine::output::{JobResult, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::membership::Servers;
@@ -26,7 +26,7 @@ impl<M: Machine> Cluster<M> {
         let result = source.and_then(|source| source.write(&mut backup));
         if let Err(BackupError::Directory(_)) = &result {
             if let Some(process) = &mut self.server(pid).process {
-                process.parts.engine.handle_report(Report::Snapshot(SnapshotReport::Unreadable));
+                process.parts.engine.handle_report(JobResult::Snapshot(SnapshotReport::Unreadable));
             }
         }
         result.map(|_| backup)

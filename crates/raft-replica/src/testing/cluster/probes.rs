@@ -9,7 +9,7 @@ use super::acts::Act;
 use super::requests::TIMEOUT;
 use super::{CallTicket, Cluster};
 use crate::consensus::Raft;
-use crate::engine::{Answer, Call, CallError, InquiryId, Question};
+use crate::engine::{Call, CallError, InquiryId, InquiryResult, Question};
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::Machine;
@@ -51,7 +51,7 @@ impl<M: Machine> Cluster<M> {
         self.server(pid).process.as_mut().unwrap().parts.engine.inquire(question, TIMEOUT)
     }
 
-    pub(crate) fn wait_for_answer(&mut self, pid: Pid, inquiry: InquiryId) -> Answer {
+    pub(crate) fn wait_for_answer(&mut self, pid: Pid, inquiry: InquiryId) -> InquiryResult {
         self.run_until(TIMEOUT, |it| it.process(pid).unwrap().answers.contains_key(&inquiry));
         self.process(pid).unwrap().answers[&inquiry].clone()
     }

@@ -89,7 +89,7 @@ impl<M: Machine> Cluster<M> {
     fn enqueue(&mut self, server: Pid, command: OpenBatch, space_use: SpaceUse) -> Ticket {
         let submit = |process: &Process| match process.commands.submit(command, space_use) {
             Err(Rejection::Refused(refusal)) => Claim::refused(refusal),
-            result => result.expect("the server has room"),
+            result => result.expect("the server has space"),
         };
         self.submit_with(server, submit).unwrap_or_else(|| panic!("server {server} does not run"))
     }

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::failure::Finding;
 use super::proposer::Proposer;
-use crate::entry::Batch;
+use crate::entry::CommandBatch;
 use crate::machine::{Entry, Machine};
 use crate::testing::server::EPOCH;
 
@@ -40,7 +40,7 @@ pub(super) struct Step {
 #[derive(Debug)]
 pub(super) struct Request {
     pub id: usize,
-    pub command: Batch,
+    pub command: CommandBatch,
     pub text: String,
     pub may_repeat: bool,
 }

@@ -132,7 +132,7 @@ fn write_directory() -> SimulatedDisk {
     let disk = SimulatedDisk::new(SEGMENT_BYTES);
     let entries = entries();
     open(&disk, MemberId(0xa3)).wal.retire().unwrap();
-    let Opened { mut wal, mut upkeep, snapshots, .. } = open(&disk, MEMBER);
+    let Opened { mut wal, mut maintenance, snapshots, .. } = open(&disk, MEMBER);
     let (compacted, rest) = entries.split_at(COMPACTED);
     let replaced = LogEntry { id: LogId { term: Term(6), index: Index(1) }, ..entries[0].clone() };
     wal.write(CLUSTER, HardState { term: Term(6), vote: None }, &[replaced]).unwrap();
@@ -146,7 +146,7 @@ fn write_directory() -> SimulatedDisk {
     for batch in rest.chunks(3) {
         wal.write(CLUSTER, STATE, batch).unwrap();
     }
-    upkeep.run().unwrap();
+    maintenance.run().unwrap();
     disk
 }
 

@@ -62,7 +62,7 @@ fn contents() -> Vec<Content> {
     ];
     all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: Term(8), body })));
     all.extend(proposals().into_iter().map(Content::Proposal));
-    for result in all_variants([ChunkResult::Received(4), ChunkResult::Done, ChunkResult::Damaged])
+    for result in all_variants([ChunkResult::Received(4), ChunkResult::Done, ChunkResult::Corrupt])
     {
         all.push(Content::InstallSnapshotResponse(chunk, result));
     }
@@ -81,7 +81,9 @@ fn contents() -> Vec<Content> {
         all.push(Content::Evict(eviction));
     }
     all.extend(
-        all_variants([Room::Short, Room::Overloaded, Room::Enough]).into_iter().map(Content::Room),
+        all_variants([FreeSpace::Exhausted, FreeSpace::Overloaded, FreeSpace::Enough])
+            .into_iter()
+            .map(Content::FreeSpace),
     );
     all_variants(all.into_iter().chain(inquiries()))
 }

@@ -64,12 +64,12 @@ fn snapshots_during_a_backup_leave_no_gap() {
 }
 
 #[test]
-fn a_damaged_or_missing_snapshot_fails_the_backup_until_the_server_has_replaced_it() {
+fn a_corrupt_or_missing_snapshot_fails_the_backup_until_the_server_has_replaced_it() {
     let mut cluster = Scenario::new(1);
     cluster.write(ONE, 0..3);
     take_snapshot(&mut cluster);
     let name = cluster.files(ONE, ".snapshot").remove(0);
-    cluster.disk(ONE).damage(&name, |content| content[20] ^= 1);
+    cluster.disk(ONE).corrupt(&name, |content| content[20] ^= 1);
     assert!(matches!(cluster.backup(ONE), Err(BackupError::Directory(_))));
     cluster.run(millis(500));
     cluster.disk(ONE).remove(&name);
@@ -79,18 +79,18 @@ fn a_damaged_or_missing_snapshot_fails_the_backup_until_the_server_has_replaced_
 }
 
 #[test]
-fn a_damaged_directory_gives_its_readable_entries_and_never_an_empty_backup() {
+fn a_corrupt_directory_gives_its_readable_entries_and_never_an_empty_backup() {
     let mut cluster = Scenario::new(1);
     cluster.write(ONE, 0..3);
     cluster.write(ONE, [Command::sized(3, 100)]);
     cluster.run(seconds(1));
     cluster.kill(ONE);
     let name = cluster.files(ONE, ".log").remove(0);
-    cluster.disk(ONE).damage(&name, |log| {
+    cluster.disk(ONE).corrupt(&name, |log| {
         log.truncate(log.windows(100).position(|bytes| bytes == [b' '; 100]).unwrap());
     });
     let backup = cluster.backup(ONE).unwrap();
-    assert!(verify(&backup[..]).unwrap().damage.unwrap().contains(&name));
+    assert!(verify(&backup[..]).unwrap().corruption.unwrap().contains(&name));
     assert_restores(&backup, 3);
     cluster.disk(ONE).remove(&name);
     assert!(matches!(cluster.backup(ONE), Err(BackupError::NoData(_))));
@@ -103,7 +103,7 @@ fn each_changed_missing_or_surplus_byte_is_refused_and_leaves_no_file() {
     let copies = (0..backup.len()).flat_map(|at| [flip(at), backup[..at].to_vec()]);
     for copy in copies.chain([[&backup[..], &[0]].concat()]) {
         for result in [verify(&copy[..]), cluster.restore(ONE, &copy)] {
-            assert!(matches!(result, Err(BackupError::Damaged(_) | BackupError::NotABackup)));
+            assert!(matches!(result, Err(BackupError::Corrupt(_) | BackupError::NotABackup)));
         }
         assert!(cluster.disk(ONE).names().is_empty());
     }
@@ -156,9 +156,9 @@ fn a_restore_is_all_or_nothing_after_a_fault_at_any_operation() {
 }
 
 #[test]
-fn a_restored_directory_that_loses_its_end_is_damaged() {
+fn a_restored_directory_that_loses_its_end_is_corrupt() {
     let (mut cluster, backup) = wiped();
     cluster.restore(ONE, &backup).unwrap();
-    cluster.disk(ONE).damage(&cluster.files(ONE, ".log")[0], |log| log[150..].fill(0));
-    assert!(verify(&cluster.backup(ONE).unwrap()[..]).unwrap().damage.is_some());
+    cluster.disk(ONE).corrupt(&cluster.files(ONE, ".log")[0], |log| log[150..].fill(0));
+    assert!(verify(&cluster.backup(ONE).unwrap()[..]).unwrap().corruption.is_some());
 }

@@ -105,7 +105,7 @@ fn a_wiped_member_does_not_bootstrap_a_cluster_with_join_only_servers() {
     cluster.wipe(THREE);
     cluster.restart_with(&[THREE], &file(listed));
     cluster.assert_unavailable(THREE, 1);
-    cluster.assert_status(THREE, "join-only or damaged servers bootstrap none");
+    cluster.assert_status(THREE, "join-only or corrupt servers bootstrap none");
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn a_new_member_gets_the_state_instead_of_the_whole_history() {
 }
 
 #[test]
-fn damage_in_an_old_segment_costs_only_a_snapshot() {
+fn corruption_in_an_old_segment_costs_only_a_snapshot() {
     let mut cluster = with_absent_follower();
     let member = cluster.id(ONE);
     let name = &cluster.files(ONE, ".log")[2];

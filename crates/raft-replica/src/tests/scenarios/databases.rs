@@ -1,4 +1,4 @@
-//! Machines on disk: checkpoints, transfers, damage, full disks and backups.
+//! Machines on disk: checkpoints, transfers, corruption, full disks and backups.
 
 mod space;
 
@@ -66,22 +66,22 @@ fn databases(cluster: &Databases, server: Pid) -> Vec<String> {
     cluster.disk(server).names().into_iter().filter(|name| name.ends_with(".database")).collect()
 }
 
-/// Damages a page that no command reads.
-fn damage_ballast(cluster: &Databases, server: Pid) {
-    cluster.disk(server).damage(&databases(cluster, server)[0], |file| {
+/// Corrupts a page that no command reads.
+fn corrupt_ballast(cluster: &Databases, server: Pid) {
+    cluster.disk(server).corrupt(&databases(cluster, server)[0], |file| {
         for block in file.chunks_mut(4096).filter(|block| block[500..520] == [BALLAST; 20]) {
             block[510] ^= 1;
         }
     });
 }
 
-/// The state machine or the upkeep stops the server, whichever notices the fence first.
+/// The state machine or the log maintenance stops the server, whichever notices the fence first.
 #[track_caller]
-fn assert_stopped_for_damage(cluster: &Databases, server: Pid) {
+fn assert_stopped_for_corruption(cluster: &Databases, server: Pid) {
     let Some(Exit::MachineFailed(cause) | Exit::DiskFailed(cause)) = cluster.exit(server) else {
         panic!("{cluster:#?}");
     };
-    assert!(cause.contains("damaged"), "{cause}");
+    assert!(cause.contains("corrupt"), "{cause}");
 }
 
 fn member(cluster: &Databases, server: Pid) -> MemberId {
@@ -162,7 +162,7 @@ fn an_error_of_apply_names_its_entry_and_blames_the_disk_only_if_that_has_failed
     assert!(cause.contains("`apply` has returned an error at entry 3: "), "{cause}");
     assert!(cause.contains("no such customer; the disk works"), "{cause}");
 
-    // The log has room for this command, but the database does not.
+    // The log has space for this command, but the database does not.
     let cause = stop_by(Command::AddBallast(vec![BALLAST; 600_000].into()), 1_000_000);
     assert!(cause.starts_with("the database has failed: no storage space"), "{cause}");
 }
@@ -238,18 +238,18 @@ fn changed_pages_cause_checkpoints_even_within_a_backlog() {
 }
 
 #[test]
-fn a_late_report_of_damage_makes_the_leader_check_its_database() {
+fn a_late_report_of_corruption_makes_the_leader_check_its_database() {
     let mut cluster = start(3, settings());
     cluster.expects_machine_failures = true;
     add_ballast(&mut cluster, 3_000);
     checkpoint(&mut cluster, ONE);
-    damage_ballast(&cluster, ONE);
+    corrupt_ballast(&cluster, ONE);
     // The leader has no transfer with this id.
     let snapshot = SnapshotId { last: LogId::default(), size: 1, nonce: Some(1) };
     let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
     cluster.observer = Some(Box::new(move |_, from, packets| {
         for (_, packet) in packets.iter_mut().filter(|_| from == TWO) {
-            packet.content = packet::Content::InstallSnapshotResponse(chunk, ChunkResult::Damaged);
+            packet.content = packet::Content::InstallSnapshotResponse(chunk, ChunkResult::Corrupt);
         }
     }));
     cluster.run(seconds(1));
@@ -290,12 +290,12 @@ fn a_wiped_server_needs_one_transfer_despite_commands_and_a_restart() {
 }
 
 #[test]
-fn a_server_finds_a_wrong_bit_in_a_cold_page_and_rejoins() {
+fn a_server_finds_a_flipped_bit_in_a_cold_page_and_rejoins() {
     let mut cluster = start(3, settings());
     add_ballast(&mut cluster, 3_000);
     checkpoint(&mut cluster, TWO);
     let before = member(&cluster, TWO);
-    damage_ballast(&cluster, TWO);
+    corrupt_ballast(&cluster, TWO);
     // Frequent checkpoints must not keep the scrub from its work.
     let mut count = 0;
     while cluster.request_snapshot(TWO).is_some() {
@@ -305,27 +305,27 @@ fn a_server_finds_a_wrong_bit_in_a_cold_page_and_rejoins() {
         cluster.run(seconds(1));
         assert!(count < 20, "{cluster:#?}");
     }
-    assert_stopped_for_damage(&cluster, TWO);
+    assert_stopped_for_corruption(&cluster, TWO);
     cluster.start(TWO);
     assert_ne!(member(&cluster, TWO), before);
     assert_has(&mut cluster, TWO, count);
 }
 
 #[test]
-fn a_leader_does_not_send_a_damaged_database() {
+fn a_leader_does_not_send_a_corrupt_database() {
     let mut cluster = start(3, settings());
     cluster.expects_machine_failures = true;
     add_ballast(&mut cluster, 3_000);
     append(&mut cluster, ONE, 0..200);
     let backup = cluster.backup(ONE).unwrap();
     cluster.rebuild(&file(ALL), ONE, &backup);
-    damage_ballast(&cluster, ONE);
+    corrupt_ballast(&cluster, ONE);
     for pid in ALL {
         cluster.start(pid);
     }
     // This is before the first step of the scrub.
     cluster.run(seconds(4));
-    assert_stopped_for_damage(&cluster, ONE);
+    assert_stopped_for_corruption(&cluster, ONE);
     assert_eq!(count_events(&cluster, TWO, is_transfer), 0);
 }
 
@@ -353,7 +353,7 @@ fn a_server_with_an_unreadable_page_stops_at_the_first_query_and_rejoins() {
     };
     assert!(cluster.read(TWO, read_ballast).unwrap().is_err());
     cluster.run(millis(200));
-    assert_stopped_for_damage(&cluster, TWO);
+    assert_stopped_for_corruption(&cluster, TWO);
 
     cluster.start(TWO);
     assert_ne!(member(&cluster, TWO), before);
@@ -428,7 +428,7 @@ fn a_follower_closes_the_file_of_an_abandoned_transfer() {
 }
 
 #[test]
-fn an_old_or_missing_database_is_damage() {
+fn an_old_or_missing_database_is_corruption() {
     for is_missing in [false, true] {
         let mut cluster = start(3, settings());
         append(&mut cluster, ONE, 0..5);
@@ -503,12 +503,12 @@ fn backups_of_a_running_and_of_a_crashed_server_restore_all_commands() {
 }
 
 #[test]
-fn the_backup_of_a_damaged_database_fails() {
+fn the_backup_of_a_corrupt_database_fails() {
     let mut cluster = start(3, settings());
     cluster.expects_machine_failures = true;
     add_ballast(&mut cluster, 3_000);
     checkpoint(&mut cluster, TWO);
-    damage_ballast(&cluster, TWO);
+    corrupt_ballast(&cluster, TWO);
     assert!(matches!(cluster.backup(TWO), Err(BackupError::Directory(_))));
     cluster.run(seconds(1));
     assert!(cluster.exit(TWO).is_some(), "{cluster:#?}");

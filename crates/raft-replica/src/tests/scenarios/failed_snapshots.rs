@@ -1,4 +1,4 @@
-//! A snapshot replaces the log only if a server can start from it. Failures and damage show in the status.
+//! A snapshot replaces the log only if a server can start from it. Failures and corruption show in the status.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -214,7 +214,7 @@ fn a_value_that_the_encoding_changes_is_a_warning_while_it_lasts() {
 }
 
 #[test]
-fn the_check_is_skipped_with_a_warning_if_memory_is_short() {
+fn the_check_is_skipped_with_a_warning_if_memory_is_low() {
     let mut cluster = registries_after(Change::AddSkippedField);
     let exhausted = || Memory { used_bytes: 1 << 30, free_bytes: 0 };
     let policies = [(ONE, CheckPolicy::IfItFits(exhausted)), (TWO, CheckPolicy::Never)];
@@ -291,26 +291,26 @@ fn with_large_snapshots() -> Scenario {
     cluster
 }
 
-fn has_found_damage(cluster: &Cluster<Recorder>) -> bool {
+fn has_found_corruption(cluster: &Cluster<Recorder>) -> bool {
     !cluster.raised(TWO, Kind::Corruption).is_empty()
 }
 
 #[test]
-fn an_idle_follower_finds_its_damaged_snapshot_and_is_not_ready_until_it_has_a_new_one() {
-    let damages: [fn(&Scenario, &str); 3] = [
-        |cluster, name| cluster.disk(TWO).damage(name, |file| file[2_300_000] ^= 1),
-        |cluster, name| cluster.disk(TWO).damage(name, |file| file.truncate(2_000_000)),
+fn an_idle_follower_finds_its_corrupt_snapshot_and_is_not_ready_until_it_has_a_new_one() {
+    let corruptions: [fn(&Scenario, &str); 3] = [
+        |cluster, name| cluster.disk(TWO).corrupt(name, |file| file[2_300_000] ^= 1),
+        |cluster, name| cluster.disk(TWO).corrupt(name, |file| file.truncate(2_000_000)),
         |cluster, name| cluster.disk(TWO).remove(name),
     ];
-    for damage in damages {
+    for corrupt in corruptions {
         let mut cluster = with_large_snapshots();
         let name = cluster.files(TWO, ".snapshot").remove(0);
         let member = cluster.id(TWO);
         cluster.run(seconds(20));
-        assert!(!has_found_damage(&cluster));
+        assert!(!has_found_corruption(&cluster));
         cluster.server(TWO).snapshot_delay = seconds(4);
-        damage(&cluster, &name);
-        cluster.until(has_found_damage);
+        corrupt(&cluster, &name);
+        cluster.until(has_found_corruption);
         let verdict = ask(&mut cluster, TWO, Question::Ready);
         assert!(matches!(
             verdict,
@@ -333,17 +333,17 @@ fn an_idle_follower_finds_its_damaged_snapshot_and_is_not_ready_until_it_has_a_n
 fn a_failed_backup_lets_the_server_replace_its_snapshot_at_once() {
     let mut cluster = with_large_snapshots();
     let name = cluster.files(TWO, ".snapshot").remove(0);
-    cluster.disk(TWO).damage(&name, |file| file[2_300_000] ^= 1);
+    cluster.disk(TWO).corrupt(&name, |file| file[2_300_000] ^= 1);
     cluster.backup(TWO).unwrap_err();
     cluster.run(millis(500));
     cluster.backup(TWO).unwrap();
 }
 
 #[test]
-fn a_lack_of_file_descriptors_is_no_damage() {
+fn a_lack_of_file_descriptors_is_not_corruption() {
     let mut cluster = with_large_snapshots();
     cluster.disk(TWO).exhaust_descriptors();
     cluster.backup(TWO).unwrap_err();
     cluster.run(seconds(20));
-    assert!(!has_found_damage(&cluster));
+    assert!(!has_found_corruption(&cluster));
 }

@@ -47,7 +47,7 @@ fn the_only_voter_and_a_learner_swap_their_roles() {
 }
 
 #[test]
-fn a_damaged_learner_rejoins_as_a_learner_and_deletes_its_old_files() {
+fn a_corrupt_learner_rejoins_as_a_learner_and_deletes_its_old_files() {
     let mut cluster = Scenario::with_file(&roles(&[ONE], &[TWO]));
     let former = cluster.id(TWO).to_string();
     cluster.kill(TWO);

@@ -1,4 +1,4 @@
-//! A power cut on all servers never looks like damage, and loses no answered command.
+//! A power cut on all servers never looks like corruption, and loses no answered command.
 //!
 //! The variable `POWER_CUTS` sets their number.
 
@@ -14,7 +14,7 @@ use crate::tests::{run_all, setting};
 const CUTS_PER_CLUSTER: u64 = 25;
 
 #[test]
-fn power_cuts_on_all_servers_cause_no_damage_and_lose_nothing() {
+fn power_cuts_on_all_servers_cause_no_corruption_and_lose_nothing() {
     let cuts = setting("POWER_CUTS").unwrap_or(500);
     run_all(0..cuts.div_ceil(CUTS_PER_CLUSTER), cut_repeatedly);
 }

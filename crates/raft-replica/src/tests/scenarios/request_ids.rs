@@ -242,7 +242,7 @@ fn only_a_reset_of_the_time_lowers_a_floor_that_is_in_the_future() {
         let backup = cluster.backup(ONE).unwrap();
         start_from(&mut cluster, &backup, time);
 
-        // The ids from the future must not take the room of these.
+        // The ids from the future must not take the space of these.
         let ids = [next_id(&mut cluster), next_id(&mut cluster), next_id(&mut cluster)];
         for server in [TWO, THREE] {
             for (command, id) in (5..).zip(ids) {

@@ -137,7 +137,7 @@ fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
 }
 
 #[test]
-fn a_damaged_survivor_joins_and_keeps_the_files_of_the_old_cluster() {
+fn a_corrupt_survivor_joins_and_keeps_the_files_of_the_old_cluster() {
     let mut cluster = Scenario::new(2);
     let backup = cluster.write_and_back_up();
     let former = cluster.id(TWO).to_string();

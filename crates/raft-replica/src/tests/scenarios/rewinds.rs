@@ -224,14 +224,14 @@ fn the_list_and_a_cut_use_the_index_of_the_entry_also_after_a_restore() {
 }
 
 #[test]
-fn the_list_has_the_intact_commands_of_a_damaged_backup_and_then_an_error() {
+fn the_list_has_the_intact_commands_of_a_corrupt_backup_and_then_an_error() {
     let mut cluster = Scenario::new(1);
     for id in 0..3 {
         cluster.write(ONE, [id]);
     }
     let backup = cluster.backup(ONE).unwrap();
     let mut results: Vec<_> = backup::commands(&backup[..backup.len() - 1]).unwrap().collect();
-    assert!(matches!(results.pop(), Some(Err(BackupError::Damaged(_)))));
+    assert!(matches!(results.pop(), Some(Err(BackupError::Corrupt(_)))));
     let intact: Vec<_> = results.into_iter().map(Result::unwrap).collect();
     assert_eq!(intact[..2], commands(&backup)[..2]);
 }

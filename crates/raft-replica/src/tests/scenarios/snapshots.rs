@@ -63,7 +63,7 @@ fn a_server_starts_although_its_unfinished_snapshot_fills_the_disk() {
     cluster.write(ONE, 1..500);
 }
 
-/// Server 1 writes entries that no other server gets, and has no room for the next one. Then it gets a snapshot that
+/// Server 1 writes entries that no other server gets, and has no space for the next one. Then it gets a snapshot that
 /// ends just before that entry, or much earlier.
 #[test]
 fn a_delayed_write_does_not_continue_the_log_after_a_snapshot() {

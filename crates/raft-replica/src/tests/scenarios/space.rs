@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::engine::{Answer, Question};
+use crate::engine::{InquiryResult, Question};
 use crate::machine::{Entry, Snapshot, State, StateMachine};
 use crate::replica::ProposeError;
 use crate::request_id::RequestId;
@@ -171,7 +171,7 @@ fn size(cluster: &mut Heaps, server: Pid) -> usize {
 #[track_caller]
 fn assert_check(cluster: &mut Heaps, server: Pid, question: Question) {
     let inquiry = cluster.begin_inquiry(server, question);
-    let Answer { verdict, .. } = cluster.wait_for_answer(server, inquiry);
+    let InquiryResult { verdict, .. } = cluster.wait_for_answer(server, inquiry);
     assert_eq!(verdict, Ok(()), "{cluster:#?}");
 }
 
@@ -215,7 +215,7 @@ fn a_retry_is_refused_on_full_disks_and_gets_its_response_afterwards() {
 }
 
 #[test]
-fn the_status_warns_before_a_server_is_short() {
+fn the_status_warns_before_a_server_reaches_its_reserve() {
     let mut cluster = cluster_with_small_disks(3, &ALL);
     while cluster.warnings(TWO).is_empty() {
         assert!(passes(&mut cluster, TWO, grow()));
@@ -286,16 +286,16 @@ fn a_deadline_frees_space() {
 }
 
 #[test]
-fn one_short_voter_of_three_causes_refusals_only_while_another_one_is_down() {
-    for short in [ONE, THREE] {
-        let mut cluster = cluster_with_small_disks(3, &[short]);
-        while !cluster.status(short).unwrap().has(Kind::DiskAlmostFull) {
+fn one_almost_full_voter_of_three_causes_refusals_only_while_another_one_is_down() {
+    for almost_full in [ONE, THREE] {
+        let mut cluster = cluster_with_small_disks(3, &[almost_full]);
+        while !cluster.status(almost_full).unwrap().has(Kind::DiskAlmostFull) {
             assert!(passes(&mut cluster, TWO, grow()));
             cluster.run(millis(20));
         }
         cluster.run(seconds(1));
-        assert_ne!(cluster.leader(), Some(short));
-        assert!(passes(&mut cluster, short, grow()));
+        assert_ne!(cluster.leader(), Some(almost_full));
+        assert!(passes(&mut cluster, almost_full, grow()));
 
         cluster.kill(TWO);
         cluster.run(seconds(2));
@@ -312,7 +312,7 @@ fn one_short_voter_of_three_causes_refusals_only_while_another_one_is_down() {
 }
 
 #[test]
-fn a_voter_with_room_counts_although_only_a_relay_reaches_it() {
+fn a_voter_with_space_counts_although_only_a_relay_reaches_it() {
     let mut cluster = cluster_with_small_disks(3, &[THREE]);
     cluster.cut(ONE, TWO);
     cluster.cut(TWO, ONE);
@@ -378,7 +378,7 @@ fn a_rolling_upgrade_works_even_after_useless_deletions_have_taken_the_reserve()
 }
 
 #[test]
-fn a_leader_without_reserve_hands_over_to_a_short_voter_that_has_one() {
+fn a_leader_without_reserve_hands_over_to_an_almost_full_voter_that_has_one() {
     // Only the snapshots of the first server fail.
     let mut is_corrected = false;
     let heap = move || {
@@ -442,7 +442,7 @@ fn cluster_with_one_full_disk() -> Heaps {
 fn beside_a_voter_with_a_full_disk_no_other_one_can_stop_or_be_removed() {
     let mut cluster = cluster_with_one_full_disk();
     let inquiry = cluster.begin_inquiry(TWO, Question::CanStop);
-    let Answer { verdict, status } = cluster.wait_for_answer(TWO, inquiry);
+    let InquiryResult { verdict, status } = cluster.wait_for_answer(TWO, inquiry);
     assert_eq!(verdict, Err(CheckError::LowOnSpace(vec![THREE])));
     assert_eq!(status.failure_tolerance, Some(0));
     assert_check(&mut cluster, THREE, Question::CanStop);
@@ -457,7 +457,7 @@ fn beside_a_voter_with_a_full_disk_no_other_one_can_stop_or_be_removed() {
 
 /// `NoSpace` is final for a client, so it would not try the servers that accept its command.
 #[test]
-fn a_short_server_that_is_cut_off_lets_commands_wait() {
+fn an_almost_full_server_that_is_cut_off_lets_commands_wait() {
     let mut cluster = cluster_with_one_full_disk();
     for other in [ONE, TWO] {
         cluster.cut(other, THREE);

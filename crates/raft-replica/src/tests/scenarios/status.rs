@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::fixture::roles;
 use super::*;
-use crate::engine::{Answer, Fault, PeerFault, Question, TransportFault};
+use crate::engine::{Fault, InquiryResult, PeerFault, Question, TransportFault};
 use crate::membership::Servers;
 use crate::status::{CheckError, ClusterStatus, Condition, Plan, Role, Step};
 
 impl Scenario {
-    fn ask(&mut self, server: Pid, question: Question) -> Answer {
+    fn ask(&mut self, server: Pid, question: Question) -> InquiryResult {
         let inquiry = self.begin_inquiry(server, question);
         self.wait_for_answer(server, inquiry)
     }

@@ -55,7 +55,7 @@ impl Archive {
         let checks = site.checks.borrow();
         let is_committed = checks.safety.is_committed(last);
         assert!(is_committed || !is_running, "a backup has uncommitted entries");
-        // A damaged directory may end before the first entry of its cluster.
+        // A corrupt directory may end before the first entry of its cluster.
         let Some(model) = checks.model_at(last) else { return };
         if is_running {
             assert!(model.journal.len() >= seen, "a backup lacks answered commands");
@@ -152,9 +152,9 @@ impl Backup {
             assert_eq!(cluster.disk(first).names(), [""; 0], "a restore gives {result:?}");
             result.unwrap_err()
         };
-        let damaged = damage(&self.bytes, random);
-        assert!(verify(&damaged[..]).is_err(), "a damaged backup passes the verification");
-        refuse(cluster, &damaged);
+        let corrupted = corrupt(&self.bytes, random);
+        assert!(verify(&corrupted[..]).is_err(), "a corrupt backup passes the verification");
+        refuse(cluster, &corrupted);
 
         let file = cluster.server(first).file.clone();
         cluster.server(first).file.get_mut(&first).unwrap().suffrage = Suffrage::Learner;
@@ -291,13 +291,13 @@ fn check_directory(site: &Site, pid: Pid, info: &BackupInfo, model: &Model) {
     }
 }
 
-fn damage(backup: &[u8], random: &mut Rng) -> Vec<u8> {
-    let mut damaged = backup.to_vec();
+fn corrupt(backup: &[u8], random: &mut Rng) -> Vec<u8> {
+    let mut corrupted = backup.to_vec();
     let place = random.usize(..backup.len());
     match random.u8(..4) {
-        0 => damaged.truncate(place),
-        1 => damaged.push(0),
-        _ => damaged[place] ^= 1 << random.u8(..8),
+        0 => corrupted.truncate(place),
+        1 => corrupted.push(0),
+        _ => corrupted[place] ^= 1 << random.u8(..8),
     }
-    damaged
+    corrupted
 }

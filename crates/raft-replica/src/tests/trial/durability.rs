@@ -123,14 +123,14 @@ impl Synced {
     }
 
     fn recover(&mut self, raft: &Raft) -> Recovered {
-        let recovered =
-            recover(&self.disk.durable_copy(), raft.id()).expect("a power cut would cause damage");
+        let recovered = recover(&self.disk.durable_copy(), raft.id())
+            .expect("a power cut would cause corruption");
         self.state = recovered.state;
         recovered
     }
 }
 
-/// Returns the data of a member on the copy of a disk, or `None` if it is damaged or missing.
+/// Returns the data of a member on the copy of a disk, or `None` if it is corrupt or missing.
 pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovered> {
     let prefix = member.to_string();
     let others =
@@ -143,5 +143,5 @@ pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovere
     if let Some(checkpoint) = recovered.snapshot.as_mut().filter(|id| id.is_checkpoint()) {
         checkpoint.size = 0;
     }
-    (recovered.member == member && recovered.damage.is_none()).then_some(recovered)
+    (recovered.member == member && recovered.corruption.is_none()).then_some(recovered)
 }

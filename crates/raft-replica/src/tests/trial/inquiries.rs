@@ -8,7 +8,7 @@ use super::Journals;
 use super::members::Members;
 use super::model::Model;
 use super::site::{Checks, Site};
-use crate::engine::{Answer, InquiryId, Question};
+use crate::engine::{InquiryId, InquiryResult, Question};
 use crate::id::Index;
 use crate::status::Capability;
 
@@ -42,7 +42,7 @@ pub(super) fn begin(site: &mut Site, server: Pid, question: Question) -> Inquiry
 }
 
 /// Asks a question, and waits for the answer. Returns `None` if the server does not run until then.
-pub(super) fn ask(site: &mut Site, server: Pid, question: Question) -> Option<Answer> {
+pub(super) fn ask(site: &mut Site, server: Pid, question: Question) -> Option<InquiryResult> {
     site.cluster.process(server)?;
     let id = begin(site, server, question);
     let has_ended =
@@ -76,7 +76,7 @@ impl Inquiries {
 }
 
 impl Inquiry {
-    fn check_capabilities(&self, answer: &Answer, applied: &BTreeMap<Pid, Index>) {
+    fn check_capabilities(&self, answer: &InquiryResult, applied: &BTreeMap<Pid, Index>) {
         for server in &answer.status.servers {
             let has_applied = applied.get(&server.pid).is_some_and(|it| *it >= self.committed);
             let claims_state = server.healthy || server.capability >= Some(Capability::Apply);

@@ -81,7 +81,7 @@ impl Kind {
             Content::JoinRequest(_) | Content::JoinResponse(_) | Content::Evict(_) => {
                 Some(Self::Admission)
             }
-            Content::StatusResponse(_) | Content::Room(_) => Some(Self::Report),
+            Content::StatusResponse(_) | Content::FreeSpace(_) => Some(Self::Report),
             _ => None,
         }
     }

@@ -15,7 +15,7 @@ use crate::testing::cluster::CallTicket;
 pub(super) struct Members {
     /// The last member that has run as each pid.
     current: BTreeMap<Pid, MemberId>,
-    /// The members whose data the operator has wiped, damaged or rolled back. All others are honest.
+    /// The members whose data the operator has wiped, corrupted or rolled back. All others are honest.
     lost: BTreeSet<MemberId>,
     /// The latest term of each member, with its last entry of that term. This covers all its promises.
     promised: BTreeMap<MemberId, LogId>,
@@ -82,8 +82,8 @@ impl Members {
         former.is_some_and(|former| has_log(cluster, pid, *former))
     }
 
-    /// Notes that the operator has damaged a file, which may have removed the log of a former member.
-    pub(super) fn handle_damage(&mut self, cluster: &Journals, pid: Pid) {
+    /// Notes that the operator has corrupted a file, which may have removed the log of a former member.
+    pub(super) fn handle_corruption(&mut self, cluster: &Journals, pid: Pid) {
         if let Some(member) = self.at(pid).filter(|_| !self.has_former_files(cluster, pid)) {
             self.predecessors.remove(&member);
         }

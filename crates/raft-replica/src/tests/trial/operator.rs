@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::backups::Archive;
-use super::damage::{check_read_error, damage_a_file};
+use super::corruption::{check_read_error, corrupt_a_file};
 use super::durability::recover;
 use super::snapshots::rot_transfer;
 use super::*;
@@ -34,10 +34,10 @@ enum Action {
     UseRevokedKey,
     RollingRestart,
     Wipe,
-    Damage,
+    Corrupt,
     RollBack,
-    /// Wipes a server, and damages the snapshot with which it rejoins.
-    DamageTransfer,
+    /// Wipes a server, and corrupts the snapshot with which it rejoins.
+    CorruptTransfer,
     PromoteOrDemote,
     PromoteOrDemoteFromOldList,
     BackUp,
@@ -55,8 +55,8 @@ const GROUPS: [&[Action]; 15] = {
         &[RotateKey, RotateKey, RotateKey, UseRevokedKey, StartWithOldFile, ReconfigureWithOldFile],
         &[AddFirstKeys, RotateKey],
         &[RollingRestart],
-        &[Wipe, Wipe, DamageTransfer],
-        &[Damage, Damage],
+        &[Wipe, Wipe, CorruptTransfer],
+        &[Corrupt, Corrupt],
         &[RollBack, RollBack],
         &[Add, Remove, RotateKey, UseRevokedKey, BackUp],
         &[PromoteOrDemote, PromoteOrDemote, PromoteOrDemoteFromOldList],
@@ -107,13 +107,13 @@ impl Operator {
         let old_file = previous.or_else(|| self.random.choice(&self.old_files)).unwrap();
         let old_file = site.with_first_keys(old_file.clone());
         match action {
-            // A damaged voter looks healthy until it finds the damage. In a smaller cluster, it may be half of the voters.
+            // A corrupt voter looks healthy until it finds the corruption. In a smaller cluster, it may be half of the voters.
             Action::Remove
             | Action::ShrinkToOne
             | Action::ReconfigureWithOldFile
             | Action::PromoteOrDemote
             | Action::PromoteOrDemoteFromOldList
-                if site.has_hidden_damage() => {}
+                if site.has_latent_corruption() => {}
             Action::Add => self.add(site, target, None),
             Action::Remove => self.reconfigure(site, select(target, |other| other != pid)),
             Action::Replace => self.replace(site, pid, target),
@@ -127,13 +127,13 @@ impl Operator {
             Action::UseRevokedKey => use_revoked_keys(site, pid, &current),
             Action::RollingRestart => self.restart_all(site),
             Action::Wipe if site.can_lose(pid) => site.wipe(pid),
-            Action::Damage if site.can_lose(pid) => self.damage(site, pid),
-            Action::DamageTransfer if site.can_lose(pid) => {
+            Action::Corrupt if site.can_lose(pid) => self.corrupt(site, pid),
+            Action::CorruptTransfer if site.can_lose(pid) => {
                 site.wipe(pid);
                 site.cluster.supervise(pid);
                 rot_transfer(site, pid, &mut self.random);
             }
-            Action::Wipe | Action::Damage | Action::DamageTransfer => {}
+            Action::Wipe | Action::Corrupt | Action::CorruptTransfer => {}
             Action::RollBack => self.roll_back(site, pid),
             Action::PromoteOrDemote => self.reconfigure(site, with_other_role(target, pid)),
             Action::PromoteOrDemoteFromOldList => {
@@ -269,29 +269,32 @@ impl Operator {
         }
     }
 
-    /// Damages any file. Only damage that looks unwritten may go unnoticed, until the note has it. That is a rollback.
-    fn damage(&mut self, site: &mut Site, pid: Pid) {
+    /// Corrupts any file. Only corruption that looks unwritten may go unnoticed, until the note has it. That is a rollback.
+    fn corrupt(&mut self, site: &mut Site, pid: Pid) {
         let Some(member) = site.checks.borrow().members.at(pid) else { return };
         let process = site.cluster.server(pid).process.as_mut().filter(|_| self.random.bool());
         let is_noted =
-            process.is_some_and(|process| matches!(process.parts.upkeep.run(), Ok(false)));
+            process.is_some_and(|process| matches!(process.parts.maintenance.run(), Ok(false)));
         site.cluster.kill(pid);
         site.cluster.cut_power(pid);
         let disk = site.cluster.disk(pid).copy();
         let Some(before) = recover(&disk.copy(), member) else { return };
         check_read_error(&disk, pid, site.cluster.machine_kind(), &mut self.random);
-        let damage = damage_a_file(&disk, &mut self.random);
+        let corruption = corrupt_a_file(&disk, &mut self.random);
         match recover(&disk.copy(), member) {
             None => site.checks.borrow_mut().members.handle_loss(pid),
             Some(after) if after == before => {}
             Some(after) => {
                 let precedes_note = !is_noted || after.snapshot != before.snapshot;
-                assert!(damage.can_look_unwritten() && precedes_note, "{damage:?} goes unnoticed");
+                assert!(
+                    corruption.can_look_unwritten() && precedes_note,
+                    "{corruption:?} goes unnoticed"
+                );
                 return site.roll_back(pid, member, disk);
             }
         }
         site.cluster.replace_disk(pid, disk);
-        site.checks.borrow_mut().members.handle_damage(&site.cluster, pid);
+        site.checks.borrow_mut().members.handle_corruption(&site.cluster, pid);
     }
 
     /// Compacts the database of a server, sometimes with a fault. The later checks show whether it still has its data.

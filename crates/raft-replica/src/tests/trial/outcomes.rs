@@ -8,7 +8,7 @@ use super::Journals;
 use super::history::History;
 use super::model::{Attempt, Model, Outcome, Retention};
 use crate::engine::Refusal;
-use crate::engine::packet::{Content, Packet, Room};
+use crate::engine::packet::{Content, FreeSpace, Packet};
 use crate::id::SessionId;
 use crate::machine::NoResponse;
 use crate::testing::cluster::Ticket;
@@ -85,8 +85,8 @@ impl Outcomes {
     /// Checks the reports from which other servers conclude that they must refuse commands for good.
     pub(super) fn check_reports(&self, packets: &[(Pid, Packet)]) {
         for (_, Packet { from, content, .. }) in packets {
-            let is_true =
-                *content != Content::Room(Room::Short) || self.may_lack_space.contains(&from.pid);
+            let is_true = *content != Content::FreeSpace(FreeSpace::Exhausted)
+                || self.may_lack_space.contains(&from.pid);
             assert!(is_true, "server {} wrongly says that it lacks space", from.pid);
         }
     }

@@ -61,7 +61,7 @@ pub(super) struct Checks {
     protocol: Protocol,
     /// How many packets have left that an idle cluster does not need.
     pub requests_sent: usize,
-    /// The server whose snapshot is damaged on purpose.
+    /// The server whose snapshot is corrupted on purpose.
     pub rotten: Option<Pid>,
 }
 
@@ -96,8 +96,8 @@ impl Checks {
         Some(model)
     }
 
-    /// A start reads only a few pages of a database. So a member can run for a while after the operator has damaged it.
-    pub(super) fn may_have_hidden_damage(&self, cluster: &Journals, member: MemberId) -> bool {
+    /// A start reads only a few pages of a database. So a member can run for a while after the operator has corrupted it.
+    pub(super) fn may_have_latent_corruption(&self, cluster: &Journals, member: MemberId) -> bool {
         cluster.machine_kind() == MachineKind::OnDisk && self.members.is_lost(member)
     }
 
@@ -112,7 +112,7 @@ impl Checks {
         self.safety.check(cluster, pid, raft);
         self.advance_model();
         self.protocol.check(cluster, raft, packets);
-        if self.rotten != Some(pid) && !self.may_have_hidden_damage(cluster, raft.id()) {
+        if self.rotten != Some(pid) && !self.may_have_latent_corruption(cluster, raft.id()) {
             self.durability.check(cluster, pid, raft, packets);
         }
         if cluster.servers[&pid].program.is_some() {
@@ -239,23 +239,23 @@ impl Site {
             let pid_of = |id: &MemberId| membership.members[id].pid;
             let is_lost = |id: &MemberId| checks.members.is_lost(*id) || pid_of(id) == pid;
             let stays = |id: &MemberId| !is_lost(id) && membership.has_listed_role(*id);
-            // An applicant takes the damage of its database into the cluster.
-            let is_damaged = |other: &Pid| {
+            // An applicant takes the corruption of its database into the cluster.
+            let is_corrupt = |other: &Pid| {
                 let Some(id) = checks.members.at(*other) else { return false };
                 let is_on_disk = self.cluster.machine_kind() == MachineKind::OnDisk;
                 is_on_disk && (*other == pid || checks.members.is_lost(id))
             };
             let lost = membership.members.keys().copied().filter(is_lost).count();
-            let damaged_applicants = membership.joining().filter(is_damaged).count();
-            membership.voters().filter(stays).count() > lost + damaged_applicants
+            let corrupt_applicants = membership.joining().filter(is_corrupt).count();
+            membership.voters().filter(stays).count() > lost + corrupt_applicants
         })
     }
 
     /// Returns whether a member runs that may give up its directory at any later time.
-    pub(super) fn has_hidden_damage(&self) -> bool {
+    pub(super) fn has_latent_corruption(&self) -> bool {
         let checks = self.checks.borrow();
         let mut members = self.cluster.pids().into_iter().filter_map(|pid| checks.members.at(pid));
-        members.any(|member| checks.may_have_hidden_damage(&self.cluster, member))
+        members.any(|member| checks.may_have_latent_corruption(&self.cluster, member))
     }
 
     pub(super) fn wipe(&mut self, pid: Pid) {

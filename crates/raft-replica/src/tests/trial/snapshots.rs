@@ -9,12 +9,12 @@ use crate::machine::{Applier, Host, Machine, StoredSnapshot};
 use crate::storage::{self, Opened, Owner, SimulatedDisk};
 use crate::tests::journal::{self, Content, DiskJournal};
 
-/// For how many election timeouts a server may take to notice damage. The scrub waits behind slow snapshots.
+/// For how many election timeouts a server may take to notice corruption. The scrub waits behind slow snapshots.
 const LIMIT: u32 = 240;
 
-/// Damages the snapshot of a running server, which must replace it or report a problem.
+/// Corrupts the snapshot of a running server, which must replace it or report a problem.
 ///
-/// Damage that the server cannot repair is undone. At the next start, it would cost a member.
+/// Corruption that the server cannot repair is undone. At the next start, it would cost a member.
 pub(super) fn rot_snapshot(site: &mut Site, pid: Pid, random: &mut Rng) {
     let disk = site.cluster.disk(pid).clone();
     let member = site.cluster.raft(pid).unwrap().id().to_string();
@@ -23,13 +23,13 @@ pub(super) fn rot_snapshot(site: &mut Site, pid: Pid, random: &mut Rng) {
     if site.cluster.status(pid).unwrap().snapshot == 0 {
         return;
     }
-    trace(&site.cluster, format_args!("operator: damages {name} of {pid}"));
+    trace(&site.cluster, format_args!("operator: corrupts {name} of {pid}"));
     let place = random.usize(..disk.content(&name).unwrap().len());
     let flip = |file: &mut Vec<u8>| file[place] ^= 1;
     // A full disk, or a lack of file descriptors, would delay the server for good.
     site.cluster.repair_disk(pid);
     site.checks.borrow_mut().rotten = Some(pid);
-    disk.damage(&name, flip);
+    disk.corrupt(&name, flip);
     let rotten = disk.content(&name);
     let mut has_problem = false;
     for _ in 0..LIMIT {
@@ -42,7 +42,7 @@ pub(super) fn rot_snapshot(site: &mut Site, pid: Pid, random: &mut Rng) {
     }
     if disk.content(&name) == rotten {
         assert!(has_problem || site.cluster.process(pid).is_none(), "{name} rots unnoticed");
-        disk.damage(&name, flip);
+        disk.corrupt(&name, flip);
     }
     site.checks.borrow_mut().rotten = None;
 }
@@ -75,7 +75,7 @@ pub(super) fn rot_database(site: &mut Site, pid: Pid, random: &mut Rng) {
     if !is_known || !is_listed || !site.can_lose(pid) {
         return;
     }
-    trace(&site.cluster, format_args!("operator: damages {name} of {pid}"));
+    trace(&site.cluster, format_args!("operator: corrupts {name} of {pid}"));
     site.checks.borrow_mut().members.handle_loss(pid);
     match corruption {
         Corruption::FlippedBit => flip_written_bit(&disk, &name, random),
@@ -103,7 +103,7 @@ fn lose_writes(disk: &SimulatedDisk, name: &str, old: &[u8], random: &mut Rng) {
     let share = random.choice([0.1, 0.5, 1.0]).unwrap();
     let offsets = (AFTER_ROOT..old.len()).step_by(BLOCK);
     let lost: Vec<usize> = offsets.filter(|_| random.f64() < share).collect();
-    disk.damage(name, |file| {
+    disk.corrupt(name, |file| {
         for &offset in &lost {
             if let Some(block) = file.get_mut(offset..offset + BLOCK) {
                 block.copy_from_slice(&old[offset..offset + BLOCK]);
@@ -125,7 +125,7 @@ pub(super) fn rot_transfer(site: &mut Site, pid: Pid, random: &mut Rng) {
                 .is_some_and(|name| cluster.disk(pid).content(&name) != Some(Vec::new()))
     };
     if cluster.run_until(cluster.settings.election_timeouts(8), has_data) {
-        trace(cluster, format_args!("operator: damages the transfer to {pid}"));
+        trace(cluster, format_args!("operator: corrupts the transfer to {pid}"));
         flip_written_bit(cluster.disk(pid), &incoming(cluster).unwrap(), random);
     }
 }
@@ -139,7 +139,7 @@ fn choose_written_byte(disk: &SimulatedDisk, name: &str, random: &mut Rng) -> Op
 
 fn flip_written_bit(disk: &SimulatedDisk, name: &str, random: &mut Rng) {
     let Some(place) = choose_written_byte(disk, name, random) else { return };
-    disk.damage(name, |file| {
+    disk.corrupt(name, |file| {
         // The synced copy is shorter if the file has just grown.
         if let Some(byte) = file.get_mut(place) {
             *byte ^= 1;
@@ -157,8 +157,9 @@ pub(super) fn check_restarts(site: &Site) {
     let Some(membership) = site.membership() else { return };
     for (pid, raft) in site.cluster.rafts() {
         let has_problem = site.cluster.problem(pid).is_some();
-        let may_be_damaged = site.checks.borrow().may_have_hidden_damage(&site.cluster, raft.id());
-        if !membership.members.contains_key(&raft.id()) || has_problem || may_be_damaged {
+        let may_be_corrupt =
+            site.checks.borrow().may_have_latent_corruption(&site.cluster, raft.id());
+        if !membership.members.contains_key(&raft.id()) || has_problem || may_be_corrupt {
             continue;
         }
         match site.cluster.machine_kind() {

@@ -14,7 +14,7 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let settings = site.cluster.settings.clone();
     // In production, the reserve covers the commands in flight.
     let in_flight = (2 * settings.raft.max_inflight_bytes).max(2_048);
-    if settings.reserve_bytes_per_member < in_flight || site.has_hidden_damage() {
+    if settings.reserve_bytes_per_member < in_flight || site.has_latent_corruption() {
         return;
     }
     let members: Vec<Pid> = membership.target.keys().copied().collect();
@@ -72,7 +72,7 @@ pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
         let Some(status) = cluster.status(pid) else { continue };
         let drops_entries = cluster.problem_kind(pid) == Some(ConditionKind::LogFull);
-        let drops_database = status.has(ConditionKind::NoRoomForTransfer)
+        let drops_database = status.has(ConditionKind::NoSpaceForTransfer)
             && status.has(ConditionKind::TransferFailed);
         if drops_entries || drops_database {
             relieve(cluster, pid);

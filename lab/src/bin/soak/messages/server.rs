@@ -236,7 +236,7 @@ impl Consumer<'_> {
         let from = envelope.from;
         let to = self.server.pid();
         let (stamps, rest) = postcard::take_from_bytes(&envelope.msg)?;
-        ensure!(rest == vec![padding(&stamps); rest.len()], "a message from {from} is damaged");
+        ensure!(rest == vec![padding(&stamps); rest.len()], "a message from {from} is corrupt");
         let stamp = stamps[index(to)];
         let peer = &mut *self.peers[index(from)].lock();
         peer.has_finished = envelope.msg_id == FINAL;

@@ -27,7 +27,7 @@ fn thinned() -> SimulatedDisk {
 
 /// Checks that the server starts with all its rows, and can change them.
 fn assert_works(disk: &SimulatedDisk) {
-    assert_eq!(inspect(disk.start_process()).unwrap().recovered.damage, None);
+    assert_eq!(inspect(disk.start_process()).unwrap().recovered.corruption, None);
     let mut process = Process::start(disk).unwrap();
     assert_eq!(process.applied, 3 * KEYS);
     process.audit().unwrap();
@@ -40,7 +40,7 @@ fn assert_works(disk: &SimulatedDisk) {
 }
 
 #[test]
-fn a_compaction_packs_half_empty_pages_on_a_disk_without_room_for_a_second_database() {
+fn a_compaction_packs_half_empty_pages_on_a_disk_without_space_for_a_second_database() {
     let disk = thinned();
     Process::start(&disk).unwrap().checkpoints.trim().unwrap();
     let before = disk.used_space();
@@ -90,7 +90,7 @@ fn a_crash_or_a_disk_error_during_a_compaction_loses_nothing_even_with_a_power_c
 }
 
 #[test]
-fn a_compaction_leaves_a_damaged_directory_alone() {
+fn a_compaction_leaves_a_corrupt_directory_alone() {
     let disk = thinned();
     disk.remove(disk.names().iter().find(|name| name.ends_with(".log")).unwrap());
     let changes = disk.changes();

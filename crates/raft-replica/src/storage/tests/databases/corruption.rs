@@ -12,8 +12,8 @@ fn block(file: &[u8], number: usize) -> Option<&[u8]> {
     file.get(number * BLOCK..(number + 1) * BLOCK)
 }
 
-fn is_refused_as_damaged(disk: &SimulatedDisk) -> bool {
-    Process::start(disk).is_err_and(|error| error.to_string().contains("damaged"))
+fn is_refused_as_corrupt(disk: &SimulatedDisk) -> bool {
+    Process::start(disk).is_err_and(|error| error.to_string().contains("corrupt"))
 }
 
 /// Returns the offset of each copy of a recent value in the file. One of them is in a reachable page.
@@ -60,7 +60,7 @@ fn no_old_block_gives_a_wrong_answer_or_reaches_another_server() {
     for (case, (old, number, checksums)) in cases[..1_000].iter().enumerate() {
         let disk = original.copy();
         let lose_writes = || {
-            disk.damage(&name, |file| {
+            disk.corrupt(&name, |file| {
                 for lost in checksums.clone().chain([*number]) {
                     file[lost * BLOCK..][..BLOCK].copy_from_slice(block(old, lost).unwrap());
                 }
@@ -83,7 +83,7 @@ fn no_old_block_gives_a_wrong_answer_or_reaches_another_server() {
         });
         if !is_intact {
             noticed += 1;
-            assert!(is_refused_as_damaged(&disk), "case {case}");
+            assert!(is_refused_as_corrupt(&disk), "case {case}");
         }
     }
     // The other cases have hit a free block.
@@ -105,7 +105,7 @@ fn a_failed_writeback_stops_the_database_but_costs_no_checkpoint() {
         disk.evict();
         if process.audit().is_err() {
             failed_reads += 1;
-            assert!(process.checkpoints.keep_up().is_err(), "the server keeps running");
+            assert!(process.checkpoints.maintain_log().is_err(), "the server keeps running");
             assert!(process.checkpoint().is_err());
             let next = Process::start(&disk).unwrap();
             assert_eq!(next.applied, 3 * KEYS);
@@ -150,9 +150,9 @@ fn a_read_error_that_repeats_is_corruption() {
             disk.make_unreadable(&database_name(&disk), offset);
         }
         assert!(!can_read(&process));
-        let error = process.checkpoints.keep_up().unwrap_err();
+        let error = process.checkpoints.maintain_log().unwrap_err();
         assert!(error.to_string().contains("the error repeats"), "{error}");
-        assert!(is_refused_as_damaged(&disk.copy()));
+        assert!(is_refused_as_corrupt(&disk.copy()));
     }
 }
 
@@ -165,24 +165,24 @@ fn a_passing_read_error_goes_unnoticed() {
     process.audit().unwrap();
     disk.inject_read_error(disk.reads());
     process.scrub().unwrap();
-    process.checkpoints.keep_up().unwrap();
+    process.checkpoints.maintain_log().unwrap();
 }
 
 #[test]
-fn an_outage_or_an_unreliable_disk_stops_the_database_but_is_no_corruption() {
+fn an_outage_or_an_unreliable_disk_stops_the_database_but_is_not_corruption() {
     let original = new_disk();
     drop(Process::filled(&original));
-    let errors_at_changing_places = |disk: &SimulatedDisk| {
+    let errors_at_changing_offsets = |disk: &SimulatedDisk| {
         for later in [1, 6, 13] {
             disk.inject_read_error(disk.reads() + later);
         }
     };
-    for fail in [SimulatedDisk::fail_all_reads, errors_at_changing_places] {
+    for fail in [SimulatedDisk::fail_all_reads, errors_at_changing_offsets] {
         let disk = original.copy();
         let process = Process::start(&disk).unwrap();
         fail(&disk);
         assert!(process.scrub().is_err());
-        assert!(process.checkpoints.keep_up().is_err());
+        assert!(process.checkpoints.maintain_log().is_err());
         disk.cancel_faults();
         Process::start(&disk).unwrap().audit().unwrap();
     }
@@ -207,12 +207,12 @@ fn corruption_in_free_pages_harms_nothing() {
     let deleted: Vec<usize> = offsets.filter(|&at| content[at..][..BLOCK] == [1; BLOCK]).collect();
     assert!(deleted.len() > 100, "{}", deleted.len());
     for offset in deleted {
-        disk.damage(&name, |file| file[offset] ^= 1);
+        disk.corrupt(&name, |file| file[offset] ^= 1);
         disk.make_unreadable(&name, offset + 1_000);
     }
 
     process.scrub().unwrap();
-    assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.damage, None);
+    assert_eq!(inspect(disk.copy().start_process()).unwrap().recovered.corruption, None);
     // The database reuses these pages while the view is open.
     let frozen = process.freeze();
     process.apply(KEYS).unwrap();
@@ -233,7 +233,7 @@ fn the_scrub_continues_after_checkpoints_and_restarts() {
         tx.open_table(ROWS).unwrap().insert(u64::MAX, &[2; 60_000][..]).unwrap();
     });
     process.checkpoint().unwrap();
-    disk.damage(&database_name(&disk), |file| {
+    disk.corrupt(&database_name(&disk), |file| {
         let last_row = file.chunks(BLOCK).position(|block| block == [2; BLOCK]).unwrap();
         file[last_row * BLOCK] ^= 1;
     });
@@ -271,5 +271,5 @@ fn the_scrub_finds_a_page_that_was_wrong_before_it_was_written() {
     assert_eq!(follower_disk.names(), names);
 
     assert_eq!(process.scrub().unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert!(is_refused_as_damaged(&disk));
+    assert!(is_refused_as_corrupt(&disk));
 }

@@ -9,7 +9,7 @@ use crate::storage::Fault;
 /// The commands for this many rows change 1 MiB, which is five times the reserve.
 const ROWS: u8 = 64;
 
-/// Returns a cluster with large rows, whose disks have less room than these rows take.
+/// Returns a cluster with large rows, whose disks have less space than these rows take.
 fn crowded(servers: u32, free_bytes: usize) -> Databases {
     let settings = Settings {
         snapshot_after_bytes: 1 << 20,
@@ -153,7 +153,7 @@ fn a_file_system_without_holes_causes_a_warning_only_when_space_is_low() {
 }
 
 /// Returns three servers whose databases fill most of their disks. The third one is down.
-fn without_room_for_transfers() -> Databases {
+fn without_space_for_transfers() -> Databases {
     let settings =
         Settings { history_bytes: 1 << 20, reserve_bytes_per_member: 10_000, ..settings() };
     let mut cluster = start(3, settings);
@@ -165,14 +165,14 @@ fn without_room_for_transfers() -> Databases {
     cluster.run(seconds(1));
     let conditions = cluster.status(THREE).unwrap().conditions;
     let kinds: Vec<_> = conditions.iter().map(|condition| condition.kind).collect();
-    assert_eq!(kinds, [ConditionKind::NoRoomForTransfer]);
+    assert_eq!(kinds, [ConditionKind::NoSpaceForTransfer]);
     cluster.kill(THREE);
     cluster
 }
 
 #[test]
 fn a_crowded_disk_keeps_enough_history_for_a_short_absence() {
-    let mut cluster = without_room_for_transfers();
+    let mut cluster = without_space_for_transfers();
     let missed_from = cluster.committed(ONE);
     append(&mut cluster, ONE, 64..164);
     cluster.run(seconds(1));
@@ -184,8 +184,8 @@ fn a_crowded_disk_keeps_enough_history_for_a_short_absence() {
 }
 
 #[test]
-fn a_follower_without_room_for_a_transfer_names_a_cure_that_works() {
-    let mut cluster = without_room_for_transfers();
+fn a_follower_without_space_for_a_transfer_names_a_cure_that_works() {
+    let mut cluster = without_space_for_transfers();
     for id in 64..124 {
         let ticket = cluster.propose(ONE, Command::Append(id, vec![1; 8_000].into()));
         assert!(cluster.wait(ticket).is_some(), "{cluster:#?}");

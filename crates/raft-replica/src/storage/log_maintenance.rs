@@ -27,7 +27,7 @@ use crate::id::{ClusterId, MemberId};
 
 /// Writes the notes, notices deleted files, deletes obsolete ones, and allocates the next segment.
 #[derive(Debug)]
-pub(crate) struct Upkeep<F: Files> {
+pub(crate) struct LogMaintenance<F: Files> {
     files: MemberFiles<F>,
     identity: F::File,
     notes: Notes<F>,
@@ -46,7 +46,7 @@ pub(crate) struct Upkeep<F: Files> {
 pub(crate) struct DiskUsage {
     /// Some file systems do not tell their space.
     pub space: Option<DiskSpace>,
-    /// The size of the old segments, which the upkeep deletes when their space is needed.
+    /// The size of the old segments, which the log maintenance deletes when their space is needed.
     pub history_bytes: u64,
     /// The size of the database without its holes, or 0.
     pub database_bytes: u64,
@@ -58,7 +58,7 @@ struct Released {
     bytes: u64,
 }
 
-/// The state that the log shares with its upkeep.
+/// The state that the log shares with its log maintenance.
 #[derive(Debug)]
 pub(crate) struct Shared<F: Files> {
     /// Locked during the allocation. The log needs it only when a segment is full.
@@ -79,7 +79,7 @@ pub(crate) struct Progress<F: Files> {
     pub promoted_in: Option<ClusterId>,
 }
 
-impl<F: Files> Upkeep<F> {
+impl<F: Files> LogMaintenance<F> {
     pub(super) fn open(
         files: MemberFiles<F>,
         shared: Arc<Shared<F>>,
@@ -112,7 +112,7 @@ impl<F: Files> Upkeep<F> {
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.keep_up()?;
+            checkpoints.maintain_log()?;
         }
         // Deleting files can free space for a note that has to be retried.
         if !matches!(noted, Err(WriteError::Failed(_))) {

@@ -1,41 +1,43 @@
-//! Damages a file, and knows which damage a server must notice.
+//! Corrupts a file, and knows which corruption a server must notice.
 
 use super::*;
 use crate::id::MemberId;
 use crate::storage::{self, OpenError, Owner, SimulatedDisk};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
+pub(super) enum Corruption {
     Removed,
     Truncated,
     ZeroedEnd,
     FlippedBit,
 }
 
-impl Damage {
-    /// Returns whether the result can equal that of a power cut. Only a note reveals such damage.
+impl Corruption {
+    /// Returns whether the result can equal that of a power cut. Only a note reveals such corruption.
     pub(super) fn can_look_unwritten(self) -> bool {
         matches!(self, Self::Removed | Self::ZeroedEnd)
     }
 }
 
-/// Damages any file. Half of the time, it aims at the end of the log.
-pub(super) fn damage_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Damage {
+/// Corrupts any file. Half of the time, it aims at the end of the log.
+pub(super) fn corrupt_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Corruption {
     let Place { name, offset } = choose_place(disk, random);
     let mut content = disk.content(&name).unwrap();
-    let kinds = [Damage::Removed, Damage::Truncated, Damage::ZeroedEnd, Damage::FlippedBit];
-    let damage = if content.is_empty() { Damage::Removed } else { random.choice(kinds).unwrap() };
-    match damage {
-        Damage::Removed => {
+    let kinds =
+        [Corruption::Removed, Corruption::Truncated, Corruption::ZeroedEnd, Corruption::FlippedBit];
+    let corruption =
+        if content.is_empty() { Corruption::Removed } else { random.choice(kinds).unwrap() };
+    match corruption {
+        Corruption::Removed => {
             disk.remove(&name);
-            return damage;
+            return corruption;
         }
-        Damage::Truncated => content.truncate(offset),
-        Damage::ZeroedEnd => content[offset..].fill(0),
-        Damage::FlippedBit => content[offset] ^= 1 << random.u8(..8),
+        Corruption::Truncated => content.truncate(offset),
+        Corruption::ZeroedEnd => content[offset..].fill(0),
+        Corruption::FlippedBit => content[offset] ^= 1 << random.u8(..8),
     }
     disk.put(&name, &content);
-    damage
+    corruption
 }
 
 /// Makes a sector of a copy unreadable. A start must not use the rest of that file, and an inspection must work.
@@ -58,7 +60,7 @@ pub(super) fn check_read_error(
         Err(error) => assert!(!can_inspect, "{error}"),
     }
     match storage::open(disk.start_process(), &owner) {
-        Ok(opened) if opened.recovered.damage.is_some() => {
+        Ok(opened) if opened.recovered.corruption.is_some() => {
             assert_eq!(opened.recovered.member, owner.new_member);
         }
         // The member does not need this file.

@@ -5,21 +5,21 @@ use crate::backup::{BackupError, Source, verify};
 use crate::id::Term;
 
 #[derive(Clone, Copy, Debug)]
-enum Damage {
+enum Corruption {
     FlippedBit,
     Truncated,
     Zeroed,
 }
 
-/// Damages the files whose names contain a text, in the middle of their data.
-fn damage(cluster: &Scenario, server: Pid, text: &str, damage: Damage) {
+/// Corrupts the files whose names contain a text, in the middle of their data.
+fn corrupt(cluster: &Scenario, server: Pid, text: &str, corruption: Corruption) {
     for name in cluster.files(server, text) {
-        cluster.disk(server).damage(&name, |content| {
+        cluster.disk(server).corrupt(&name, |content| {
             let Some(last) = content.iter().rposition(|byte| *byte != 0) else { return };
-            match damage {
-                Damage::FlippedBit => content[last / 2] ^= 1,
-                Damage::Truncated => content.truncate(last / 2),
-                Damage::Zeroed => content[last / 2..].fill(0),
+            match corruption {
+                Corruption::FlippedBit => content[last / 2] ^= 1,
+                Corruption::Truncated => content.truncate(last / 2),
+                Corruption::Zeroed => content[last / 2..].fill(0),
             }
         });
     }
@@ -35,18 +35,18 @@ fn filled(mut cluster: Scenario) -> Scenario {
 }
 
 #[test]
-fn a_damaged_server_rejoins_and_keeps_its_old_files_until_its_promotion() {
+fn a_corrupt_server_rejoins_and_keeps_its_old_files_until_its_promotion() {
     for text in [".log", ".snapshot", "identity"] {
-        for kind in [Damage::FlippedBit, Damage::Truncated] {
+        for kind in [Corruption::FlippedBit, Corruption::Truncated] {
             let mut cluster = filled(Scenario::with_small_log(3));
             let former = cluster.id(THREE).to_string();
-            damage(&cluster, THREE, text, kind);
+            corrupt(&cluster, THREE, text, kind);
             let files = cluster.files(THREE, &former);
             cluster.restart(&[THREE]);
             // The server is a learner for longer than a deletion would take.
             cluster.network.delay = millis(100);
             cluster.wait_for_promotion(THREE);
-            assert!(reports_damage(&cluster, THREE), "{text} {kind:?}");
+            assert!(reports_corruption(&cluster, THREE), "{text} {kind:?}");
             assert_eq!(cluster.files(THREE, &former), files);
             cluster.run(seconds(1));
             assert!(cluster.files(THREE, &former).is_empty());
@@ -67,9 +67,9 @@ fn a_server_that_lost_entries_does_not_vote_them_away() {
         cluster.write(ONE, 1..40);
         cluster.run(seconds(1));
         cluster.kill_all(&[ONE, TWO]);
-        damage(&cluster, TWO, ".log", Damage::Zeroed);
+        corrupt(&cluster, TWO, ".log", Corruption::Zeroed);
         if let Some(text) = lost {
-            cluster.disk(TWO).damage(&cluster.files(TWO, text)[0], Vec::clear);
+            cluster.disk(TWO).corrupt(&cluster.files(TWO, text)[0], Vec::clear);
         }
         cluster.restart(&[TWO, THREE]);
         cluster.assert_unavailable(TWO, 40);
@@ -95,29 +95,29 @@ fn find_marked(cluster: &Scenario, server: Pid) -> (String, usize) {
     panic!("server {server} lacks the command");
 }
 
-fn reports_damage(cluster: &Scenario, server: Pid) -> bool {
+fn reports_corruption(cluster: &Scenario, server: Pid) -> bool {
     cluster.raised(server, Kind::Corruption).iter().any(|it| it.message.contains("rejoins"))
 }
 
 /// Two servers crash right after a response, before their notes have the command. The intact one starts last.
 #[test]
-fn damage_in_the_last_batch_loses_no_answered_command() {
+fn corruption_in_the_last_batch_loses_no_answered_command() {
     let flip: fn(&mut Vec<u8>, usize) = |content, offset| content[offset] ^= 1;
-    for (damaged, intact) in [(ONE, TWO), (TWO, ONE)] {
-        for damage in [flip, Vec::truncate] {
+    for (victim, intact) in [(ONE, TWO), (TWO, ONE)] {
+        for corrupt in [flip, Vec::truncate] {
             let mut cluster = Scenario::new(3);
             cluster.write(ONE, 0..3);
             cluster.kill(THREE);
             cluster.write(ONE, [marked(3)]);
             cluster.kill_all(&[ONE, TWO]);
-            let (name, offset) = find_marked(&cluster, damaged);
-            cluster.disk(damaged).damage(&name, |content| damage(content, offset));
+            let (name, offset) = find_marked(&cluster, victim);
+            cluster.disk(victim).corrupt(&name, |content| corrupt(content, offset));
 
-            cluster.restart(&[damaged, THREE]);
+            cluster.restart(&[victim, THREE]);
             cluster.run(seconds(3));
             cluster.start(intact);
             cluster.assert_reads(intact, 0..4);
-            assert!(reports_damage(&cluster, damaged));
+            assert!(reports_corruption(&cluster, victim));
         }
     }
 }
@@ -134,13 +134,13 @@ fn a_cut_log_of_the_leader_loses_no_answered_command_after_a_crash_of_all() {
     assert!(cluster.raft(THREE).unwrap().durable() < cluster.committed(ONE));
     cluster.kill_all(&ALL);
     let (name, offset) = find_marked(&cluster, ONE);
-    cluster.disk(ONE).damage(&name, |content| content.truncate(offset));
+    cluster.disk(ONE).corrupt(&name, |content| content.truncate(offset));
 
     cluster.restart(&[ONE, THREE]);
     cluster.run(seconds(2));
     cluster.start(TWO);
     cluster.assert_reads(TWO, 0..21);
-    assert!(reports_damage(&cluster, ONE));
+    assert!(reports_corruption(&cluster, ONE));
 }
 
 #[test]
@@ -153,12 +153,12 @@ fn a_server_with_an_unreadable_sector_gives_a_backup_and_rejoins() {
     cluster.disk(THREE).make_unreadable(&name, offset);
 
     let backup = cluster.backup(THREE).unwrap();
-    let damage = verify(&backup[..]).unwrap().damage.unwrap();
-    assert!(damage.contains(&name) && damage.contains("the disk reports"), "{damage}");
+    let corruption = verify(&backup[..]).unwrap().corruption.unwrap();
+    assert!(corruption.contains(&name) && corruption.contains("the disk reports"), "{corruption}");
 
     cluster.start(THREE);
     cluster.assert_reads(THREE, 1..101);
-    assert!(reports_damage(&cluster, THREE));
+    assert!(reports_corruption(&cluster, THREE));
     cluster.until(|it| it.disk(THREE).content(&name).is_none());
 
     cluster.rebuild(&file([ONE]), ONE, &backup);
@@ -183,7 +183,7 @@ fn the_directory_of_a_removed_or_replaced_member_is_stale() {
     assert_eq!(check(&cluster, THREE).is_ok(), is_listed);
 
     cluster.kill_all(&[ONE, TWO]);
-    damage(&cluster, TWO, "identity", Damage::FlippedBit);
+    corrupt(&cluster, TWO, "identity", Corruption::FlippedBit);
     check(&cluster, TWO).unwrap();
     cluster.start(TWO);
     cluster.kill(TWO);
@@ -217,10 +217,10 @@ fn a_server_that_lost_its_term_does_not_help_a_deposed_leader() {
 }
 
 #[test]
-fn damaged_servers_never_bootstrap_an_empty_cluster() {
+fn corrupt_servers_never_bootstrap_an_empty_cluster() {
     let mut cluster = filled(Scenario::with_small_log(3));
     for pid in cluster.pids() {
-        damage(&cluster, pid, ".snapshot", Damage::FlippedBit);
+        corrupt(&cluster, pid, ".snapshot", Corruption::FlippedBit);
     }
     for _ in 0..2 {
         cluster.restart(&[ONE, TWO, THREE]);
@@ -231,7 +231,7 @@ fn damaged_servers_never_bootstrap_an_empty_cluster() {
 }
 
 #[test]
-fn a_failed_restore_and_read_errors_are_no_damage() {
+fn a_failed_restore_and_read_errors_are_not_corruption() {
     let faulty = Recorder { fails_to_restore: true, ..Recorder::default() };
     let mut cluster = filled(Scenario::with(2, small_log(), faulty.for_process(3)));
     let member = cluster.id(TWO);
@@ -252,13 +252,13 @@ fn a_failed_restore_and_read_errors_are_no_damage() {
 }
 
 #[test]
-fn a_running_leader_writes_its_damaged_snapshot_again() {
-    for kind in [Damage::FlippedBit, Damage::Truncated] {
+fn a_running_leader_writes_its_corrupt_snapshot_again() {
+    for kind in [Corruption::FlippedBit, Corruption::Truncated] {
         let mut cluster = Scenario::with_small_log(3);
         cluster.kill(THREE);
         let mut cluster = filled(cluster);
         let member = cluster.id(ONE);
-        damage(&cluster, ONE, ".snapshot", kind);
+        corrupt(&cluster, ONE, ".snapshot", kind);
         cluster.start(THREE);
         cluster.assert_reads(THREE, 1..100);
         cluster.restart(&[ONE]);
