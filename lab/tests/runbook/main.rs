@@ -49,6 +49,8 @@ fn only_a_restore_loses_answered_writes() {
         // Each script begins with the first of these. The next tests follow the others.
         trial.followed.extend(["Prepare", "Full disks", "Keys", "Scheduled backups"]);
         trial.followed.extend(changes::HEADINGS);
+        // `Site` has its own version of this one, for any program.
+        trial.followed.insert("The working directory");
         assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
     });
 }

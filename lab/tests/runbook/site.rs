@@ -12,7 +12,11 @@ use lab::process::{programs, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RUNBOOK: [&str; 5] = [
+const RUNBOOK: [&str; 9] = [
+    include_str!("../../../docs/operating/functions.md"),
+    include_str!("../../../docs/operating/deploying.md"),
+    include_str!("../../../docs/operating/upgrading.md"),
+    include_str!("../../../docs/operating/move-to-disk.md"),
     include_str!("../../../docs/operating/routine.md"),
     include_str!("../../../docs/operating/backups.md"),
     include_str!("../../../docs/operating/recovery.md"),
