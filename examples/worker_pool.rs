@@ -46,9 +46,9 @@ fn hand_out(
     workers: &[Pid],
 ) -> Result<BTreeMap<i64, usize>, Box<dyn Error>> {
     let mut jobs_left = (1..).zip(jobs);
-    // Each worker gets `AHEAD` jobs, and then a new one for each result. So fast workers get more
-    // jobs, and the inboxes never fill up. Without such a limit, the boss could block on its outbox
-    // while the workers wait for it to read.
+    // Each worker gets `AHEAD` jobs, and then a new one for each result. This way, fast workers get
+    // more jobs, and the inboxes never fill up. Without such a limit, the boss could block on its
+    // outbox while the workers wait for it to read.
     let mut free: Vec<Pid> = workers.iter().flat_map(|worker| [*worker; AHEAD]).collect();
     let mut results = BTreeMap::new();
     while results.len() < jobs.len() {

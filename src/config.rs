@@ -358,8 +358,8 @@ fn read_json<'a>(text: &'a str, place: &ConfigPlace) -> Result<&'a RawValue, Con
     if text.trim().is_empty() {
         return Err(ConfigError::Empty { place: place.clone() });
     }
-    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair. So
-    // the whole text is decoded first. After that, a field can only have the wrong type.
+    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair.
+    // The whole text is therefore decoded first. After that, a field can only have the wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
         .map_err(|source| ConfigError::NotJson { place: place.clone(), source })

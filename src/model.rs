@@ -8,9 +8,9 @@
 //! Each step is one turn of one thread, run by the production code:
 //! [`Output::turn`](crate::threads::output::Output) or
 //! [`Input::turn`](crate::threads::input::Input). The channels are real, and the memory transport
-//! carries the frames. Threads can neither be copied nor compared. So a state holds their data and
-//! the contents of the channels as values ([`server`]). For each step, the threads are built from
-//! these values, run one turn, and are converted back.
+//! carries the frames. Because threads can neither be copied nor compared, a state holds their data
+//! and the contents of the channels as values ([`server`]). For each step, the threads are built
+//! from these values, run one turn, and are converted back.
 
 mod audit;
 mod cache;

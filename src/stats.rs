@@ -36,12 +36,12 @@ pub struct Stats {
     /// updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 once the
     /// inbox has ended.
     pub inbox_messages: u64,
-    /// The total time in which received messages waited because the inbox was full. If it grows,
+    /// The total time that received messages have waited because the inbox was full. If it grows,
     /// the application reads its inbox too slowly. The senders have to wait too, once their
     /// [windows](crate::Builder::window) are full.
     pub inbox_blocked: Duration,
-    /// The total time in which the input thread was ready to run and did not, without delays below
-    /// 50 ms. Reasons are a stopped process, a machine that slept or is overloaded, and an
+    /// The total time that the input thread was ready but did not run, not counting delays below 50
+    /// ms. Typical causes are a stopped process, a suspended or overloaded machine, and an
     /// exhausted CPU quota. On systems other than Linux, this is a lower bound.
     pub paused: Duration,
     /// The statistics of each peer, in the order of the configuration.
@@ -57,8 +57,8 @@ impl Stats {
 
 /// What a server has counted for one peer. Counts are in messages, unless the field says bytes.
 ///
-/// In every snapshot, `accepted == acknowledged + dropped.total() + queued + in_flight`. So no
-/// message is unaccounted for.
+/// In every snapshot, `accepted == acknowledged + dropped.total() + queued + in_flight`, so every
+/// message is accounted for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStats {
@@ -74,7 +74,7 @@ pub struct PeerStats {
     /// The smoothed round-trip time: from sending a frame until its acknowledgement arrives. Each
     /// sample has a weight of 1/8, as in TCP (RFC 6298). Resent frames are not measured.
     ///
-    /// The peer acknowledges messages when they have entered its inbox. So this time also grows if
+    /// The peer acknowledges messages when they have entered its inbox, so this time also grows if
     /// that inbox is full.
     ///
     /// There is at least one sample per [heartbeat](crate::Builder::heartbeat) interval while
@@ -121,7 +121,7 @@ pub struct PeerStats {
     pub received: u64,
     /// Messages to this server that the peer dropped.
     pub missed: u64,
-    /// The total time in which the peer blocked an outbox of this server.
+    /// The total time that the peer has blocked an outbox of this server.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,

@@ -13,7 +13,7 @@
 //!
 //! In this example one server counts, and a second server stores the count on its disk.
 //!
-//! Between two running processes each message arrives exactly once. So the count is correct
+//! Between two running processes each message arrives exactly once, so the count is correct
 //! whenever you try it by hand. The following test kills the second server and restarts it. The
 //! seed decides when:
 //!

@@ -67,8 +67,8 @@ impl Scope {
 
     /// Calls a function within the span.
     ///
-    /// If this thread has no subscriber, it uses the one of the thread that started the server. So
-    /// a test can have a subscriber for its own servers only.
+    /// If this thread has no subscriber, it uses that of the thread that started the server. This
+    /// lets a test install a subscriber for its own servers only.
     pub(crate) fn within<R>(&self, act: impl FnOnce() -> R) -> R {
         use tracing::subscriber::NoSubscriber;
         let act = || self.span.in_scope(act);

@@ -1,5 +1,5 @@
-//! Tests the framing inside a TLS connection. The first two bytes of the input choose the size of the
-//! pieces in which the rest arrives. The frames must not depend on that size.
+//! Tests the framing inside a TLS connection. The first two bytes of the input choose the chunk
+//! size for the rest. The frames must not depend on that size.
 
 #![no_main]
 

@@ -4,7 +4,8 @@ use std::io;
 
 use super::{KeyError, PublicKey};
 
-/// This type has no values. So no server can have keys, and yet send its messages unencrypted.
+/// This type has no values, which guarantees that a server with keys never sends its messages
+/// unencrypted.
 pub(super) enum KeyPair {}
 
 impl KeyPair {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The bytes that each frame takes of the window in addition to its payload. So small frames are
-/// not free.
+/// The bytes of the window that each frame uses in addition to its payload, so that small frames
+/// are not free.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
 /// The size in bytes above which payloads are sent one at a time: see [`Limits::large_message`]. It
@@ -20,8 +20,8 @@ pub(crate) struct Limits {
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,
-    /// Payloads above this size, in bytes, are sent one at a time, even on different streams. So
-    /// the peer never has to hold two. Both servers must use the same value.
+    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so
+    /// that the peer never has to hold two. Both servers must use the same value.
     pub(crate) large_message: usize,
     /// How long a link may be quiet before a heartbeat is sent.
     pub(crate) heartbeat: Duration,

@@ -2,7 +2,7 @@
 
 /// Whether an envelope is a question, an answer, or neither.
 ///
-/// Envelopes to send and received envelopes use different bits. So a received question that the
+/// Envelopes to send and received envelopes use different bits, so a received question that the
 /// application forwards becomes an ordinary message: no [`Asker`](crate::Asker) of this server
 /// waits for its answer. The conversions only shift and mask bits, because they run for every
 /// envelope.

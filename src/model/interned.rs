@@ -26,7 +26,7 @@ impl<T: Eq + Hash> Pool<T> {
     }
 }
 
-/// A value that shares its memory with all equal ones. So its address identifies it.
+/// A value that shares its memory with all equal values, so that its address identifies it.
 #[derive(Clone, Debug, Eq)]
 pub(super) struct Interned<T>(Arc<T>);
 

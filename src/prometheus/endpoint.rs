@@ -1,8 +1,9 @@
 //! A small HTTP server for `/metrics` and `/live`.
 //!
-//! One thread serves all connections, and never blocks on one of them. Their number, and the size and the
-//! duration of each request are limited. So slow and idle clients cost little, and delay no other client.
-//! A second thread collects the metrics, and all scrapes that are waiting share its result.
+//! One thread serves all connections, and never blocks on one of them. It limits the number of
+//! connections and the size and duration of each request, so slow and idle clients cost little and
+//! do not delay others. A second thread collects the metrics, and all scrapes that are waiting
+//! share its result.
 
 mod connection;
 mod response;
@@ -193,8 +194,8 @@ impl Service {
         }
     }
 
-    /// Serves the ready connections, and then accepts only one. So a connection has many chances to be
-    /// served before a flood displaces it.
+    /// Serves the ready connections, and then accepts only one new connection. This gives each
+    /// connection many chances to be served before a flood displaces it.
     fn serve(&mut self, ready: Ready) -> io::Result<()> {
         let now = Instant::now();
         let connections = std::mem::take(&mut self.connections);

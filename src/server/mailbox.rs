@@ -12,7 +12,8 @@ use crate::message::Envelope;
 /// from peers return to their senders as undeliverable.
 ///
 /// A server that only reads must keep its outbox, too. A closure that uses only `mailbox.inbox`
-/// does not capture the outbox, which may then be dropped elsewhere. So move the whole mailbox:
+/// does not capture the outbox, which may then be dropped elsewhere. To avoid that, move the whole
+/// mailbox:
 ///
 /// ```no_run
 /// use std::thread;

@@ -25,7 +25,7 @@ pub(super) struct Threads {
 
 /// The results of both threads.
 pub(super) struct Joined {
-    /// What each peer has not acknowledged.
+    /// The envelopes that each peer has not acknowledged.
     pub(super) peers: Vec<PeerReport>,
     /// Why the inbox ended, or why the input thread failed.
     pub(super) ending: io::Result<Ending>,

@@ -164,7 +164,7 @@ impl Link {
         &mut self.entries[index]
     }
 
-    /// Records that the peer accepts no more envelopes, as the sender has learned.
+    /// Records that the sender has learned that the peer no longer accepts envelopes.
     pub(super) fn close(&mut self) {
         self.closed_at = self.entries.len();
     }
@@ -255,9 +255,9 @@ impl Link {
         self.receivers.entry(process).or_default()
     }
 
-    /// Checks the envelopes of one outbox between the last one that a process received and `end`.
-    /// Each of them was reported to it as missed, was received by another process, or was dropped
-    /// for another reason.
+    /// Checks the envelopes of one outbox between the last envelope that a process received and
+    /// `end`. Each of them was reported to it as missed, was received by another process, or was
+    /// dropped for another reason.
     fn check_gap(&mut self, end: usize, at: ProcessId, outbox: u32) {
         let needed = self.count_missed(end, at, outbox);
         // Missed envelopes of another outbox may be reported first. Those of the same outbox are
@@ -268,8 +268,8 @@ impl Link {
         self.receiver(at).match_reports(needed, Some(early), at);
     }
 
-    /// Counts the envelopes that must be reported to a process as missed, from the last one that it
-    /// received up to `end`.
+    /// Counts the envelopes that must be reported to a process as missed, from the last envelope
+    /// that it received up to `end`.
     fn count_missed(&mut self, end: usize, at: ProcessId, outbox: u32) -> u64 {
         let mut others = self.receivers.iter().filter(|(process, _)| **process != at);
         let reported_to_others =

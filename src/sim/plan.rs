@@ -53,7 +53,7 @@ pub(super) struct Plan {
     pub(super) detours: u32,
     /// The longest transit time of a frame.
     pub(super) delay: Duration,
-    /// The longest time for which an application ignores its channels.
+    /// The longest that an application ignores its channels.
     pub(super) think_time: Duration,
     /// The window of all servers, in bytes. Without it, each server has its own, and a sender that
     /// exceeds the window of its peer has to resend.
@@ -139,8 +139,8 @@ impl Plan {
     }
 
     /// Two servers send large messages beside short ones, and their connections break again and
-    /// again. So the congestion window grows to many frames, and restarts in the middle of a
-    /// message.
+    /// again. As a result, the congestion window grows to many frames, and restarts in the middle
+    /// of a message.
     pub(super) fn with_bulk(self, rng: &mut Rng) -> Self {
         Self {
             servers: 2,

@@ -26,7 +26,7 @@ const FRAME_TIME: Duration = Duration::from_millis(20);
 /// The longest duration of a fault. It is longer than the peer timeout.
 const LONGEST_FAULT: Duration = Duration::from_secs(8);
 
-/// The longest time for which an application sends as much as it can.
+/// The longest that an application sends at full speed.
 const FLOOD: Duration = Duration::from_millis(100);
 
 pub(super) struct World {

@@ -10,7 +10,7 @@ use crate::threads::input::peer_receiver::PeerReceiver;
 use crate::threads::output::peer_sender::PeerSender;
 use crate::transport::Outlet;
 
-/// A change of the cluster. The output thread applies its part first, and passes the change on. So
+/// A change of the cluster. The output thread applies its part first, and passes the change on, so
 /// the input thread never reports a peer that the output thread does not know.
 pub(crate) struct Change {
     pub(crate) removed: Vec<Pid>,

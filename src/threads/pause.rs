@@ -16,7 +16,7 @@ pub(crate) struct PauseDetector {
     due: Option<Duration>,
     /// The longest pause that is not reported.
     tolerance: Duration,
-    /// The total time for which the thread was due but did not run.
+    /// The total time that the thread was due but did not run.
     lost: Duration,
     /// The same time as the system measures it. If a frame wakes the thread, the clock alone does
     /// not show when the thread was due.
@@ -59,8 +59,8 @@ impl PauseDetector {
         (pause > self.tolerance).then_some(pause)
     }
 
-    /// Returns the total time for which the thread was due but did not run. Counts every delay
-    /// above 50 ms, even within the tolerance.
+    /// Returns the total time that the thread was due but did not run. Counts every delay above 50
+    /// ms, even within the tolerance.
     pub(crate) fn lost(&self) -> Duration {
         self.lost
     }

@@ -21,11 +21,11 @@ pub(crate) trait Peer {
     fn revive(&mut self, link: Self::Link, now: Duration);
 }
 
-/// All peers, in the order in which they were added.
+/// All peers, in the order they were added.
 ///
 /// In each turn, a thread serves only the peers that are due. A peer is due as soon as the thread
-/// has changed anything about it, or at the time that it asked for. So a turn costs little, however
-/// many other peers there are.
+/// has changed anything about it, or at the time that it asked for. This keeps a turn cheap,
+/// however many other peers there are.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
     /// When each peer is due. These times are in one place, since each turn looks at all of them.

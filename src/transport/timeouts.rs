@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// How long a server waits for the handshake of a connection that it has accepted.
 ///
-/// The other end gives up first. Otherwise it would see a closed connection, and mistake a slow peer for one that
-/// has ended.
+/// The other end gives up first. Otherwise it would see a closed connection, and mistake a slow
+/// peer for a dead one.
 pub(crate) const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limits of an attempt to connect, for each address of the peer.
@@ -18,7 +18,8 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    /// The limits of a first attempt. They are short, so that a dead address hardly delays the next one.
+    /// The limits of a first attempt. They are kept short so that a dead address hardly delays the
+    /// next one.
     pub(crate) const SHORTEST: Self = Self::seconds(1, 4);
 
     /// The limits grow no further, because the kernel repeats an unanswered SYN ever more rarely. A longer

@@ -1,7 +1,7 @@
 //! Whole clusters over real sockets, or over the simulated network of the feature `testing`.
 //!
 //! These tests show that the parts work together. The simulation (`src/sim.rs`) tests timing, such
-//! as retransmission and timeouts, in virtual time. So no test here sleeps or measures a duration.
+//! as retransmission and timeouts, in virtual time, so no test here sleeps or measures a duration.
 //! Each waits for an event, with one generous bound.
 
 mod support;

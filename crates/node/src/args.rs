@@ -14,8 +14,8 @@ use raft_config_edit::Keygen;
 /// At a terminal, a line typed is broadcast, `@3 text` goes to server 3, and the end of input (Ctrl-D) makes
 /// the program leave. Without a terminal, a server broadcasts its message and ends when its peers have left.
 ///
-/// SIGHUP makes a server read its configuration and its secret key again. It reports what has changed. If
-/// something is wrong, it reports the error and changes nothing.
+/// SIGHUP makes a server read its configuration and its secret key again. The server reports the
+/// changes. If either file is invalid, it reports the error and changes nothing.
 #[derive(Debug, Parser)]
 #[command(name = "node", version = VERSION.as_str())]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]

@@ -38,7 +38,8 @@ pub fn start(
             for command in commands.map_while(Result::ok) {
                 execute(command);
             }
-            // The pipe only ends or breaks with the parent. So even `kill -9` leaves no orphans.
+            // The pipe ends or breaks only when the parent exits, so even `kill -9` leaves no
+            // orphans.
             process::exit(Exit::Interrupted as i32);
         }
         if !is_interactive() {

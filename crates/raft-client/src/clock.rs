@@ -12,7 +12,8 @@ const MAX_DISAGREEMENT: Duration = Duration::from_millis(500);
 
 /// The cluster's time, and when it arrived here.
 ///
-/// The server has read its clock before that. So the estimate lags by the delay of the response, and does not lead.
+/// The server read its clock before the response arrived, so the estimate lags by the delay of the
+/// response and is never ahead.
 #[derive(Clone, Copy)]
 pub(crate) struct ClockReading {
     /// The time since 1970.

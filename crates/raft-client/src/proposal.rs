@@ -12,8 +12,9 @@ pub enum ProposeError {
     NotApplied(#[source] Error),
     /// The command may have been applied, or may be applied later. To propose it under a new id could apply it twice.
     ///
-    /// Pass the id to [`propose_once`](crate::Client::propose_once) when the cause has ended. Some causes never end: an
-    /// id that has expired, or a response that the service has lost. Then only a query can show what has happened.
+    /// Pass the id to [`propose_once`](crate::Client::propose_once) once the cause is resolved.
+    /// Some causes are permanent, such as an expired id or a response that the service has lost. In
+    /// that case, only a query can show whether the command was applied.
     #[error("the command with the id {id} may have been applied")]
     Unknown {
         /// The id of the command.
@@ -25,7 +26,7 @@ pub enum ProposeError {
 
 /// All attempts with one id. Once a command has an id, only this type makes its errors.
 ///
-/// A refusal says nothing about an earlier attempt. So nothing clears `is_ambiguous`.
+/// `is_ambiguous` is never cleared, because a refusal says nothing about an earlier attempt.
 pub(crate) struct Proposal {
     id: RequestId,
     is_ambiguous: bool,

@@ -35,7 +35,7 @@ pub(crate) trait Transport {
     fn sleep(&self, duration: Duration);
 }
 
-/// At least one address, or the reason why there is none.
+/// At least one address, or the reason why the lookup failed.
 pub(crate) type LookupResult = Result<Vec<SocketAddr>, String>;
 
 pub(crate) struct FinishedLookup {

@@ -64,7 +64,8 @@ impl Running {
         &mut self,
         caller: &Caller<impl Transport>,
     ) -> Result<A, Error> {
-        // An error leaves no digest. So the next item is the current answer, and shows that the service is back.
+        // An error clears the digest, so the next item is the current answer. That tells the caller
+        // that the service is back.
         let success = match self.digest.take() {
             Some(digest) => self.await_change(caller, &digest)?,
             None => caller.query(&self.body)?,
@@ -86,8 +87,8 @@ impl Running {
                 self.backoff.reset();
                 success
             } else {
-                // A long poll cannot tell a quiet server from a frozen one. A plain query finds a working server
-                // within the timeout, or reports why there is none.
+                // A long poll cannot tell a quiet server from a frozen one. A plain query finds a
+                // working server within the timeout, or reports why no server works.
                 caller.sleep(self.backoff.next_pause());
                 caller.query(&self.body)?
             };

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - Each client has [`OWN_BYTES`] for itself. So a client with small replies never waits for another client.
+//! - Each client has [`OWN_BYTES`] for itself, so a client with small replies never waits for
+//!   another client.
 //! - Beyond that, all clients together hold at most [`SHARED_BYTES`].
 //! - Clients get shared memory in the order of their arrival, so small reservations cannot starve a large one.
 
@@ -52,7 +53,8 @@ impl<'a> Account<'a> {
         // The reply to a transaction of very many errors can exceed the limit. It then takes all that a client may hold.
         let bytes = bytes.min(MAX_CLIENT_BYTES);
         let mut shared = self.budget.0.lock();
-        // A client at its own limit stays out of the line, since nobody else could help it.
+        // A client at its own limit does not join the queue, because memory that other clients free
+        // would not help it.
         while self.held_bytes() + bytes > MAX_CLIENT_BYTES {
             self.wake.wait(&mut shared);
         }

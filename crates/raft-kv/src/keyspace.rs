@@ -23,7 +23,8 @@ type Values = OrdMap<(u64, Bytes), Value>;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredKeyspace")]
 pub struct Keyspace {
-    /// The order is that of the keys' hashes. So a hash serves as the cursor of a scan, on any server.
+    /// Ordered by the hashes of the keys, so that a hash can serve as the cursor of a scan on any
+    /// server.
     values: Values,
     #[serde(skip)]
     expiring: OrdSet<(Timestamp, Bytes)>,
@@ -125,7 +126,8 @@ impl Keyspace {
         self.values.range((cursor, Bytes::new())..).map(|((hash, key), _)| (*hash, key))
     }
 
-    /// Returns the key that follows a random place. So the keys are not equally likely.
+    /// Returns the first key at or after a random hash. Keys are not equally likely, because the
+    /// gaps between their hashes differ.
     pub fn random_key(&self, random: u64) -> Option<&Bytes> {
         let cursor = hash(&random.to_le_bytes());
         let (_, key) = self.keys_from(cursor).chain(self.keys_from(0)).next()?;

@@ -1,8 +1,8 @@
 //! Sends the replies to one client.
 //!
-//! Many clients send a whole pipeline before they read a reply. So the replies wait in a queue, and a second thread
-//! encodes and sends them. A queued value shares its memory with the store, but it counts in the budget, since the
-//! store may drop it.
+//! Many clients send a whole pipeline before they read a reply, so the replies wait in a queue
+//! while a second thread encodes and sends them. A queued value shares its memory with the store,
+//! but it counts in the budget, since the store may drop it.
 
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::mem;
@@ -19,7 +19,7 @@ use crate::resp::Protocol;
 /// Replies go to the sending thread when they have this size, or when no further request has arrived.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// The memory that a batch takes besides its replies.
+/// The memory that a batch takes in addition to its replies.
 const BATCH_OVERHEAD_BYTES: usize = 256;
 
 /// A client is disconnected if a piece of this size takes longer than a timeout.

@@ -1,6 +1,7 @@
 //! The patterns of `KEYS` and `SCAN`: `*`, `?`, sets such as `[^a-f]`, and `\` to escape.
 //!
-//! A match can take as many steps as the product of the two lengths. So it counts its steps, and gives up.
+//! A match can take as many steps as the product of the two lengths, so the matcher counts its
+//! steps and gives up at a limit.
 
 use crate::reply::Error;
 

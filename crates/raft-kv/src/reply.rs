@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// The limit for [`Reply::size`]. A short request can name a large value many times.
 pub const MAX_REPLY_BYTES: usize = 16 << 20;
 
-/// The memory that a reply takes besides its strings. It is a constant, since `apply` must not depend on the platform.
+/// The memory that a reply takes in addition to its strings. It is a constant, since `apply` must
+/// not depend on the platform.
 const OVERHEAD_BYTES: usize = 48;
 
 /// About the memory for the texts in an error.

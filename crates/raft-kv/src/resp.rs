@@ -13,7 +13,7 @@ use crate::word::integer;
 /// The limit for the [`size`] of a request, and of a transaction.
 pub const MAX_REQUEST_BYTES: usize = 8 << 20;
 
-/// The memory that a word takes besides its bytes.
+/// The memory that a word takes in addition to its bytes.
 const WORD_OVERHEAD_BYTES: usize = 32;
 
 const CRLF: &[u8] = b"\r\n";

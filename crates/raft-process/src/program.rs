@@ -51,7 +51,7 @@ fn prepare() -> Result<(), String> {
     Ok(())
 }
 
-/// Replaces the panic hook with one that prints through [`STDERR`].
+/// Installs a panic hook that prints through [`STDERR`].
 ///
 /// The default hook blocks while stderr is full. A thread that panics, for example in `apply`, would then never unwind,
 /// and the server would neither work nor exit.

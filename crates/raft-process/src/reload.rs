@@ -13,7 +13,8 @@ use signal_hook::{SigId, flag};
 
 use crate::{BoxError, describe};
 
-/// How often the files are read. Notifications would miss the ways in which tools replace links and volumes.
+/// How often the files are read. File notifications would miss some updates, because tools replace
+/// symbolic links and whole volumes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The files from which a value is loaded. `Display` names them for the log, such as `the tokens in /etc/tokens`.

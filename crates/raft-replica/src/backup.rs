@@ -1,7 +1,8 @@
 //! Backups, and new clusters that continue from them.
 //!
-//! A backup is one checksummed stream with a snapshot and the entries after it. So these functions need none of your
-//! types. [`Replica::backup`](crate::Replica::backup) writes the backup of a running server.
+//! A backup is one checksummed stream with a snapshot and the entries after it. These functions do
+//! not decode its content, so they need none of your types.
+//! [`Replica::backup`](crate::Replica::backup) writes the backup of a running server.
 //!
 //! After the loss of a majority, continue from a remaining data directory:
 //!
@@ -77,8 +78,8 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 
 /// Like [`from_directory`], but also accepts a directory that is no longer a member.
 ///
-/// That is a server that was removed or evicted, or one that has begun to rejoin after corruption and still has its old files.
-/// Use this only if no better copy is left.
+/// A directory is stale if its server was removed or evicted, or if the server has begun to rejoin
+/// after corruption and still has its old files. Use this only if no better copy is left.
 ///
 /// # Errors
 ///
@@ -194,14 +195,16 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 /// Commands, deadlines and linearizable reads wait until a majority of the listed voters are voters. `reconfigure` and
 /// `backup` work, so you can shrink the list.
 ///
-/// During that time, the new cluster admits no server while a listed one has the data of another cluster. Its
-/// [status](crate::ConditionKind::ForeignCluster) names these servers. So a restore on one server of a working cluster takes
-/// in no wiped server. It waits four election timeouts for silent servers, and cannot notice a cluster that it does not
-/// reach for longer.
+/// During that time, the new cluster admits no server while a listed one has the data of another
+/// cluster. Its [status](crate::ConditionKind::ForeignCluster) names these servers. This keeps a
+/// wiped server from joining a backup that was restored by mistake next to a working cluster. The
+/// new cluster waits four election timeouts for servers that do not respond, so it cannot detect a
+/// cluster that is unreachable for longer.
 ///
-/// Give the new cluster another [name](Config::cluster) if a pid moves to another machine. Otherwise the old machine may
-/// return as a second process with that pid. The others hear only the one that has started last, and
-/// report the pid as [cloned](crate::ConditionKind::DuplicatePid).
+/// Give the new cluster another [name](Config::cluster) if a pid moves to another machine.
+/// Otherwise the old machine may return as a second process with that pid. The other servers then
+/// accept only the process that started last, and report the pid as
+/// [cloned](crate::ConditionKind::DuplicatePid).
 ///
 /// # Fencing tokens
 ///
@@ -210,7 +213,8 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 /// clock of the restoring machine is right at this restore, and was not ahead at any earlier one. Other clocks and the
 /// time of the log do not matter.
 ///
-/// So check that clock first. If it is ahead, later restores can repeat indexes until the true time has caught up.
+/// Check the clock of the restoring machine first. If it is ahead, later restores can repeat
+/// indexes until the true time has caught up.
 ///
 /// # Errors
 ///

@@ -1,9 +1,10 @@
 //! The Raft protocol, without I/O, clock and threads.
 //!
 //! The caller passes in messages, elapsed time and completed writes. Then it calls
-//! [`poll_output`](Raft::poll_output), sends the messages and starts the write. The rules and their names follow
-//! etcd-io/raft and [Ongaro's thesis](https://github.com/ongardie/dissertation), to which all section numbers refer.
-//! The files in `consensus/transcripts/` show the protocol at work, message by message.
+//! [`poll_output`](Raft::poll_output), sends the messages and starts the write. The rules and their
+//! names follow etcd-io/raft and [Ongaro's thesis](https://github.com/ongardie/dissertation). All
+//! section numbers refer to the thesis. The files in `consensus/transcripts/` show the protocol at
+//! work, message by message.
 //!
 //! Each role is a type that works on the shared [`Node`]. [`Raft`] dispatches to the roles, and switches between them.
 //!
@@ -23,11 +24,13 @@
 //! 3. **Log Matching: if two logs share the id of an entry, they are equal up to that entry.** By 1 and 2, an id names
 //!    one entry. A follower accepts entries only if it has the entry before them
 //!    ([`Follower::handle_append_entries`]). The rest follows by induction.
-//! 4. **Leader Completeness: a leader has all entries that were committed in earlier terms.** A leader commits an
-//!    entry of its own term when a quorum has it on disk ([`Leader::advance_commit`]). Take the first later leader that
-//!    lacks this entry. A member of that quorum has voted for it, and still had the entry then. The candidate's log was
-//!    at least as up to date as the voter's ([`VoteRequest::is_up_to_date`]). So it ended with this entry, or with a
-//!    later one from a leader that had this entry. By 3, the candidate had the entry too, which is a contradiction.
+//! 4. **Leader Completeness: a leader has all entries that were committed in earlier terms.** A
+//!    leader commits an entry of its own term when a quorum has it on disk
+//!    ([`Leader::advance_commit`]). Take the first later leader that lacks this entry. A member of
+//!    that quorum has voted for it, and still had the entry then. The candidate's log was at least
+//!    as up to date as the voter's ([`VoteRequest::is_up_to_date`]), so it ended either with this
+//!    entry, or with a later one from a leader that had this entry. By 3, the candidate had the
+//!    entry too, which is a contradiction.
 //! 5. **State Machine Safety: all members commit the same entry at each index.** A follower commits only entries that
 //!    its leader has committed, and that it knows to match ([`Follower::handle_message`]). By 4, all later leaders have
 //!    the same entries there.
@@ -38,9 +41,9 @@
 //!
 //! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
 //!
-//! The argument assumes that members follow the protocol, and that disks keep what they have synced. A message can show
-//! that this has failed. The member then reports a [`Violation`], and continues. An assertion fails only for a defect
-//! of this process, never because of a message.
+//! The argument assumes that members follow the protocol, and that disks never lose synced data. If
+//! a message shows that an assumption is broken, the member reports a [`Violation`] and continues.
+//! An assertion fails only for a defect of this process, never because of a message.
 
 mod candidate;
 mod config;
@@ -336,9 +339,9 @@ impl Raft {
     }
 
     fn admits(&self, from: MemberId, message: &Message) -> bool {
-        // This log may lack the entry that added a leader or a candidate (§4.1).
-        // A `ReadIndexResponse` must stay out of these exceptions. A member with an empty log may still leave for
-        // another cluster, in which that index proves nothing.
+        // This log may lack the entry that added a leader or a candidate (§4.1). A
+        // `ReadIndexResponse` must stay out of these exceptions, because a member with an empty log
+        // may still move to another cluster, where the read index is meaningless.
         let may_send = message.body.is_from_leader()
             || matches!(message.body, Body::RequestVote { .. })
             || self.log().membership().members.contains_key(&from);
@@ -481,9 +484,10 @@ impl Raft {
     /// Tells a candidate whether it would get this member's vote in the next term (§9.6). Promises nothing.
     fn handle_pre_vote(&mut self, request: VoteRequest) {
         if !request.is_up_to_date(&self.node) {
-            // The candidate may count this learner as a voter, by a promotion that a later leader has replaced.
-            // Then no voter may be able to win. So the learner campaigns, and steps down after its first commit.
-            // This is safe, since it needs a quorum of the voters like any other candidate.
+            // The candidate may count this learner as a voter, because of a promotion that a later
+            // leader has replaced. It is then possible that no voter can win, so the learner
+            // campaigns itself and steps down after its first commit. This is safe, since it needs
+            // a quorum of the voters like any other candidate.
             if !self.node.may_be_voter() && !self.is_candidate() {
                 self.campaign(VoteKind::PreVote);
             }
@@ -611,7 +615,8 @@ impl Raft {
         })
     }
 
-    /// Sends the entries that the disk has had for a follower. If there are none, the follower needs a snapshot.
+    /// Sends a follower the entries that were read from the disk for it. If `entries` is empty, the
+    /// follower needs a snapshot.
     pub(crate) fn handle_history(&mut self, wanted: WantedEntries, entries: &[LogEntry]) {
         if entries.is_empty() {
             self.node.forget_history_up_to(wanted.after);

@@ -455,7 +455,7 @@ impl Engine {
             Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
-            // The leader may have seen an outdated fitness, in which case it tries another voter.
+            // The leader may have seen an outdated fitness. It will try another voter.
             Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
         }

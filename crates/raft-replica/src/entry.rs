@@ -57,7 +57,8 @@ impl Timestamp {
 
 /// An entry of the log. It takes one index for each of its commands, and its id has the last of them.
 ///
-/// An entry is never split. So an index within an entry is never sent, acknowledged, committed or compacted.
+/// An entry is never split, so an index in the middle of an entry is never sent, acknowledged,
+/// committed or compacted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub id: LogId,

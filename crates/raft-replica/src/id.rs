@@ -14,7 +14,8 @@ pub(crate) struct ClusterId(#[serde(with = "fixint::le")] pub u64);
 
 /// The random id of a data directory. Votes, progress, quorums and sessions use only this id.
 ///
-/// A server that may have forgotten something gets a new id. So it cannot break the promises of its former self.
+/// A server that may have lost data gets a new id, so that it cannot contradict a vote or an
+/// acknowledgement that it gave under the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct MemberId(#[serde(with = "fixint::le")] pub u64);
 

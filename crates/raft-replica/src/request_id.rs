@@ -14,8 +14,9 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 
 /// Identifies a command across all attempts to [propose it once](crate::Replica::propose_once).
 ///
-/// An id is a version 7 UUID ([RFC 9562](https://www.rfc-editor.org/rfc/rfc9562#section-5.7)): a time in milliseconds,
-/// and random bits. So clients in any language can make one. Its text and its JSON are those of a UUID.
+/// An id is a version 7 UUID ([RFC 9562](https://www.rfc-editor.org/rfc/rfc9562#section-5.7)): a
+/// time in milliseconds, and random bits. Clients in any language can therefore create one. Its
+/// text and its JSON are those of a UUID.
 ///
 /// The time lets the cluster forget old ids safely. Make an id right before the first attempt, and use it for one
 /// command only.

@@ -147,7 +147,8 @@ impl Threads {
 
     /// Starts a thread. The server stops when any thread ends.
     ///
-    /// `state` is dropped after that. So the cause is known before another thread sees a channel disconnect.
+    /// `state` is dropped only after the stop is recorded, so the cause is known before another
+    /// thread sees a channel disconnect.
     pub(crate) fn spawn<S: Send + 'static>(
         &mut self,
         name: &'static str,

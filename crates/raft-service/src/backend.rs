@@ -107,7 +107,8 @@ impl<S: AnyService> Backend for Replica<S> {
         catch_panic(|| {
             let decoded = query.decode()?;
             let read = || self.read_local(|view| catch_panic(|| S::query(view, &decoded)));
-            // `read_local` itself panics after `apply` has. That is no fault of this query.
+            // `read_local` itself panics once `apply` has panicked. This query is not to blame in
+            // that case.
             let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
                 return Err(Failure::stopping());
             };

@@ -6,7 +6,8 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// A hash of a value that ignores the order of its maps. So all servers find the same digest for a `HashMap`.
+/// A hash of a value that ignores the order of its maps, so that all servers compute the same
+/// digest for a `HashMap`.
 ///
 /// It detects changes, and is not cryptographic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

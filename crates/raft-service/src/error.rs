@@ -5,8 +5,8 @@ use std::fmt;
 
 /// Why a server cannot start or continue.
 ///
-/// `Display` says what has failed, and [`source`](StdError::source) says why. `Debug` prints both, as `main` and
-/// `unwrap` need it.
+/// `Display` names the operation that failed, and [`source`](StdError::source) gives the cause.
+/// `Debug` prints both, because `main` and `unwrap` use it to report errors.
 pub struct Error {
     message: String,
     source: Option<Box<dyn StdError + Send + Sync>>,
@@ -45,7 +45,7 @@ impl StdError for Error {
     }
 }
 
-/// Says what has failed, and keeps the original error as the cause.
+/// Names the operation that failed, and keeps the original error as the cause.
 pub(crate) trait Context<T> {
     fn context(self, message: impl fmt::Display) -> Result<T, Error>;
 }

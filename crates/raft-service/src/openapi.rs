@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 /// Where the document has its named schemas.
 const SCHEMAS: &str = "/components/schemas";
 
-/// The schemas of the user's four types, and the named schemas to which they refer.
+/// The schemas of the user's four types, and the named schemas that they refer to.
 pub(crate) struct Types {
     command: Value,
     response: Value,

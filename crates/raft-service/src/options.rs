@@ -13,7 +13,8 @@ use crate::listener::Certificate;
 
 /// The options of one server. A program that uses [`Server`](crate::Server) flattens them into its own parser.
 ///
-/// Besides the fields below, they are `--pid`, `--config`, `--join-only`, `--secret-key` and `--insecure-peers`.
+/// In addition to the fields below, the options include `--pid`, `--config`, `--join-only`,
+/// `--secret-key` and `--insecure-peers`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
 #[group(id = Options::GROUP, args = Options::MEMBERS)]

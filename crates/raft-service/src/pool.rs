@@ -19,8 +19,9 @@ thread_local! {
 
 /// Runs futures that may block.
 ///
-/// Unlike a closure in `spawn_blocking`, a future frees its thread while it waits for the cluster. So a few threads
-/// serve all commands, and one wake-up of a thread finishes a whole batch of them.
+/// Unlike a closure in `spawn_blocking`, a future frees its thread while it waits for the cluster.
+/// A few threads can therefore serve all commands, and one wake-up of a thread finishes a whole
+/// batch of them.
 ///
 /// The threads end with the last handle and the last task.
 #[derive(Clone, Debug)]
@@ -105,7 +106,8 @@ impl<T> Drop for Uncancellable<T> {
 /// Sends the panics of requests to the log. The default hook blocks while stderr is full. A query holds the lock of the
 /// state meanwhile, so a client could stop `apply`.
 ///
-/// Other panics may be fatal, and the log may drop or filter lines. So these still go to the previous hook.
+/// Other panics still go to the previous hook, because they may be fatal and the log may drop or
+/// filter lines.
 pub(crate) fn log_panics_of_requests() {
     if cfg!(panic = "abort") {
         return;

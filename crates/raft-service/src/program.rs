@@ -53,8 +53,9 @@ struct NoOptions {}
 /// For a state on disk, it returns an `OnDisk`. The [crate's documentation](crate) has an example, and `--help` lists
 /// the options. [`Program`] adds workers, routes and further options.
 ///
-/// This replaces the panic hook with one that never waits for a full pipe. A panic that fails only its request goes to
-/// the log, and all other panics go to stderr. A program that needs its own hook uses [`Server`].
+/// This installs a panic hook that never waits for a full pipe. A panic that fails only its request
+/// goes to the log, and all other panics go to stderr. A program that needs its own hook uses
+/// [`Server`].
 ///
 /// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. It is 2 for a wrong
 /// command line.

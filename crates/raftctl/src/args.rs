@@ -46,7 +46,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show all members, how many more may fail, and what is wrong
+    /// Show all members, how many more may fail, and any problems
     ///
     /// The server asks all others, so this works without a leader. LAG counts committed entries that are not applied.
     /// The exit status is 0 if this server answers, whatever the state of the cluster is.
@@ -206,8 +206,8 @@ pub struct Restore {
     pub pid: Pid,
     /// Drop the entry with this index and all later ones
     ///
-    /// The index is the one that `raftctl log` or the message of a panic shows. The command says how many commands it drops.
-    /// It then asks at a terminal, and otherwise needs --yes.
+    /// Take the index from `raftctl log` or from the message of a panic. The command says how many
+    /// commands it drops. It then asks at a terminal, and otherwise needs --yes.
     #[arg(long, value_name = "INDEX")]
     pub before: Option<u64>,
     /// Drop the commands without asking
@@ -296,7 +296,7 @@ pub enum Change {
         /// Accept this public key too. This begins a rotation
         #[arg(long, group = "fields", value_name = "KEY", conflicts_with = "key")]
         add_key: Option<PublicKey>,
-        /// Accept only this public key, and revoke the other one for good
+        /// Accept only this public key, and revoke the other key permanently
         #[arg(long, group = "fields")]
         key: Option<PublicKey>,
         /// Its new `info` in the file of --config

@@ -1,7 +1,7 @@
 //! Operates any service that is built on `raft-replica`.
 //!
-//! Each command returns an `Outcome`, which `main` prints on stdout. Progress and errors go to stderr. So does
-//! the text of a command that streams a backup.
+//! Each command returns an `Outcome`, which `main` prints on stdout. Progress and errors go to
+//! stderr, as does the text of a command that streams a backup.
 
 mod args;
 mod backup;

@@ -1,7 +1,8 @@
 //! `member`: changes one server in the cluster's list, and in a configuration file.
 //!
-//! The edit of the file is checked first, and saved only after the cluster has committed the list. So a refused
-//! change leaves the file alone. If the command ends between the two, repeating it edits the file.
+//! The edit of the file is checked first, and saved only after the cluster has committed the list,
+//! so a refused change leaves the file untouched. If the command is interrupted between the commit
+//! and the save, running it again edits the file.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -74,7 +74,8 @@ impl NewFile {
         match (&self.name, self.existing) {
             #[cfg(target_os = "linux")]
             (Name::None, Existing::Keep) => unnamed::link(&self.file, &self.path)?,
-            // A link replaces nothing. The file is complete during the moment in which it has another name.
+            // A hard link cannot replace a file, so link to a temporary name and rename that. The
+            // file is already complete when it gets the temporary name.
             #[cfg(target_os = "linux")]
             (Name::None, Existing::Replace) => {
                 let link = |path: &Path| unnamed::link(&self.file, path);

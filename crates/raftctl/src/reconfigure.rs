@@ -34,7 +34,8 @@ pub fn dry_run(client: &Client, path: &Path) -> Result<Outcome> {
 pub fn run(args: &Args, path: &Path, consent: Consent) -> Result<Outcome> {
     let client = args.client()?;
     let file = read(path)?;
-    // The list is read before the plan. So any change that makes the plan wrong also fails the compare-and-swap.
+    // The list is read before the plan, so that any change that makes the plan wrong also fails the
+    // compare-and-swap.
     let base = change::server_list(&client)?;
     let plan = change::plan(&client, file.text())?;
     note(change::describe(&plan));

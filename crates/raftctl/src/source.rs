@@ -41,7 +41,7 @@ fn read_directory<T>(
     drop(reader);
     let written = producer.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
 
-    // If one side fails, the other one only sees the end of the stream.
+    // If one side fails, the other side only sees the end of the stream.
     if consumed.as_ref().is_err_and(|error| !is_truncated(error)) {
         return consumed;
     }

@@ -24,7 +24,7 @@ struct Flood {
     per_second: u32,
     /// From how many addresses they come. No peer has one of them.
     addresses: u32,
-    /// What each connection sends.
+    /// The bytes that each connection sends.
     bytes: Vec<u8>,
 }
 

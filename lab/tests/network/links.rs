@@ -105,7 +105,7 @@ fn no_icmp_error_ends_the_process() -> Result<()> {
     pair.exchange()
 }
 
-/// Neither server sees the address that the other one is listed with.
+/// Neither server sees the other's configured address.
 #[test]
 fn servers_behind_nat_connect_again_after_resets() -> Result<()> {
     let machines = network::machines(2)?;

@@ -1,6 +1,7 @@
 //! Clients that write all the time, and remember which writes were answered.
 //!
-//! Each write increments a key of its own. So the key is missing if the write was lost, and 2 if it was applied twice.
+//! Each write increments a key of its own, so the key is missing if the write was lost, and 2 if it
+//! was applied twice.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -96,7 +97,8 @@ pub fn fill_until_refused(prefix: &str) {
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a server at its first address, or at the one to which the runbook moves it.
+    /// Connects to a server at its first address, or at its new address after the runbook has moved
+    /// it.
     pub fn connect(pid: u32) -> io::Result<Self> {
         let connect = |subnet| TcpStream::connect(format!("10.0.{subnet}.{pid}:6379"));
         let stream = connect(0).or_else(|_| connect(1))?;

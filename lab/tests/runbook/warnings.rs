@@ -6,7 +6,8 @@ use crate::site::Site;
 
 /// Makes the snapshots of all servers fail until their next start.
 ///
-/// raft-kv has no state that it cannot write. So broken links take the names of the next temporary files.
+/// raft-kv has no state that it cannot write, so the test puts broken links at the names of the
+/// next temporary files.
 pub fn break_snapshots(site: &Site) {
     site.run(
         r#"for pid in $(pids); do

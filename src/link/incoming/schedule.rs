@@ -69,7 +69,7 @@ impl StatusSchedule {
         self.unacknowledged
     }
 
-    /// Forgets what was to be acknowledged.
+    /// Cancels the pending acknowledgement.
     pub(super) fn clear_acknowledgement(&mut self) {
         self.acknowledge_at = None;
         self.unacknowledged = 0;

@@ -14,7 +14,7 @@ pub(super) struct Heartbeats {
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
     probe: Probe,
-    /// The streams for which to request an acknowledgement.
+    /// Whether each stream needs to request an acknowledgement.
     ack_requests: [bool; STREAMS],
 }
 
@@ -59,7 +59,7 @@ impl Heartbeats {
         }
     }
 
-    /// Returns the next stream for which to request an acknowledgement.
+    /// Returns the next stream that needs to request an acknowledgement.
     pub(super) fn poll_ack_request(&mut self) -> Option<StreamId> {
         let stream = StreamId::all().find(|stream| self.ack_requests[*stream])?;
         self.ack_requests[stream] = false;

@@ -153,7 +153,7 @@ impl PeerView {
         self.status.ack_timing = ack_timing;
     }
 
-    /// Makes the next acknowledgement say that this server accepts no more envelopes.
+    /// Makes the next acknowledgement say that this server no longer accepts envelopes.
     pub(super) fn announce_end(&mut self) {
         self.status.ack_to_send.intake = Intake::Ended;
     }

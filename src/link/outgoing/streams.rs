@@ -52,7 +52,7 @@ impl Streams {
     }
 
     /// Whether a payload of more than `large` bytes has to wait because another stream is sending
-    /// one. So the peer never holds more than one.
+    /// one. This ensures that the peer never holds more than one.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
         let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
@@ -87,7 +87,7 @@ impl Streams {
         bytes
     }
 
-    /// Goes back in each stream in which the peer reports a gap. Returns whether there was any.
+    /// Rewinds each stream where the peer reports a gap. Returns whether there was any gap.
     pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
         for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {

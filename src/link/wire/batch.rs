@@ -7,8 +7,8 @@
 //! | length | the message |
 //!
 //! Bits 1 and 2 encode the `msg_id`. If they are 0, the `msg_id` follows. If they are 1, it equals
-//! the previous one. If they are 2, it is greater by one. Before the first envelope it is zero. So
-//! consecutive ids and unused ids take no space.
+//! the previous one. If they are 2, it is greater by one. Before the first envelope it is zero.
+//! Consecutive ids and unused ids therefore take no space.
 
 use bytes::Bytes;
 

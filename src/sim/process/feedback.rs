@@ -59,8 +59,8 @@ impl FeedbackTap {
         next.ok()
     }
 
-    /// Forwards some of the messages. Before each turn, these describe only one process per peer.
-    /// So the audit knows which process acknowledged an envelope.
+    /// Forwards some of the messages. Before each turn, these describe only one process per peer,
+    /// so the audit knows which process acknowledged an envelope.
     pub(super) fn forward(&mut self, own: ProcessId, world: &mut Context<'_>) {
         for count in 0.. {
             let Some(feedback) = self.next() else { return };

@@ -20,7 +20,7 @@ use crate::sim::message::{Mode, QuestionId, Record};
 use crate::sim::plan::{NEVER, up_to};
 use crate::threads::questions::{NoAnswer, Passed};
 
-/// The longest time for which an application waits for an answer.
+/// The longest that an application waits for an answer.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// How many questions an application has open at most during the faults.

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The longest time for which a thread backs off.
+/// The longest that a thread backs off.
 const BACK_OFF: Duration = Duration::from_micros(100);
 
 /// Yields to the thread at the other end of a channel. Returns once `done` reaches `enough`, or if

@@ -17,8 +17,8 @@ const MIN_SINGLE: usize = MAX_BATCH / 2;
 /// Packs envelopes into as few batches as their order allows.
 ///
 /// Broadcasts are encoded once for all peers, until there is an envelope for a single peer. From
-/// there on, each peer has a batch of its own. So broadcasts and single messages keep their order
-/// and still travel in large frames.
+/// there on, each peer has a batch of its own. This way, broadcasts and single messages keep their
+/// order and still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,

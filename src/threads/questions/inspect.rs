@@ -14,8 +14,8 @@ impl Questions {
 }
 
 impl Asked {
-    /// Returns the answer, or why there is none. Returns `None` before that is known, and after the
-    /// first time.
+    /// Returns the answer, or the reason why the question failed. Returns `None` before that is
+    /// known, and after the first time.
     pub(crate) fn poll(&self) -> Option<AskResult> {
         self.answer.try_recv().ok()
     }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Counts the bodies that a connection holds, until the kernel has taken them.
 ///
 /// A peer may acknowledge frames that it does not read. That opens the window again and again, and
-/// each time more frames would wait. So a body is [dropped](Self::admits) if there is no
-/// space for it.
+/// each time more frames would wait. To bound the memory, a body is [dropped](Self::admits) if it
+/// does not fit.
 ///
 /// All later bodies are dropped too, until nothing more is held. The peer cannot use them
 /// without the dropped one. Also, scattered pieces could each keep a whole large message in memory,

@@ -9,8 +9,8 @@ use rustix::io::Errno;
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
 /// The socket at the path does not show whether a server listens there. The socket of a crashed
-/// process stays, and a server replaces any socket that it finds. So the lock is on another file,
-/// `PATH.lock`. It ends with the process at the latest.
+/// process stays, and a server replaces any socket that it finds. The lock is therefore on a
+/// separate file, `PATH.lock`, and is released at the latest when the process ends.
 ///
 /// The lock file is never removed. Otherwise one server could lock the removed file, and another
 /// one a new file.

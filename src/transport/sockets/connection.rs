@@ -61,7 +61,7 @@ impl Opener for TlsOpener {
     }
 }
 
-/// Blocks until each side has accepted the key of the other one.
+/// Blocks until each side has accepted the other's key.
 fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Result<()> {
     let deadline = Instant::now() + timeout;
     socket.set_write_timeout(Some(timeout))?;
@@ -93,7 +93,8 @@ fn send_output(socket: &Socket, client: &mut Client) -> io::Result<()> {
 struct TlsConnection {
     socket: Watched,
     client: Client,
-    /// The encrypted frames for which the socket had no space. TLS cannot lose any of their bytes.
+    /// The encrypted frames that did not fit into the socket. They must be kept, because TLS does
+    /// not tolerate lost bytes.
     backlog: VecDeque<Unsent>,
     /// Bounds the backlog. Further frames are dropped before they are encrypted.
     held: Held,

@@ -1,7 +1,8 @@
 //! Receives the frames of all peers.
 //!
-//! A turn of the input thread reads only established connections. After the turn, the inlet accepts a
-//! few connections, and takes one step of one handshake. So no flood delays a frame for longer than that.
+//! A turn of the input thread reads only established connections. After the turn, the inlet accepts
+//! a few connections, and takes one step of one handshake. A flood of connections therefore cannot
+//! delay a frame for longer than that.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

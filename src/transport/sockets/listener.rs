@@ -112,7 +112,8 @@ impl Listener {
     }
 }
 
-/// Binds to a path whose lock the caller holds. So a socket at the path is that of an ended server.
+/// Binds to a path. Because the caller holds the path's lock, any socket at the path belongs to a
+/// server that has ended.
 fn bind_path(path: &str) -> io::Result<Socket> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         fs::remove_file(path)?;

@@ -43,7 +43,7 @@ impl Lookup {
     }
 }
 
-/// Returns the addresses in the form in which the listener reports them.
+/// Returns the addresses in the form that the listener reports.
 pub(super) fn ip_addresses(candidates: &[Candidate]) -> Vec<IpAddr> {
     let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
     addresses.map(|address| address.ip().to_canonical()).collect()

@@ -36,8 +36,8 @@ pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> 
     }
 }
 
-/// Writes until `bytes` is empty, and removes what it has written. Fails with `WouldBlock` if the socket
-/// is full.
+/// Writes until `bytes` is empty, and advances it past the written bytes. Fails with `WouldBlock`
+/// if the socket is full.
 pub(super) fn write(socket: &Socket, bytes: &mut &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let written = rustix::io::retry_on_intr(|| send(socket, bytes, SEND_FLAGS))?;

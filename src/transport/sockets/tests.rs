@@ -1,4 +1,4 @@
-//! Transports on real sockets, without links. So no retransmission hides a missing event.
+//! Transports on real sockets, without links, so that no retransmission can hide a missing event.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

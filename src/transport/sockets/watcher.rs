@@ -14,8 +14,8 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use socket2::Socket;
 
-/// Returns the token of a socket, which is the number of its descriptor. So no two open sockets have the
-/// same one. A late event of a closed socket only causes a needless read of another one.
+/// Returns the token of a socket, which is the number of its descriptor and therefore unique among
+/// open sockets. A late event of a closed socket only causes a needless read of another one.
 pub(super) fn token(socket: &impl AsFd) -> Token {
     Token(socket.as_fd().as_raw_fd().unsigned_abs() as usize)
 }

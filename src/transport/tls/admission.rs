@@ -1,10 +1,11 @@
 //! Decides which unauthenticated connections stay, and when each may use the processor.
 //!
-//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own slots and its own
-//! share of the time. So no flood from elsewhere displaces or delays a handshake from a peer's address.
+//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own slots and its
+//! own share of the time, so a flood from elsewhere cannot displace or delay a handshake from a
+//! peer's address.
 //!
-//! Within a pool, the address with the most connections loses a slot first, and gets a turn last. So a
-//! flood from a few addresses does not keep out a peer whose address is unknown.
+//! Within a pool, the address with the most connections loses a slot first, and gets a turn last. A
+//! flood from a few addresses therefore cannot keep out a peer whose address is unknown.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,7 +28,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Returns the time in which the pool earns a turn of this length.
+    /// Returns how long the pool needs to earn a turn of this length.
     fn cost(self, turn: Duration) -> Duration {
         match self {
             Self::PeerAddress => turn * 4,

@@ -45,7 +45,7 @@ impl Client {
         take_output(&mut self.tls)
     }
 
-    /// Returns whether each side has accepted the key of the other one.
+    /// Returns whether each side has accepted the other's key.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.is_confirmed
     }
@@ -81,8 +81,8 @@ impl Client {
     }
 }
 
-/// Returns the name for the extension SNI, by which a proxy can route the connection. It has no part in
-/// authentication: only the key identifies the peer.
+/// Returns the name for the SNI extension, which a proxy can use to route the connection. It plays
+/// no part in authentication: only the key identifies the peer.
 fn server_name(url: &str) -> ServerName<'static> {
     let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
     match authority.map(|(host, _port)| ServerName::try_from(host)) {

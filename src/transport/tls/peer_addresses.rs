@@ -9,8 +9,8 @@ use crate::key::Keyring;
 
 /// The addresses of all peers. They give a connection priority, and never authenticate it.
 ///
-/// Clones share their contents. Other threads look up the urls, and note the results here. So the input
-/// thread never waits for DNS.
+/// Clones share their contents. Other threads look up the urls, and note the results here, so that
+/// the input thread never waits for DNS.
 #[derive(Clone, Default)]
 pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
 

@@ -13,8 +13,8 @@ const LARGE: usize = 4 * 1024 * 1024;
 ///
 /// glibc adapts its limits: once a process has freed a block, it keeps smaller blocks. It also
 /// keeps up to twice the size of that block at the end of each heap (`M_MMAP_THRESHOLD` in
-/// mallopt(3)). So this function frees one large block. If the process has set these limits itself,
-/// they stay.
+/// mallopt(3)). This function frees one large block to raise these limits. If the process has set
+/// these limits itself, they stay.
 pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {

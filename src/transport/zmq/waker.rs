@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::transport::Waker;
 
-/// A self-pipe: writing to one socket wakes the thread that polls the other one.
+/// A self-pipe: writing to one socket wakes the thread that polls the other socket.
 ///
 /// Each clone keeps both sockets open. Otherwise every wait would end at once after the waking
 /// thread has ended, and waking a thread that has ended would raise SIGPIPE.

@@ -4,7 +4,7 @@
 //! 2. The [`Manifest`].
 //! 3. If there is a snapshot: the blocks of its content, and an empty block.
 //!    For a machine on disk, that is only the header. The [pieces](Piece) of the database follow it.
-//! 4. Each entry after the snapshot, up to the last one that the manifest names.
+//! 4. Each entry after the snapshot, up to the manifest's last entry.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
@@ -32,7 +32,7 @@ const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
 /// More than the largest command. A corrupt size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 
-/// Writes a backup. `snapshot` is the content of the one that the manifest names.
+/// Writes a backup. `snapshot` is the content of the snapshot named in the manifest.
 pub(super) fn write(
     manifest: Manifest,
     snapshot: Option<impl Read>,

@@ -31,7 +31,8 @@ pub enum RestoreTime {
     /// The cluster drops the [request ids](crate::Replica::propose_once) that are then in the future. A client that
     /// repeats one when its time has come applies the command again.
     Reset,
-    /// Continues at the time of the backup, or at the wall clock if that is later. So the time never goes back.
+    /// Continues at the time of the backup, or at the wall clock if that is later, so that the time
+    /// never goes back.
     Keep,
 }
 

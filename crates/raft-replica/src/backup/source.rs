@@ -60,7 +60,8 @@ impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 impl Source {
     /// Collects all that a server has committed. `excerpt` asks it for the entries after an index.
     ///
-    /// The snapshot is opened last. So it includes the entries that the server compacts meanwhile.
+    /// The snapshot is opened last, so that it includes any entries that the server compacts in the
+    /// meantime.
     pub(crate) fn running(
         pid: Pid,
         snapshots: &Snapshots<impl Files>,

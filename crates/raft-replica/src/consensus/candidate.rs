@@ -15,8 +15,9 @@ const MAX_YIELDS: u8 = 3;
 
 /// A candidate within one term.
 ///
-/// Unlike in etcd, votes for this term still count during the `PreVote` for the next one. This is safe because a
-/// `PreVote` changes neither term nor log. So an election can succeed although it takes longer than the timeout.
+/// Unlike in etcd, votes for this term still count during the `PreVote` for the next one. This is
+/// safe because a `PreVote` changes neither term nor log. As a result, an election can succeed even
+/// if it takes longer than the timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
     /// The votes for this term, if this candidate has begun it.

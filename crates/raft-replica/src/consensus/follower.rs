@@ -88,7 +88,8 @@ impl Follower {
         }
         let last = entries.last().map_or(previous, |entry| entry.id);
         let response = |durable| Body::AppendEntriesResponse { received: last.index, durable };
-        // Only a conflict removes entries. So a late message cannot remove any that the follower has acknowledged.
+        // Only a conflict removes entries, so a late message cannot remove entries that the
+        // follower has acknowledged.
         let known = entries.iter().take_while(|entry| node.log().matches(entry.id)).count();
         if let Some(first_new) = entries.get(known) {
             let from = first_new.previous_index() + 1;

@@ -1,9 +1,10 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
 //!
 //! - The leader commits an index only if a quorum has it on disk, and its entry is of this term (§3.6.2).
-//! - It answers a read only if each member of a quorum was still in this term after the read began. So no later leader
-//!   was elected before the read (§6.4). A new round of heartbeats shows that, or
-//!   [the request itself](Leader::completes_quorum). No clock takes part in this.
+//! - It answers a read only if each member of a quorum was still in this term after the read began,
+//!   which proves that no later leader was elected before the read (§6.4). The evidence is a new
+//!   round of heartbeats, or [the request itself](Leader::completes_quorum). It never depends on a
+//!   clock.
 //! - It has a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
 //!
 //! A leader may be deposed without knowing it. That is safe: a quorum has a later term then, and neither acknowledges
@@ -252,8 +253,9 @@ impl Leader {
     /// elected after these reads began. That also holds during a membership change: the first later leader has this
     /// membership or the one before it, and their quorums overlap.
     ///
-    /// The request may be old or repeated, and the follower may have voted since. So it proves nothing about any other
-    /// read, and confirms no round. A follower that has lost entries proves nothing at all: it may have forgotten a vote.
+    /// The request may be old or repeated, and the follower may have voted since, so the request
+    /// proves nothing about other reads and confirms no round. A follower that has lost entries
+    /// does not count at all, because it may have forgotten a vote.
     fn completes_quorum(&self, node: &Node, from: MemberId) -> bool {
         let Some(progress) = self.followers.get(&from) else { return false };
         let is_quorum = node.log().membership().has_quorum(|id| id == node.id || id == from);

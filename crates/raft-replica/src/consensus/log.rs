@@ -1,7 +1,7 @@
 //! The log in memory: the entries after the last snapshot, and some before it.
 //!
-//! - Each entry begins where the one before it ends, and terms never fall along the log. So a binary search finds an
-//!   index or a term.
+//! - Each entry begins where the one before it ends, and terms never decrease along the log, so a
+//!   binary search can find an index or a term.
 //! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
 //! - `compacted` has the ids of the latest of them. The disk may still have these entries, for followers that are behind.
 //! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
@@ -27,7 +27,7 @@ pub(crate) struct Log {
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
     size: usize,
-    /// The membership at `start`, and those of the entries. So there is always one.
+    /// The membership at `start`, followed by those in the entries. Never empty.
     memberships: Vec<IndexedMembership>,
 }
 
@@ -127,8 +127,9 @@ impl Log {
         self.entries.range(first..)
     }
 
-    /// Returns the last entry where this log can agree with another one that has `other`. It is not
-    /// after `other`, and its term is not greater. Returns `None` if it is not in memory.
+    /// Returns the last entry where this log can agree with a log that contains `other`. Neither
+    /// its index nor its term is greater than that of `other`. Returns `None` if that entry is not
+    /// in memory.
     pub(super) fn find_conflict(&self, other: LogId) -> Option<LogId> {
         let can_agree = |id: LogId| id.index <= other.index && id.term <= other.term;
         let count = self.entries.partition_point(|entry| can_agree(entry.id));

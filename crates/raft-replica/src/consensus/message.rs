@@ -1,10 +1,11 @@
 //! The messages between the members of a cluster.
 //!
-//! Each response says what it answers: a term and a nonce, an index, an attempt or a round. So the receiver needs no
-//! record of its requests, and a late or repeated response cannot pass for a newer one.
+//! Each response identifies its request by a term and a nonce, an index, an attempt or a round. The
+//! receiver therefore needs no record of its requests, and cannot mistake a late or duplicate
+//! response for a newer one.
 //!
-//! The entries of a [valid](Message::is_valid) message follow each other, and none has a later term than the message.
-//! So a follower can append them without breaking the order of its log.
+//! The entries of a [valid](Message::is_valid) message are consecutive, and none has a later term
+//! than the message, so a follower can append them without breaking the order of its log.
 
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +82,7 @@ pub(crate) enum Body {
     },
     /// Tells a former leader that its term is over.
     StaleTerm,
-    /// Asks the leader up to which index a read must see the log.
+    /// Asks the leader for a read index: the last index that a read must see.
     ReadIndex {
         id: ReadId,
     },

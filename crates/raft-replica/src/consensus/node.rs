@@ -1,6 +1,7 @@
 //! The state that a member has in every role (figure 3.1 of the thesis).
 //!
-//! The term, the vote, the log and the commit index are private. So only this file can break these invariants:
+//! The term, the vote, the log and the commit index are private, so only this file can break these
+//! invariants:
 //!
 //! - The term never falls, and no entry has a later term.
 //! - The vote of a term never changes.
@@ -65,7 +66,7 @@ impl Node {
         self.state.vote
     }
 
-    /// Enters a later term, in which this member has not voted yet (§3.3).
+    /// Enters a later term and clears the vote (§3.3).
     pub(super) fn begin_term(&mut self, term: Term) {
         assert!(term > self.term(), "term {term} does not follow term {}", self.term());
         self.state = HardState { term, vote: None };
@@ -130,8 +131,9 @@ impl Node {
 
     /// Returns whether the leader of this term must have this member's entry at an index (§3.6).
     ///
-    /// That holds for entries that were committed in this term or before. But a snapshot does not tell in which term
-    /// its entries were committed. A deposed leader may lack them, and this member may not know of the later term.
+    /// That holds for entries that were committed in this term or before. However, a snapshot does
+    /// not record when its entries were committed. A deposed leader may lack them, and this member
+    /// may not know of the later term.
     pub(super) fn leader_must_have(&self, index: Index) -> bool {
         index <= self.commit && self.commit > self.snapshot_commit
     }

@@ -63,7 +63,7 @@ impl Progress {
         Self { sent, max_sent: sent, ..Self::default() }
     }
 
-    /// Returns the index up to which the follower has the leader's log on its disk.
+    /// Returns the last index of the leader's log that the follower has on its disk.
     pub(crate) fn matched(&self) -> Index {
         self.matched.index
     }
@@ -222,7 +222,8 @@ impl Progress {
 
     /// Sends a heartbeat. Unlike in the thesis, it is no `AppendEntries`, so it can overtake entries on a busy link.
     ///
-    /// It names the last acknowledged entry. So the follower can commit up to there, whatever is still in flight.
+    /// The heartbeat names the last acknowledged entry, so the follower can commit up to there
+    /// regardless of the entries in flight.
     pub(super) fn send_heartbeat(&mut self, node: &mut Node, to: MemberId, round: Round) {
         self.sent_round = round;
         self.sent_commit = node.commit();

@@ -1,20 +1,22 @@
 //! Chooses the followers that the leader serves first.
 //!
-//! A commit or a read needs only a quorum. So the leader sends its requests to the quorum that responded first the last
-//! time ("thrifty" in Moraru et al., EPaxos, 2013). If that takes unusually long, it sends them to all followers
-//! ("hedged requests" in Dean and Barroso, The Tail at Scale, 2013). This only delays messages, which is always safe.
+//! A commit or a read needs only a quorum, so the leader sends its requests to the quorum that
+//! responded first the last time ("thrifty" in Moraru et al., EPaxos, 2013). If that takes
+//! unusually long, it sends them to all followers ("hedged requests" in Dean and Barroso, The Tail
+//! at Scale, 2013). This only delays messages, which is always safe.
 
 use std::time::Duration;
 
 use crate::id::MemberId;
 
-/// The longest time for which the leader holds back anything from a follower.
+/// The longest that the leader delays any message to a follower.
 pub(super) const MAX_DELAY: Duration = Duration::from_millis(4);
 
 /// A request is late after this many times the usual latency.
 const LATE: u32 = 3;
 
-/// It takes this many requests to pay for a late one. So hedging delays too few requests to affect the 99th percentile.
+/// The leader may hedge about one in this many requests, which is too few to affect the 99th
+/// percentile.
 const HEDGE_COST: u32 = 200;
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 

@@ -1,10 +1,11 @@
 //! Evidence that Raft's safety is already broken.
 //!
-//! No loss, delay or duplication of messages causes a violation, and no crash does. It takes a disk that forgets what
-//! it has synced, a copy of a member, a forged message, or a defect. The receiver cannot tell which side is right. So
-//! it keeps its own state, and continues: if it stopped, one bad member could stop all others.
+//! Crashes and lost, delayed or duplicated messages never cause a violation. The cause is always a
+//! disk that loses synced data, a cloned member, a forged message, or a bug. Because the receiver
+//! cannot tell which side is right, it keeps its own state and continues. If it stopped instead,
+//! one bad member could stop all others.
 //!
-//! These cases look similar, but are no violations:
+//! These cases look similar, but are not violations:
 //!
 //! - A follower lacks an entry that it has acknowledged. A quorum may still have the entry, so the leader only stops
 //!   counting that follower (`progress.rs`).

@@ -4,8 +4,9 @@
 //! other members rely only on what a crash cannot take back:
 //!
 //! - A granted vote or an acknowledgement of new entries travels in [`Write::then`], and leaves after that write.
-//! - The disk has the *current* log up to [`Writes::durable`]. A truncation lowers this index, and that of each write
-//!   in flight. So the write of a replaced entry never counts for its replacement.
+//! - The disk has the *current* log up to [`Writes::durable`]. A truncation lowers this index, and
+//!   that of each write in flight, so the write of a replaced entry never counts for its
+//!   replacement.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -65,7 +66,7 @@ impl Writes {
         Self { durable, durable_state, ..Self::default() }
     }
 
-    /// Returns the index up to which the disk has the current log.
+    /// Returns the last index of the current log that is on the disk.
     pub(super) fn durable(&self) -> Index {
         self.durable
     }
@@ -74,7 +75,7 @@ impl Writes {
         self.durable_state
     }
 
-    /// Returns the index up to which the log is durable or in flight.
+    /// Returns the last index that is durable or being written.
     pub(super) fn submitted(&self) -> Index {
         self.in_flight.back().map_or(self.durable, |write| write.last)
     }

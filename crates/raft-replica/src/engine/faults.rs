@@ -157,7 +157,8 @@ impl Faults {
 }
 
 impl Peer {
-    /// Returns the most specific fault. `member` is the one that the log has at this peer's pid.
+    /// Returns the most specific fault. `member` is the member that the log lists for this peer's
+    /// pid.
     fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
         // Followers rarely exchange packets, so only the membership shows that a peer has rejoined.
         let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;

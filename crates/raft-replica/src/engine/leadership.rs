@@ -1,4 +1,4 @@
-//! Decides when a leader hands over, and to which voter (Ongaro's thesis, §3.10).
+//! Decides when a leader hands over, and chooses its successor (Ongaro's thesis, §3.10).
 //!
 //! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is fitter than itself.
 //! To add a reason for a handover, return a lower level from `Engine::fitness`. The reason must still apply once the server

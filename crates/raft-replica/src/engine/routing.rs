@@ -330,7 +330,8 @@ mod tests {
         router(peer(2, from), cluster).packet(Pid::new(1), Some(MemberId(1)), content)
     }
 
-    /// Returns whether member 1 handles a packet, and what it sends. Member 9 is removed, and key "r" is revoked.
+    /// Returns whether member 1 handles a packet, and its reply, if any. Member 9 is removed, and
+    /// key "r" is revoked.
     fn admit(cluster: Option<ClusterId>, packet: Packet) -> (bool, Option<Packet>) {
         let membership =
             Membership { removed: [MemberId(9)].into(), revoked: keys("r"), ..voters(&[1, 2, 3]) };

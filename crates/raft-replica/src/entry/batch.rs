@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding;
 
-/// The bytes that each index counts for, apart from its content. So limits in bytes also bound the number of commands.
+/// The bytes that each index counts for in addition to its content, so that limits in bytes also
+/// bound the number of commands.
 pub(crate) const INDEX_OVERHEAD: usize = 64;
 
 /// The size of the length before each command, in bytes.

@@ -11,7 +11,8 @@ const MAX_TERMS: usize = 1_024;
 
 /// The term of each index in a range of the committed log.
 ///
-/// An id names one entry (Log Matching). So an entry from any source is committed if its id is in this range.
+/// An id identifies exactly one entry (Log Matching), so an entry from any source is committed if
+/// its id is in this range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Terms {
     /// Each term with its first index in the range, the oldest first.

@@ -26,8 +26,9 @@ impl Digest {
         Ok(Self(hash))
     }
 
-    /// Replaces half of the bits by a hash of the owner of the request id. A command has no influence on these bits, so
-    /// no client can craft one that matches the digest of another owner.
+    /// Replaces half of the bits by a hash of the owner of the request id. A command has no
+    /// influence on these bits, so no client can craft a command to match the digest of another
+    /// owner.
     pub(super) fn owned_by(self, owner: &str) -> Self {
         const OWNER_BITS: u64 = u64::MAX << 32;
         Self((xxh3_64_with_seed(owner.as_bytes(), 0) & OWNER_BITS) | (self.0 & !OWNER_BITS))

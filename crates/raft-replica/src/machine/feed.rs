@@ -45,8 +45,9 @@ use super::Entry;
 ///
 /// # Cursors
 ///
-/// **A cursor must be the id of an event that the feed has, or of the last one that it has dropped.** Any other cursor gets
-/// [`Gone`]. A reader therefore gets each event once and in order, or learns that it cannot:
+/// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any
+/// other cursor gets [`Gone`]. A reader therefore gets each event once and in order, or learns that
+/// it cannot:
 ///
 /// - The reader was too slow, and the feed has dropped an unread event.
 /// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that it has read. A counter

@@ -5,7 +5,7 @@
 //! | a command | its MessagePack |
 //! | a command with a request id | `0xc1`, the 16 bytes of the id, a little-endian `u64` digest, and the MessagePack |
 //!
-//! No MessagePack begins with `0xc1`. So a command without an id needs no further byte.
+//! No MessagePack value begins with `0xc1`, so a command without an id needs no tag byte.
 
 use uuid::Uuid;
 

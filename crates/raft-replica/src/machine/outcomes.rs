@@ -75,7 +75,7 @@ impl Outcomes {
         self.ranges.len()
     }
 
-    /// Returns a copy in which the responses beyond a limit are lost.
+    /// Returns a copy that marks the responses beyond `max_bytes` as lost.
     pub(super) fn limited_to(&self, max_bytes: usize) -> Self {
         let mut copy = Self { ranges: Vec::with_capacity(self.count()), ..Self::default() };
         for position in 0..self.count() {

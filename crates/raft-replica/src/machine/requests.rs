@@ -7,8 +7,9 @@
 //! The table forgets ids only by their number, and never by their age. The log's time may be far ahead of correct
 //! clocks. Ids from those clocks then still work, until other clients fill the table with ids from the log's time.
 //!
-//! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
-//! differ between versions of a program. So they have a limit of their own, and never decide what is applied.
+//! The ids and the floor follow from the log alone, so all servers decide alike. The responses do
+//! not: their sizes differ between versions of a program. Responses therefore have a separate
+//! limit, and never affect which commands are applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub(crate) struct Request {
 
 /// The part of the table that the header of a snapshot has. A clone shares the maps, so a capture takes constant time.
 ///
-/// A machine on disk leaves both maps empty, and has its own in the database. So a checkpoint writes only their changes.
+/// A machine on disk leaves both maps empty and keeps its own in the database, so that a checkpoint
+/// writes only their changes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]

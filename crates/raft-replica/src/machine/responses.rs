@@ -1,7 +1,8 @@
 //! The responses that their proposers may still need.
 //!
-//! A proposer normally gets a response from its own copy of the state machine. If it catches up by a snapshot,
-//! it never applies the command. So snapshots include these responses.
+//! A proposer normally gets a response from its own copy of the state machine. A proposer that
+//! catches up from a snapshot never applies the command, which is why snapshots include these
+//! responses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

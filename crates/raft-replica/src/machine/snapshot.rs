@@ -156,7 +156,7 @@ impl Header {
         self.requests.greatest()
     }
 
-    /// Returns to the entry before a batch of which only the first commands were applied.
+    /// Rewinds to the entry before a partly applied batch.
     ///
     /// The time and the version stay those of the batch, because its commands have seen them.
     pub(super) fn interrupt(

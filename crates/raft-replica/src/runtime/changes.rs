@@ -9,14 +9,15 @@ use parking_lot::Mutex;
 use super::slot::{Claim, Completion, Slot};
 use crate::id::Index;
 
-/// After the waiters were woken, they get a pause of this length for each other one. So all together wake at most about
-/// 10,000 times per second. Waking each of them after each change would leave little CPU time for commands.
+/// After a wake-up, the waiters pause this long for each other waiter, which limits the total to
+/// about 10,000 wake-ups per second. Waking each of them after each change would leave little CPU
+/// time for commands.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 
 /// The progress of the state machine, and the callers that wait for more.
 ///
-/// The apply thread wakes all waiters together, and times the pauses between that. So a waiting task needs no timer.
-/// A waiter that is slow skips changes, and never holds up the state machine.
+/// The apply thread wakes all waiters together, and times the pauses in between, so a waiting task
+/// needs no timer. A slow waiter skips changes, and never holds up the state machine.
 #[derive(Debug, Default)]
 pub(crate) struct Changes(Mutex<State>);
 

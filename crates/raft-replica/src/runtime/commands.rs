@@ -23,9 +23,10 @@ pub(crate) const BATCH_BYTES: usize = 128 << 10;
 const LINGER: Duration = Duration::from_micros(10);
 const MAX_LINGER: Duration = Duration::from_micros(500);
 
-/// A batch costs hardly more than one command. So a batch that is not full waits until the earlier ones are complete,
-/// as in Nagle's algorithm (RFC 896), but at most for [`MAX_HOLD`]. It then lingers until as many commands wait
-/// as before, since most callers return at once. A single caller never waits.
+/// Because a batch costs hardly more than one command, a batch that is not full waits until the
+/// earlier ones are complete, as in Nagle's algorithm (RFC 896), but at most for [`MAX_HOLD`]. It
+/// then lingers until as many commands are waiting as before, since most callers propose again at
+/// once. A single caller never waits.
 #[derive(Debug)]
 pub(crate) struct Commands {
     state: Mutex<State>,

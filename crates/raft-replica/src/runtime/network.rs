@@ -69,7 +69,8 @@ impl Network {
         self.server.stats()
     }
 
-    /// Replaces the peers. Returns a warning for each one that the transport cannot have together with the others.
+    /// Replaces the peers. Returns a warning for each peer that the transport rejects, for example
+    /// because it conflicts with another peer.
     pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Condition>, Box<dyn Error>> {
         let mut builder = Self::own_config(&self.config, self.server.pid());
         let mut unusable = Vec::new();

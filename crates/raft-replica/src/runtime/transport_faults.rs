@@ -6,8 +6,8 @@ use raft_cluster::{ConnectionFailures, Rejection, Rejections, Stats};
 
 use crate::engine::{Fault, PeerFault, TransportFault};
 
-/// Compares successive statistics. Only events have the details of a rejection, but they get up to a minute apart.
-/// So the counters show whether it continues.
+/// Compares successive statistics. Only events carry the details of a rejection, but they can be up
+/// to a minute apart, so the counters are used to tell whether rejections continue.
 #[derive(Debug, Default)]
 pub(super) struct TransportFaults {
     stats: Stats,

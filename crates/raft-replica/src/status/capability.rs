@@ -12,7 +12,7 @@ use crate::id::Index;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Capability {
-    /// The server has written the entry to its disk. So it helps to commit commands.
+    /// The server has written the entry to its disk, so it helps to commit commands.
     Write,
     /// The server has also applied the entry, so it has the whole state. A learner needs this for its promotion.
     Apply,

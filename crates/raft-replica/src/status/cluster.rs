@@ -36,8 +36,9 @@ pub struct ServerStatus {
     pub member: bool,
     /// Whether it counts for a majority.
     pub voter: bool,
-    /// What it has shown with the last entry that was committed before the call. `None` means that it has not
-    /// answered or not written that entry, or that no leader with a majority has answered.
+    /// How far the server has got with the last entry that was committed before the call. `None`
+    /// means that it has not answered or has not written that entry, or that no leader with a
+    /// majority has answered.
     pub capability: Option<Capability>,
     /// Whether it can [serve](Capability::Serve).
     pub healthy: bool,

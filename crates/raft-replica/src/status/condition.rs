@@ -29,7 +29,8 @@ use super::ConditionKind;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Condition {
-    /// What has happened. Programs should match on this, because it is stable across releases.
+    /// The kind of the condition. Programs should match on this, because it is stable across
+    /// releases.
     pub kind: ConditionKind,
     /// How it affects the server that reports it.
     pub severity: Severity,
@@ -48,8 +49,9 @@ pub enum Severity {
     Notice,
     /// The server still serves, but an operator should act.
     ///
-    /// The cause of a warning often hits all servers together, so it does not fail [`ready`](crate::Replica::ready).
-    /// Otherwise a load balancer would drop every server, and nobody could roll out the cure.
+    /// The cause of a warning often hits all servers together, so it does not fail
+    /// [`ready`](crate::Replica::ready). Otherwise a load balancer would drop every server, and the
+    /// operator could not roll out a fix.
     Warning,
     /// The server cannot serve, and is not [ready](crate::Replica::ready).
     Problem,

@@ -44,15 +44,15 @@ pub enum Step {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReconfigureError {
-    /// The change takes longer. It continues, unless there was no leader to begin it.
-    /// [`Replica::status`](crate::Replica::status) says what it waits for.
+    /// The change has not finished in time. It continues, unless there was no leader to begin it.
+    /// [`Replica::status`](crate::Replica::status) shows why it is waiting.
     #[error("the members have not changed in time")]
     TimedOut,
     /// Another call, on any server, has replaced this one. Some of its steps may have happened.
     #[error("another change of the members has replaced this one")]
     Superseded,
-    /// The cluster's list differs from the one that the change is
-    /// [based on](crate::admin::Client::reconfigure_from). Nothing was changed.
+    /// The cluster's list of servers differs from the list that the change is [based
+    /// on](crate::admin::Client::reconfigure_from). Nothing was changed.
     #[error("another change of the members came first; check the members, and try again")]
     ListChanged,
     /// None of the members is in the new configuration. Keep at least one of them, and replace it later.

@@ -147,7 +147,8 @@ impl<F: Files> LogMaintenance<F> {
         if file.is_in_place()? { Ok(()) } else { Err(self.files.displaced(name)) }
     }
 
-    /// Deletes an old segment, or the files of a former member. Returns `false` if there are none.
+    /// Deletes an old segment, or the files of a former member. Returns `false` if there is nothing
+    /// to delete.
     fn delete_next(&mut self, progress: &Progress<F>) -> io::Result<bool> {
         while self.oldest_needed < progress.oldest {
             assert!(

@@ -85,7 +85,8 @@ impl Recovered {
     }
 }
 
-/// Opens a data directory. Creates a new member if there is none, or if it is corrupt or retired.
+/// Opens a data directory. Creates a new member if the directory has none, or if the current member
+/// is corrupt or retired.
 ///
 /// When this returns, everything that was recovered is on the disk.
 pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {

@@ -5,8 +5,9 @@
 //! - **No crash looks like corruption.** A batch is written only after the one before was synced, so a crash can tear only
 //!   the last one. [`batch`] explains how recovery recognizes that. Segments and snapshots get their names when they are synced.
 //! - **The entries are a log that the member once had, or a prefix of one.** Replay stops at the first break in the chain.
-//! - **Recovery holds no more entries than the member once held.** If a snapshot is lost, the old segments may replace it.
-//!   They can be as large as the state, so recovery reads them one by one, and leaves their entries on the disk.
+//! - **Recovery holds at most as many entries in memory as the member once held.** If a snapshot is
+//!   lost, the old segments may replace it. They can be as large as the state, so recovery reads
+//!   them one by one, and leaves their entries on the disk.
 //!
 //! A last batch that has lost whole sectors looks torn. It counts as corrupt if a later batch or the [note](super::notes)
 //! shows that it was synced.

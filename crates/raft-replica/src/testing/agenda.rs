@@ -1,4 +1,4 @@
-//! Virtual time, and what is planned in it.
+//! Virtual time, and the events that are scheduled in it.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -265,7 +265,8 @@ impl<M: Machine> Cluster<M> {
         self.kill(pid);
     }
 
-    /// Cuts the power of a server. Its disk keeps what was synced, and some sectors of the later writes.
+    /// Cuts the power of a server. Its disk keeps all synced data, and some sectors of the later
+    /// writes.
     pub fn cut_power(&mut self, pid: Pid) {
         self.crash(pid);
         let mut random = self.random.fork();

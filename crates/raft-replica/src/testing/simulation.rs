@@ -1,7 +1,8 @@
 //! Finds the mistakes in a user's state machine.
 //!
-//! Faults of servers reach a state machine only as entries and snapshots. So this needs no cluster: it generates logs,
-//! and takes a snapshot after each entry. That is faster, and a log can be shrunk.
+//! Faults of servers reach a state machine only as entries and snapshots, so the simulation needs
+//! no cluster: it generates logs, and takes a snapshot after each entry. That is faster, and a log
+//! can be shrunk.
 
 mod clock;
 mod copies;

@@ -66,7 +66,7 @@ pub(super) enum Quirk {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Response {
-    /// The length of the journal. So the responses show the whole order.
+    /// The length of the journal, which lets the responses reveal the total order.
     pub position: usize,
     quirk: Option<Pid>,
     /// The two versions respond differently, as if the new one had added a field.

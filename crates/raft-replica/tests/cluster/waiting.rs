@@ -95,7 +95,8 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
         let builder = Replica::builder(&moved, Pid::new(pid), cluster.data(pid));
         builder.timeout(BOUND).snapshot_after(1_000).start(Sum::default()).unwrap()
     });
-    // The command does not fit into the first segment. So a snapshot deletes entries that the third server lacks.
+    // The command does not fit into the first segment, so a snapshot deletes entries that the third
+    // server lacks.
     majority[0].propose(vec![200; 1 << 20]).unwrap();
     for server in &majority {
         server.read(|_| ()).unwrap();

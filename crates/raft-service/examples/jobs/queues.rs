@@ -29,7 +29,7 @@ pub struct Queues {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Team {
     pub jobs: BTreeMap<String, Job>,
-    /// The ids of the finished jobs, in the order in which they have finished.
+    /// The ids of the finished jobs, in order of completion.
     finished: VecDeque<String>,
 }
 

@@ -18,10 +18,10 @@ use crate::failure::{Code, Failure};
 pub enum Access {
     /// Every program that reaches the port, but no web page of another site. Use this at a loopback address.
     ///
-    /// A page can point its own name at this machine, which is called DNS rebinding. So the `Host` of a request must
-    /// be `localhost`, an IP address, or the host of a `public_url` in the configuration. The same holds for an
-    /// `Origin`, whose address must also be one of loopback, unless the program has
-    /// [allowed](crate::Program::allow_origin) it.
+    /// A web page can point its own name at this machine (DNS rebinding). To prevent that attack,
+    /// the `Host` of a request must be `localhost`, an IP address, or the host of a `public_url` in
+    /// the configuration. The same holds for an `Origin`, whose address must also be a loopback
+    /// address, unless the program has [allowed](crate::Program::allow_origin) it.
     Loopback,
     /// Clients with a bearer token.
     Tokens(Tokens),
@@ -47,7 +47,7 @@ pub(super) enum Grant<'a> {
 }
 
 impl Access {
-    /// Finds out who has sent a request.
+    /// Identifies the caller of a request.
     pub(super) fn authenticate(
         &self,
         headers: &HeaderMap,

@@ -1,4 +1,4 @@
-//! The paths of the API, and what each of them accepts.
+//! The paths of the API, and the requests that each path accepts.
 
 use axum::http::header::ALLOW;
 use axum::http::{HeaderValue, Method};

@@ -1,4 +1,5 @@
-//! Logs who has sent each request, and how it has ended. No line has a token, a body or any other text of the client.
+//! Logs the caller and the outcome of each request. No line contains a token, a body or any other
+//! text from the client.
 
 use std::mem;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Lets requests wait until the answer to their query changes.
 //!
-//! One task serves all watchers, in rounds. A round takes the new watchers, makes a linearizable read, and then
-//! evaluates each distinct query once. So a watcher only sees evaluations after a read index of its own, and never
-//! goes backwards after a failover.
+//! One task serves all watchers, in rounds. A round takes the new watchers, makes a linearizable
+//! read, and then evaluates each distinct query once. As a result, a watcher only sees evaluations
+//! after a read index of its own, and never goes backwards after a failover.
 //!
 //! Two rules bound the cost, however often the state changes. A pause after each round limits the time spent on
 //! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP. A waiting

@@ -1,8 +1,9 @@
 //! Serves one connection.
 //!
-//! hyper's buffers are most of a connection's memory, and a client without a token must not hold thousands of them. So
-//! hyper gets a connection only with the complete head of a request. A crowded server also closes a connection after
-//! each response that needs no token.
+//! hyper's buffers are most of a connection's memory, and a client without a token must not hold
+//! thousands of them. A connection is therefore passed to hyper only once the complete head of a
+//! request has arrived. A crowded server also closes a connection after each response that needs no
+//! token.
 
 use std::io::{self, Cursor};
 use std::pin::pin;

@@ -3,11 +3,12 @@
 //! A full server that refused new connections would be easy to block, probes included. It therefore closes old ones
 //! instead: those that have waited longest for their clients. An honest request is young, since it arrives at once.
 //!
-//! That does not hold for an *upload*, which is a large body. If many uploads share a slow line, the oldest one is the
-//! closest to its end. So only a few uploads proceed at a time, and the server leaves the others unread meanwhile.
+//! That does not hold for an *upload*, which is a large body. If many uploads share a slow line,
+//! the oldest one is the closest to its end. The server therefore reads only a few uploads at a
+//! time, and lets the others wait.
 //!
-//! An idle connection has no deadline. Whichever one the server chose, some proxy would keep its connections for longer,
-//! and would now and then send a request just as the server closes.
+//! An idle connection has no deadline. Whatever deadline the server chose, some proxy would keep
+//! its connections for longer, and would now and then send a request just as the server closes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem;
@@ -38,7 +39,8 @@ pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 /// would otherwise only replace each other.
 const RESERVE_RATIO: usize = 16;
 
-/// The phases in which the server has invested nothing for a caller.
+/// The phases of connections that are cheap to close, because the server has invested no work for
+/// the caller.
 const EXPENDABLE: [Phase; 4] = [Phase::Receiving, Phase::Queued, Phase::Sending, Phase::Idle];
 const BUSY: [Phase; 3] = [Phase::Uploading, Phase::Working, Phase::Delivering];
 
@@ -64,7 +66,7 @@ enum Phase {
     Idle,
 }
 
-/// What has happened on a connection.
+/// An event on a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Activity {
     Received { bytes: usize },
@@ -98,7 +100,8 @@ pub(super) struct Table {
 #[derive(Debug)]
 struct Connection {
     phase: Phase,
-    /// When the phase has begun. During an upload, this is the time up to which the client has kept the minimum rate.
+    /// When the phase began. During an upload, this is the last time that the client was known to
+    /// meet the minimum rate.
     since: Instant,
     /// The size of the incomplete request.
     received_bytes: usize,
@@ -368,7 +371,7 @@ mod tests {
             [(); MAX_UPLOADS].map(|()| self.upload())
         }
 
-        /// Lets a second pass, in which these connections receive so many bytes each.
+        /// Advances the time by a second, while each of these connections receives `bytes` bytes.
         fn receive_for_a_second(&mut self, ids: &[ConnectionId], bytes: usize) {
             for &id in ids {
                 self.table.record(id, Activity::Received { bytes }, self.now + SECOND);

@@ -46,7 +46,7 @@ pub struct LoadReport {
     pub given_up: f64,
     /// The median time of the served requests.
     pub latency: Duration,
-    /// The longest time by which a request has started or ended too late.
+    /// The longest delay in the start or the end of a request.
     pub max_lateness: Duration,
 }
 

@@ -25,7 +25,8 @@ const CHECKPOINT_BYTES: u64 = 32 * MIB;
 /// The log after the checkpoint at a crash. This is close to the worst case.
 const REPLAYED_BYTES: u64 = 28 * MIB;
 
-/// What a restart may read, and what it may write. It does not depend on the size of the state.
+/// How many bytes a restart may read, and how many it may write. The limit does not depend on the
+/// size of the state.
 const MAX_RESTART_TRAFFIC: u64 = 8 * REPLAYED_BYTES;
 
 pub struct Programs {

@@ -1,7 +1,7 @@
-//! The replicated state: counters, to which each write adds an amount of its own.
+//! The replicated state: a set of counters. Each write adds its own amount to one of them.
 //!
-//! All writers use the same counter, and move to the next one every 10 ms. So the history of
-//! each counter is short enough for an exhaustive check.
+//! All writers use the same counter, and move to the next one every 10 ms. This keeps the history
+//! of each counter short enough for an exhaustive check.
 
 pub mod on_disk;
 

@@ -1,4 +1,4 @@
-//! The history of all operations, and the model by which Porcupine judges it.
+//! The history of all operations, and the model that Porcupine checks it against.
 //!
 //! A history is linearizable if that of each counter is (Herlihy and Wing, 1990, theorem 1).
 
@@ -129,7 +129,7 @@ enum Step {
         count: u32,
         response: Added,
     },
-    /// The writes of a process take effect in order. So Porcupine tries prefixes, not all subsets.
+    /// The writes of a process take effect in order, so Porcupine tries prefixes, not all subsets.
     Unanswered {
         add: Add,
         after: Option<Add>,

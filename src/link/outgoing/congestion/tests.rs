@@ -78,7 +78,7 @@ fn small_steps_lead_to_the_target_queue() {
 fn long_path_does_not_count_as_a_queue() {
     let mut window = window();
     assert_eq!(send_and_acknowledge(&mut window, 50), 3_000);
-    // At this rate, four of the smallest frames take 50 ms. So the queue may take that long.
+    // At this rate, four of the smallest frames take 50 ms, so the queue may take that long.
     let after = [80, 100, 150].map(|rtt| send_and_acknowledge(&mut window, rtt));
     assert_eq!(after, [3_375, 3_375, 3_375 - 3_375 * 50 / 150 / 2]);
 }

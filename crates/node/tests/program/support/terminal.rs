@@ -19,7 +19,7 @@ pub(crate) struct Terminal {
 impl Terminal {
     pub(crate) fn run(command: Command) -> Self {
         let (keyboard, terminal) = blocking::open().unwrap();
-        // Nobody reads the echo.
+        // The test does not read the echo.
         let mut modes = tcgetattr(keyboard.as_fd()).unwrap();
         modes.local_flags.remove(LocalFlags::ECHO);
         tcsetattr(keyboard.as_fd(), SetArg::TCSANOW, &modes).unwrap();

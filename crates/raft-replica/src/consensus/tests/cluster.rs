@@ -82,7 +82,7 @@ impl Cluster {
         Self::with_seed(size, size, 0)
     }
 
-    /// Starts servers, of which the first `size` are voters.
+    /// Starts `servers` servers. The first `size` of them are voters.
     pub(super) fn with_seed(size: u64, servers: u64, seed: u64) -> Self {
         let mut cluster = Self::without_members(servers, seed);
         let members: Vec<u64> = (1..=size).collect();
@@ -128,14 +128,15 @@ impl Cluster {
         &process.expect("the server does not run").raft
     }
 
-    /// Changes a server, unless it is down or installs a snapshot, and does what it asks for.
+    /// Runs `act` on a server and processes its output, unless the server is down or is installing
+    /// a snapshot.
     pub(super) fn act<R>(&mut self, number: u64, act: impl FnOnce(&mut Raft) -> R) -> Option<R> {
         let result = self.act_quietly(number, act);
         self.collect(number);
         result
     }
 
-    /// Changes a server, without doing what it asks for.
+    /// Runs `act` on a server without processing its output.
     pub(super) fn act_quietly<R>(
         &mut self,
         number: u64,

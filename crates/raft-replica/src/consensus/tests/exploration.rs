@@ -11,7 +11,7 @@ use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::{Member, Membership, Suffrage};
 
-/// What can happen, besides messages, writes, commands and reads.
+/// A fault that can occur between messages, writes, commands and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Timeout,

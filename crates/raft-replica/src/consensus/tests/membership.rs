@@ -28,7 +28,7 @@ fn a_bootstrap_is_silent_until_it_is_durable() {
 #[test]
 fn different_majorities_do_not_commit_two_changes() {
     let mut cluster = Cluster::with_seed(4, 5, 0);
-    // Server 1 adds server 5, but nobody learns of it.
+    // Server 1 adds server 5, but no other server learns of it.
     cluster.isolate(&[1]);
     cluster.change(1, &[1, 2, 3, 4, 5]);
     cluster.settle();

@@ -3,8 +3,8 @@
 //! Servers campaign at any moment. The network keeps the last message of each lane of each link, and delivers it
 //! never, now, later or again. The audit checks each step. `MODEL_SCOPE=large` adds larger scopes.
 //!
-//! The states of a search differ in few parts. So a state only has the numbers of its parts, and each
-//! step of a server is computed once.
+//! The states of a search differ in few parts, so a state stores only the numbers of its parts, and
+//! each step of a server is computed once.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -113,7 +113,7 @@ enum Action {
     Tick,
     Receive(u32),
     EndWrite,
-    /// The server loses what was not written, and starts again.
+    /// The server loses its unwritten state and restarts.
     Crash,
 }
 
@@ -423,7 +423,7 @@ fn reads_are_linearizable() {
 /// No heartbeats arrive, so only the request of a follower can confirm a read.
 #[test]
 fn reads_without_a_round_are_linearizable() {
-    // A new leader may not know what is committed.
+    // A new leader may not know the commit index.
     let budget = Budget { reads: 1, commands: 1, ..ELECTION };
     let chain = Scope { has_heartbeats: false, ..CHAIN };
     check(Scope { budget, ..chain });

@@ -1,4 +1,4 @@
-//! The short form in which transcripts show messages, writes and servers.
+//! The compact notation for messages, writes and servers in transcripts.
 
 use std::fmt;
 

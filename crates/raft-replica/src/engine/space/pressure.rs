@@ -35,8 +35,8 @@ pub(in crate::engine) enum Work {
     Leadership,
     /// A leader opens a session, marks a diverged one, or appends a canary.
     Bookkeeping,
-    /// A follower stores entries. It does so while its uncommitted ones exceed all limits, since the next entry may be
-    /// the one that commits them.
+    /// A follower stores entries. It does so even if its uncommitted entries exceed all limits,
+    /// because it may need the next entry to commit them.
     Replication,
 }
 

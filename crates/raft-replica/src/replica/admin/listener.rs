@@ -20,7 +20,8 @@ use super::socket::SocketFile;
 use crate::runtime::{Shared, Threads, WaitGroup};
 use crate::storage::Directory;
 
-/// How many requests may be incomplete. A further client replaces the oldest one, so stuck clients lock out nobody.
+/// How many requests may be incomplete. A further client replaces the oldest one, so stuck clients
+/// cannot lock out others.
 const MAX_INCOMPLETE: usize = 32;
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -280,7 +280,8 @@ impl<F: Files> Checkpoints<F> {
         }
     }
 
-    /// Returns a file in which a view saves blocks. Its space is free as soon as it is dropped.
+    /// Returns a temporary file for the blocks that a view saves. The file is already unlinked, so
+    /// dropping it frees its space.
     fn side_file(&self) -> io::Result<Option<Box<dyn File>>> {
         if self.access == Access::Tool {
             return Ok(None);

@@ -208,7 +208,7 @@ impl Frame {
     }
 }
 
-/// Counts the parts after the first one that are all zeros. The first byte of a part usually decides.
+/// Counts the all-zero parts, ignoring the first part. The first byte of a part usually decides.
 fn count_zero_parts(batch: &[u8], offset: u64) -> u32 {
     let (_, later_parts) = split_first_part(batch, offset);
     let count = later_parts.chunks(SECTOR).filter(|part| is_zero(part)).count();

@@ -1,7 +1,8 @@
 //! Finds uses of the wall clock that two copies in lockstep do not show: whole seconds, and comparisons.
 //!
-//! A library cannot set the clock. So this applies each log twice, a second apart. It moves the log to the present,
-//! so that some leases end within that second. All logs of a round share one pause.
+//! A library cannot set the clock, so this check applies each log twice, a second apart. It moves
+//! the log to the present, so that some leases end within that second. All logs of a round share
+//! one pause.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};

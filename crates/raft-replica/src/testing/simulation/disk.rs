@@ -24,8 +24,8 @@ const MAX_BATCH: usize = 8;
 
 /// Applies random commands to two copies of a [`DiskMachine`], with the real database on a simulated disk.
 ///
-/// One copy has a transaction for each entry. The other one groups them at random, takes checkpoints, and often returns
-/// to the last one, as a server does after a crash.
+/// One copy has a transaction for each entry. The other copy groups entries at random, takes
+/// checkpoints, and often returns to the last checkpoint, as a server does after a crash.
 ///
 /// ```
 /// use raft_replica::OnDisk;
@@ -58,8 +58,9 @@ const MAX_BATCH: usize = 8;
 /// - commands and responses survive encoding, and nothing fails or panics;
 /// - no [extreme variant](super::Simulation#extreme-variants) of a command fails or panics.
 ///
-/// Unlike a [`Simulation`](super::Simulation), it does not wait for the wall clock to advance. So it can miss a clock
-/// that is read in whole seconds, or only compared. A [`Failure`] is shrunk to a few commands.
+/// Unlike a [`Simulation`](super::Simulation), it does not wait for the wall clock to advance, so
+/// it can miss a clock that is read in whole seconds, or only compared. A [`Failure`] is shrunk to
+/// a few commands.
 #[must_use = "a simulation does nothing until you call `run`"]
 pub struct DiskSimulation<D: DiskMachine> {
     machine: OnDisk<D>,

@@ -1,4 +1,4 @@
-//! The checks of a simulation, and the report of one that has failed.
+//! The checks of a simulation, and the report of a failed check.
 
 use std::error::Error;
 use std::fmt::{self, Debug, Display};

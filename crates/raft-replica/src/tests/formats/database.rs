@@ -1,6 +1,6 @@
 //! The directory and the backup of a machine on disk. Each has a whole database file, with its checksums and its checkpoint.
 //!
-//! A later release of redb may place its pages differently. So these tests only read the samples.
+//! A later release of redb may place its pages differently, so these tests only read the samples.
 
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 

@@ -69,7 +69,7 @@ fn entries() -> Vec<LogEntry> {
 
 #[test]
 fn request_ids_and_terms_keep_their_encoding() {
-    // The table forgets before it records. So the last of the four ids makes the first one the floor.
+    // The table evicts before it inserts, so the last of the four ids makes the first id the floor.
     let limits = RequestLimits { max_ids: 2, ..RequestLimits::default() };
     let mut applier = Applier::<Echo>::new(SharedMachine::new(Echo).into(), SESSION, 1_000, limits);
     applier.apply(&entries()).unwrap();

@@ -1,4 +1,4 @@
-//! New servers bootstrap exactly one cluster, or say what they wait for.
+//! New servers bootstrap exactly one cluster, or report why they are waiting.
 
 use super::*;
 use crate::id::{Index, Term};

@@ -459,7 +459,7 @@ fn full_disks_refuse_commands_in_time_and_deleted_rows_make_room() {
     for round in 0..3 {
         let mut accepted = 0;
         let mut refused_in_a_row = 0;
-        // A short server trims its database after each checkpoint.
+        // A server that is low on disk space trims its database after each checkpoint.
         while refused_in_a_row < 3 {
             let ticket = add_ballast(&mut cluster, 3_000);
             if matches!(cluster.error(ticket), Some(ProposeError::NoSpace)) {

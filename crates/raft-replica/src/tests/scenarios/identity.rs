@@ -1,4 +1,4 @@
-//! A server that may have forgotten something becomes a new member, and no other server does.
+//! A server becomes a new member if, and only if, it may have lost data.
 
 use super::*;
 use crate::id::Index;

@@ -5,7 +5,7 @@ use super::*;
 /// Long enough for all servers to send their checksums.
 const DETECTION: Duration = Duration::from_secs(6);
 
-/// The command to which a faulty server responds wrongly.
+/// The command that makes a faulty server return a wrong response.
 const WRONG: u64 = 1_000_000;
 
 fn diverging() -> Recorder {

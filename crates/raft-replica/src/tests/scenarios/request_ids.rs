@@ -142,7 +142,7 @@ fn a_client_with_a_clock_ahead_locks_no_other_client_out() {
     cluster.assert_reads(ONE, 0..1);
 }
 
-/// So `WrongClock` cannot promise that the command is never applied.
+/// This is why `WrongClock` cannot promise that the command is never applied.
 #[test]
 fn an_id_that_was_too_early_is_applied_when_its_time_has_come() {
     let mut cluster = Scenario::new(3);

@@ -123,7 +123,8 @@ impl Faults {
         Self { kinds, share: 0.03 + 0.37 * random.f64(), lasting: BTreeSet::new(), random }
     }
 
-    /// Returns whether a server has a lasting fault. One that diverges works well until it is marked.
+    /// Returns whether a server has a lasting fault. A diverging server works well until it is
+    /// marked.
     pub(super) fn impairs(&self, pid: Pid) -> bool {
         self.lasting.iter().any(|&(victim, fault)| victim == pid && fault != Fault::Divergence)
     }

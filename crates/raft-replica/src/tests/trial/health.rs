@@ -1,6 +1,6 @@
 //! What must hold once the faults have ended: each status is true and clean, and an idle cluster stays idle.
 //!
-//! Each function returns what is still wrong. The recovery calls it until nothing is.
+//! Each function returns the remaining problem, if any. The recovery calls it until it succeeds.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) fn require(condition: bool, complaint: &str) -> Verdict {
     if condition { Ok(()) } else { Err(complaint.to_owned()) }
 }
 
-/// Checks what each member says about itself and about the others.
+/// Checks each member's status of itself and of the others.
 pub(super) fn check_status(site: &mut Site) -> Verdict {
     let membership = site.membership().unwrap();
     let leader = site.cluster.leader().ok_or("there is no leader")?;

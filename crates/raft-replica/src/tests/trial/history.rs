@@ -1,7 +1,7 @@
 //! Checks that commands and reads are linearizable, at the moment when each one ends.
 //!
-//! Each command returns its position in the journal, and each read sees the whole journal. So the order is known,
-//! and only has to be compared with the times of the operations.
+//! Each command returns its position in the journal, and each read sees the whole journal. The
+//! order is therefore known, and only has to be compared with the times of the operations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

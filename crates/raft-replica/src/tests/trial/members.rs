@@ -126,9 +126,10 @@ impl Members {
 
     /// Drops the packets with which a member would break a promise that a rollback has made it forget.
     ///
-    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders of earlier terms
-    /// cannot. So until its disk has caught up, the member sends no vote, no vote request, and no message of an
-    /// earlier term. It does everything else, and all checks still apply.
+    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders
+    /// of earlier terms cannot. Until its disk has caught up, the member therefore sends no vote,
+    /// no vote request, and no message of an earlier term. It does everything else, and all checks
+    /// still apply.
     pub(super) fn exclude_broken_promises(&self, raft: &Raft, packets: &mut Vec<(Pid, Packet)>) {
         let Some(&promise) = self.forgotten.get(&raft.id()) else { return };
         let index = raft.durable();

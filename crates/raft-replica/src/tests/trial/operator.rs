@@ -1,6 +1,7 @@
 //! An operator who follows the guide, and makes the usual mistakes.
 //!
-//! The operator destroys data only while the other voters are a majority. So the cluster must always recover.
+//! The operator destroys data only while the other voters are a majority, so the cluster must
+//! always recover.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Checks that each outcome is the one that the model predicts, and that each refusal has its cause.
+//! Checks that each outcome matches the model's prediction, and that each refusal has its cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,8 +1,9 @@
 //! Checks the invariants from which Raft's safety follows.
 //!
-//! A wrong decision rarely does visible harm, since that takes several more faults at the right moments. So these
-//! checks compare each decision of a member with the messages that the other members have really sent.
-//! [`Durability`](super::durability::Durability) in turn compares these messages with the disks.
+//! A wrong decision rarely does visible harm, since that takes several more faults at the right
+//! moments. These checks therefore compare each decision of a member with the messages that the
+//! other members have really sent. [`Durability`](super::durability::Durability) in turn compares
+//! these messages with the disks.
 
 mod elections;
 mod memberships;

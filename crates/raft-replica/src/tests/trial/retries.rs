@@ -53,7 +53,8 @@ impl Retries {
         }
     }
 
-    /// Returns the request that the table will forget next, or the one that a restore is most likely to drop.
+    /// Returns the request that the table will forget next, or the request that a restore is most
+    /// likely to drop.
     fn at_the_ends_of_the_table(&self, site: &Site, random: &mut Rng) -> Option<Request> {
         let ids = site.checks.borrow().model.request_ids();
         let id = if random.bool() { ids.first()? } else { ids.last()? };

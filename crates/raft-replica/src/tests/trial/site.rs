@@ -96,7 +96,8 @@ impl Checks {
         Some(model)
     }
 
-    /// A start reads only a few pages of a database. So a member can run for a while after the operator has corrupted it.
+    /// A start reads only a few pages of a database, so a member can run for a while after the
+    /// operator has corrupted it.
     pub(super) fn may_have_latent_corruption(&self, cluster: &Journals, member: MemberId) -> bool {
         cluster.machine_kind() == MachineKind::OnDisk && self.members.is_lost(member)
     }

@@ -9,7 +9,8 @@ use crate::engine::Question;
 use crate::status::Severity;
 use crate::testing::server::DISK_DELAY;
 
-/// What can go wrong on a single server. A lasting fault may show only after the stop, and nobody has promised anything then.
+/// The conditions that affect a single server. A lasting fault may show only after the stop, and
+/// `can_stop` promises nothing in that case.
 const OWN_TROUBLES: [ConditionKind; 9] = [
     ConditionKind::DiskAlmostFull,
     ConditionKind::LogFull,

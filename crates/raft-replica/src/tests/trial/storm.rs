@@ -1,8 +1,9 @@
 //! Faults that events of the consensus trigger, in quick succession.
 //!
-//! A fault at a random time rarely hits the moment between a vote and its write, or between a leader's first two
-//! messages. So a storm provokes an event, waits for its packet, and then strikes the sender or the receiver. This
-//! causes many short terms and divergent logs. The victim also gets old packets again, of any term and any process.
+//! A fault at a random time rarely hits the moment between a vote and its write, or between a
+//! leader's first two messages. A storm therefore provokes an event, waits for its packet, and then
+//! strikes the sender or the receiver. This causes many short terms and divergent logs. The victim
+//! also gets old packets again, of any term and any process.
 
 use std::cell::RefMut;
 use std::time::Duration;
@@ -149,7 +150,7 @@ impl Storm {
 
     fn strike(&mut self, site: &mut Site, victim: Pid) {
         let cluster = &mut site.cluster;
-        // The file of a server can list one that was never set up.
+        // A server's configuration can list a server that was never set up.
         if cluster.process(victim).is_none() {
             return;
         }

@@ -30,7 +30,7 @@ impl Proxy {
             for client in listener.incoming() {
                 let server_address = server_address.clone();
                 let state = Arc::clone(&state);
-                // If either side fails, the other one sees a closed connection.
+                // If either side fails, the other side sees a closed connection.
                 thread::spawn(move || forward(client?, &server_address, &state));
             }
         });

@@ -1,4 +1,4 @@
-//! Threads that call the service with `raft-client`, and record what they see.
+//! Threads that call the service with `raft-client`, and record the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +82,8 @@ impl Clients {
     pub fn finish(self, server_urls: &[String]) -> Result<History> {
         let shared = self.shared;
         shared.is_stopping.store(true, Ordering::SeqCst);
-        // A watch returns only after a change. So a last writer goes on until all threads have ended.
+        // A watch returns only after a change, so one last writer continues until all threads have
+        // ended.
         let client = Client::new(server_urls)?;
         let mut number = 0;
         while !self.threads.iter().all(JoinHandle::is_finished) {
@@ -169,7 +170,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Records each item of a watch as a read. So a watch that goes backwards is not linearizable.
+    /// Records each item of a watch as a read, so that a watch that goes backwards is not
+    /// linearizable.
     fn watch(&self, client: &Client) -> Result<()> {
         let mut watch = client.watch(&Query::Sample(Key::at(now()?)));
         while self.pause_and_go_on(SHORT_PAUSE) {

@@ -104,7 +104,7 @@ fn extreme(value: &Value, random: &mut Rng) -> Value {
             let length = choose(&[0, 1, LONG_ELEMENTS], random);
             Value::Array(elements.iter().cycle().take(length).cloned().collect())
         }
-        // Most maps are structs or variants, so their keys get no more attention than this.
+        // Most maps are structs or variants, so this is the only change to their keys.
         Value::Map(entries) => match entries.first() {
             Some((key, value)) if random.bool() => {
                 Value::Map(vec![(extreme(key, random), value.clone())])

@@ -34,7 +34,8 @@ impl Memberships {
         }
     }
 
-    /// The last membership of a log is in force, and the one that counts as committed really is.
+    /// The last membership of a log is in force, and the membership that counts as committed really
+    /// is committed.
     fn check_log(&self, raft: &Raft) {
         let log = raft.log();
         let in_log = memberships_after(log, Index(0)).last().map(|(_, membership)| membership);
@@ -56,8 +57,8 @@ impl Memberships {
     }
 }
 
-/// All quorums that can still decide overlap. So a leader changes one voter at a time, and only after it has committed
-/// the last change and an entry of its own.
+/// All quorums that can still decide must overlap, so a leader changes one voter at a time, and
+/// only after it has committed the last change and an entry of its own.
 fn check_change(leader: &Raft) {
     let log = leader.log();
     let term = Some(leader.term());

@@ -1,4 +1,4 @@
-//! Checks what leaders believe about their followers, and what they commit.
+//! Checks the progress that leaders record for their followers, and the entries that they commit.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +60,8 @@ impl Replication {
         assert!(is_kept, "{} has dropped {entry:?} within term {term}", raft.id());
     }
 
-    /// A follower has had the leader's log up to `matched`, *in the leader's term*. What it had in an earlier term may
-    /// have been replaced since.
+    /// A follower has had the leader's log up to `matched`, *in the leader's term*. Entries that it
+    /// had in an earlier term may have been replaced since.
     fn check_progress(&self, step: &Step) {
         let term = step.raft.term();
         for (follower, progress) in step.raft.progress() {
