@@ -57,7 +57,8 @@ pub use crate::id::MachineKind;
 pub use crate::storage::Compacted;
 use crate::storage::{self, Directory};
 
-/// Writes a backup of a server that does not run. Its directory may be read-only or corrupt, and stays unchanged.
+/// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
+/// unchanged.
 ///
 /// The backup has all readable commands, even those that were never answered. It lacks answered commands that this
 /// server had not received. Of several directories, take the one with the greatest [`term`](BackupInfo::term), and then
@@ -90,7 +91,7 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
     source.require_data()?.write(to)
 }
 
-/// Verifies the directory of a server that does not run, and describes the backup that it would give.
+/// Verifies the directory of a stopped server, and describes the backup that it would produce.
 ///
 /// # Errors
 ///
@@ -101,7 +102,7 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     Source::stopped(locked.clone())?.write(io::sink())
 }
 
-/// Shrinks the database of a machine on disk whose server does not run.
+/// Shrinks the database of a machine on disk while its server is stopped.
 ///
 /// A running server frees the pages that deletions have emptied. This function also packs the rows of partly filled
 /// pages, and shortens the file. It sees only the deletions before the last checkpoint, so take a
@@ -128,8 +129,9 @@ pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
 
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.
 ///
-/// This cannot check what needs your types: whether your program decodes the state and the commands. Only a start
-/// shows that. A restore also checks the new configuration and the [time](BackupInfo::is_in_the_future).
+/// This function does not know your types, so only starting a server shows whether your program can
+/// decode the state and the commands. A restore also checks the new configuration and the
+/// [time](BackupInfo::is_in_the_future).
 ///
 /// # Errors
 ///
@@ -161,9 +163,11 @@ pub fn commands<R: Read>(from: R) -> Result<Commands<R>, BackupError> {
     Commands::new(from)
 }
 
-/// Replaces the content of a file by the database in a backup, as a plain file of [`redb`]. Open the file for reading and writing.
+/// Exports the database in a backup as a plain [`redb`] file, overwriting the given file. That file
+/// must be open for reading and writing.
 ///
-/// The file has the state at the last checkpoint. The commands after that need your types, so this only counts them.
+/// The file has the state at the last checkpoint. Applying later commands would need your types, so
+/// this function only counts them.
 ///
 /// ```no_run
 /// use std::fs::File;
@@ -185,15 +189,17 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
     export::export(from, to)
 }
 
-/// Fills an empty or missing directory for server `pid`, the first one of a new cluster. Describes the backup.
+/// Fills an empty or missing directory for server `pid`, which becomes the first server of a new
+/// cluster. Returns a description of the backup.
 ///
-/// Stop the old cluster first, and restore on one server only. Start the others with empty directories, and they join.
-/// The version of the cluster and its revoked keys stay.
+/// Stop the old cluster first, and restore on one server only. Start the others with empty
+/// directories, and they join. The new cluster keeps the version and the revoked keys of the old
+/// one.
 ///
 /// # Until the others have joined
 ///
-/// Commands, deadlines and linearizable reads wait until a majority of the listed voters are voters. `reconfigure` and
-/// `backup` work, so you can shrink the list.
+/// Commands, deadlines and linearizable reads wait until a majority of the listed voters have
+/// joined and been promoted. `reconfigure` and `backup` work, so you can shrink the list.
 ///
 /// During that time, the new cluster admits no server while a listed one has the data of another
 /// cluster. Its [status](crate::ConditionKind::ForeignCluster) names these servers. This keeps a

@@ -19,12 +19,14 @@ pub enum Event {
     Members(Vec<Pid>),
     /// This server has written a snapshot that contains all entries up to this index.
     Snapshot(u64),
-    /// This server was far behind, and has got a snapshot up to this index from the leader.
+    /// This server was far behind, and has received a snapshot up to this index from the leader.
     SnapshotReceived(u64),
-    /// A [condition](crate::Status::conditions) has begun. The server looks five times per second, so a very short
-    /// condition may have no event. Neither has `stopped`, which ends the channel instead.
+    /// A [condition](crate::Status::conditions) has begun. The server checks five times per second,
+    /// so a very brief condition may cause no event. The condition `stopped` closes the channel
+    /// instead of causing an event.
     ConditionRaised(Condition),
-    /// A condition has ended. If only its details have changed, the new ones are raised next.
+    /// A condition has ended. If only its details have changed, the next event raises it again with
+    /// the new details.
     ConditionCleared(Condition),
 }
 

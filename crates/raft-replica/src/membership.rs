@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::request_id::RequestId;
 
-/// The members of a cluster, and the servers that it shall consist of.
+/// The members of a cluster, and the servers that it is configured to have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub cluster: ClusterId,
@@ -24,14 +24,16 @@ pub(crate) struct Membership {
     pub leaving: Servers,
     /// Former members. They are never added again.
     pub removed: BTreeSet<MemberId>,
-    /// The keys that servers had before this change has dropped some of them. They stay valid until the next change,
-    /// which revokes the dropped ones. A later leader may replace this change, and may then use any of these keys.
+    /// The keys that servers had before this change dropped some of them. They stay valid until the
+    /// next change, which revokes the dropped ones. A later leader may replace this change, and may
+    /// then use any of these keys.
     pub former_keys: BTreeMap<Pid, BTreeSet<Key>>,
     /// Keys that a committed change has dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
-    /// The cluster was restored, and a majority of the listed voters have not been voters yet. Commands and deadlines
-    /// wait, since too few disks would have them. Reads wait, since the others may still run the old cluster.
+    /// The cluster was restored, and a majority of the listed voters have not been promoted yet.
+    /// Commands and deadlines wait, since too few disks would have them. Reads wait, since the
+    /// others may still run the old cluster.
     pub awaits_voters: bool,
 }
 
@@ -169,18 +171,18 @@ impl Membership {
         self.addresses().find(|(_, address)| address.keys.contains(key)).map(|(pid, _)| pid)
     }
 
-    /// Returns the servers of the target that are no members.
+    /// Returns the servers of the target that are not members.
     pub(crate) fn joining(&self) -> impl Iterator<Item = Pid> {
         self.target.keys().copied().filter(|pid| self.member_at(*pid).is_none())
     }
 
-    /// Returns the listed voters that are no voters yet.
+    /// Returns the listed voters that have not been promoted yet.
     pub(crate) fn missing_voters(&self) -> impl Iterator<Item = Pid> {
         listed_voters(&self.target)
             .filter(|pid| self.member_at(*pid).is_none_or(|id| !self.is_voter(id)))
     }
 
-    /// Returns whether at most half of the listed voters are voters.
+    /// Returns whether at most half of the listed voters have been promoted.
     pub(crate) fn lacks_listed_majority(&self) -> bool {
         2 * self.missing_voters().count() >= listed_voters(&self.target).count()
     }

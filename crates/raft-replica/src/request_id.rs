@@ -1,4 +1,4 @@
-//! The id under which a client may repeat a command.
+//! Request ids, which make retries of a command idempotent.
 
 use std::fmt;
 use std::str::FromStr;

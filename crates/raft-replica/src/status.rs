@@ -24,7 +24,7 @@ pub use self::plan::{Plan, ReconfigureError, Step};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Status {
-    /// What this server does in the cluster.
+    /// The role of this server.
     pub role: Role,
     /// The server that leads, as far as this one knows.
     pub leader: Option<Pid>,
@@ -38,19 +38,20 @@ pub struct Status {
     pub snapshot: u64,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
-    /// About how many bytes are free on the disk of the data directory, if its file system tells that.
+    /// The approximate free space on the disk of the data directory in bytes, if its file system
+    /// reports it.
     pub free_bytes: Option<u64>,
     /// The other servers. Only a leader knows them; on other servers, the list is empty.
     pub peers: Vec<PeerStatus>,
     /// The committed members, in the order of their pids.
     pub members: Vec<MemberStatus>,
-    /// The servers that the cluster shall consist of.
+    /// The servers that the cluster is configured to have.
     pub target: Vec<Pid>,
     /// Everything that an operator may need to know at present, with the most severe conditions first.
     pub conditions: Vec<Condition>,
 }
 
-/// What a server does in its cluster.
+/// The role of a server in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Role {
@@ -78,7 +79,7 @@ pub struct MemberStatus {
     pub voter: bool,
 }
 
-/// What a leader knows of another server.
+/// The leader's view of another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PeerStatus {
@@ -86,9 +87,10 @@ pub struct PeerStatus {
     pub pid: Pid,
     /// The server has all entries up to this index on its disk.
     pub durable: u64,
-    /// How long the server has not answered.
+    /// The time since the server last answered.
     pub since_last_contact: Duration,
-    /// The server gets a snapshot, since the log no longer has the entries that it needs.
+    /// Whether the server needs a snapshot, because the log no longer has the entries that it
+    /// lacks.
     pub needs_snapshot: bool,
 }
 

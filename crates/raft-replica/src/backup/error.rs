@@ -21,7 +21,7 @@ pub enum BackupError {
     /// The data does not begin like a backup.
     #[error("the file is not a backup, or its beginning is corrupt")]
     NotABackup,
-    /// Another version of the library has written the backup, in this format.
+    /// Another version of the library wrote the backup. The value is its format version.
     #[error(
         "the backup has format {0}, which this version of the library cannot read; use the version that wrote it"
     )]
@@ -32,7 +32,8 @@ pub enum BackupError {
     /// The checksums are correct, but no server could start from the content, for this reason.
     #[error("the backup has correct checksums, but {0}; use another backup")]
     Invalid(&'static str),
-    /// The last entry of the backup is so far ahead of the wall clock. See [`RestoreTime`](super::RestoreTime).
+    /// The last entry of the backup is this far ahead of the wall clock. See
+    /// [`RestoreTime`](super::RestoreTime).
     #[error(
         "the backup is {} s in the future; check the clock of this machine. If it is right, restore with \
          `--reset-time` to continue at this clock, or with `--keep-time` to continue at the time of the backup",
@@ -68,7 +69,7 @@ pub enum BackupError {
     /// Another process uses this data directory.
     #[error("the data directory {0} is in use; stop its server first")]
     InUse(PathBuf),
-    /// The directory for a restore has this file.
+    /// The directory to restore into is not empty: it contains this file.
     #[error(
         "the data directory is not empty: it has {0}; move the directory aside, or choose another one"
     )]
@@ -91,7 +92,7 @@ pub enum BackupError {
     /// The old cluster has revoked a key of this server.
     #[error("the old cluster has revoked a key of server {0}; generate a new one")]
     KeyRevoked(Pid),
-    /// The operating system has refused a random number.
+    /// The operating system failed to provide a random number.
     #[error("cannot choose the id of the new cluster: {0}")]
     Random(io::Error),
     /// No leader has confirmed in time that this server has every answered command.

@@ -1,8 +1,9 @@
 //! Answers one question for `can_stop`, the failure tolerance and each removal: without some processes, is a quorum
 //! still connected, and does it accept the commands that the cluster accepts now?
 //!
-//! Counting healthy voters is not enough. If the link between servers 2 and 3 is broken, server 1 relays their packets,
-//! and the cluster stops with it. If the disk of server 3 is almost full, commands fail as soon as either other one stops.
+//! Counting healthy voters is not enough. If the link between servers 2 and 3 is broken, server 1
+//! relays their packets, and the cluster stops with it. If the disk of server 3 is almost full,
+//! commands fail as soon as server 1 or 2 stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 

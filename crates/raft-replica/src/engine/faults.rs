@@ -99,7 +99,7 @@ impl Faults {
         self.peers.entry(pid).or_default().packet = Some(fault);
     }
 
-    /// Records what a packet shows about its sender. `cluster` is that of this server.
+    /// Records what a packet shows about its sender. `cluster` is this server's cluster.
     pub(super) fn handle_packet(
         &mut self,
         packet: &Packet,

@@ -90,10 +90,11 @@ impl Space {
         self.log_wait.is_some()
     }
 
-    /// Returns why this server fails the commands that free no space.
+    /// Returns why this server refuses commands that do not free space, if it does.
     ///
-    /// A client takes `NoSpace` as final, and tries no other server. A server that does not hear a quorum therefore refuses
-    /// nothing, whatever its own disk looks like: its commands wait, as they do during any partition.
+    /// A client treats `NoSpace` as final and tries no other server. A server that cannot reach a
+    /// quorum therefore refuses nothing, even if its own disk is full: its commands wait, as they
+    /// do during any partition.
     pub(super) fn refusal(&self, raft: &Raft, router: &Router) -> Option<Refusal> {
         match self.free_space_of_quorum(raft, router)? {
             FreeSpace::Enough => None,

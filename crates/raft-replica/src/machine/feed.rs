@@ -39,9 +39,11 @@ use super::Entry;
 /// assert_eq!(changes.after(EventId::START, 500), Err(Gone)); // this reader would miss "booked"
 /// ```
 ///
-/// Nothing drops events by itself. A feed of changes forgets by count, with [`keep_last`](Self::keep_last). An outbox
-/// forgets by acknowledgement: a worker delivers the [oldest events](Self::iter), and then proposes a command that calls
-/// [`drop_through`](Self::drop_through). It may deliver an event twice, so give the receiver the id as an idempotency key.
+/// A feed never drops events automatically. A feed of changes keeps a fixed number of them, with
+/// [`keep_last`](Self::keep_last). An outbox drops them once they are acknowledged: a worker
+/// delivers the [oldest events](Self::iter), and then proposes a command that calls
+/// [`drop_through`](Self::drop_through). It may deliver an event twice, so give the receiver the id
+/// as an idempotency key.
 ///
 /// # Cursors
 ///
@@ -50,8 +52,9 @@ use super::Entry;
 /// it cannot:
 ///
 /// - The reader was too slow, and the feed has dropped an unread event.
-/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that it has read. A counter
-///   would not reveal this, because the new cluster would give the same numbers to other events.
+/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the
+///   reader has seen. A counter would not reveal this, because the new cluster would give the same
+///   numbers to other events.
 ///
 /// After `Gone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
 /// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags also reports `Gone`.

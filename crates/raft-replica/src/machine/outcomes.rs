@@ -34,7 +34,8 @@ pub(crate) enum NoResponse {
 pub(crate) struct Outcomes {
     ranges: Vec<Result<Range<usize>, NoResponse>>,
     responses: Vec<u8>,
-    /// The `Entry::index` of the first command. It only serves logs, so snapshots leave it out.
+    /// The `Entry::index` of the first command. It is used only for logging, so snapshots leave it
+    /// out.
     #[serde(skip)]
     pub(super) first_index: Option<u64>,
 }

@@ -1,11 +1,12 @@
-//! The table of request ids. It lets a client repeat a command on any server.
+//! The table of request ids. It makes retries of a command idempotent, on any server.
 //!
 //! **Each id that was ever recorded is in the table, or is at or below its floor.** Only the other ids count as new,
 //! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
 //! command when it returns, however late that is. Only [`RequestTable::reset_time`] gives this up, for the ids that it drops.
 //!
-//! The table forgets ids only by their number, and never by their age. The log's time may be far ahead of correct
-//! clocks. Ids from those clocks then still work, until other clients fill the table with ids from the log's time.
+//! The table evicts ids only when it has too many, never because of their age. The log's time may
+//! be far ahead of correct clocks. Ids from those clocks then still work, until other clients fill
+//! the table with ids from the log's time.
 //!
 //! The ids and the floor follow from the log alone, so all servers decide alike. The responses do
 //! not: their sizes differ between versions of a program. Responses therefore have a separate
@@ -81,7 +82,7 @@ pub(super) struct Summary {
     response_bytes: usize,
 }
 
-/// What all servers know about an id.
+/// The record of an id, which is the same on all servers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     digest: Digest,
@@ -185,8 +186,8 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         Ok(())
     }
 
-    /// Keeps the summary true if a command has deleted the maps. A machine on disk can do that, since they are tables
-    /// in its database. All servers then forget the same ids.
+    /// Keeps the summary correct if a command has deleted the maps. A machine on disk can do that,
+    /// since they are tables in its database. All servers then forget the same ids.
     fn forget_deleted(&mut self) -> Result<(), MachineError> {
         if self.records.count()? == 0 {
             self.summary.floor = self.summary.floor.max(self.summary.greatest);
@@ -258,7 +259,7 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         response: Response,
         limits: RequestLimits,
     ) -> Result<(), MachineError> {
-        // A response that cannot stay must not cost the others.
+        // A response that is too large to keep must not evict the others.
         if response.size() > limits.max_response_bytes {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The errors of a replica. That of a command stands next to the pending command.
+//! The errors of a replica. The error of a command is defined in `pending`.
 
 use std::error::Error;
 use std::fmt;
@@ -38,7 +38,7 @@ pub enum StartError {
     /// All servers have `"voter": false`.
     #[error("the configuration has no voter; remove `\"voter\": false` from a server")]
     NoVoters,
-    /// The operating system has refused a thread or a random number.
+    /// The operating system failed to start a thread or to provide a random number.
     #[error("cannot start the threads of the server")]
     Threads {
         /// The cause.
@@ -53,7 +53,8 @@ pub enum ReadError {
     /// No leader has confirmed the read in time, or the state machine is blocked. The state is unknown.
     #[error("the read has timed out; check that enough servers run, or see `Replica::status`")]
     TimedOut,
-    /// The time of [`wait_for`](crate::Replica::wait_for) has ended, and a linearizable read has then found nothing.
+    /// [`wait_for`](crate::Replica::wait_for) has timed out, and a final linearizable read did not
+    /// find the awaited state.
     #[error("the awaited state has not appeared in time")]
     NotFound,
     /// This server has [diverged](crate::ConditionKind::Diverged), so its state is probably wrong. Use another server.
@@ -68,7 +69,8 @@ pub enum ReadError {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// The server does not lead in time. It may be down, or it may not have the whole log.
+    /// The server has not become the leader in time. It may be down, or it may not have the whole
+    /// log.
     #[error("server {to} has not become the leader in time")]
     TimedOut {
         /// The server that should lead.

@@ -46,7 +46,8 @@ impl<R: DeserializeOwned> Pending<R> {
         self.result().unwrap_or_else(|| Err(ProposeError::TimedOut(self)))
     }
 
-    /// Returns the [`Entry::index`](crate::Entry::index) of the command, for a log. Call this after `(&mut pending).await`.
+    /// Returns the [`Entry::index`](crate::Entry::index) of the command, for example to log it.
+    /// Call this after `(&mut pending).await`.
     ///
     /// Each attempt with a request id has its own index. The result is `None` while the command is under way, if it was
     /// never proposed, or if this server has taken the response from a snapshot.
@@ -138,14 +139,16 @@ pub enum ProposeError<R> {
     /// day, or until the responses to later commands take 32 MiB.
     #[error("an earlier attempt with this request id was applied, but its response is gone")]
     AlreadyApplied,
-    /// The request id is older than all that the cluster remembers. This attempt did nothing, and no later one will.
-    /// An earlier attempt may have been applied, so look at the state before you use a new id.
+    /// The request id is older than any id that the cluster remembers. This attempt did nothing,
+    /// and no later one will. An earlier attempt may have been applied, so look at the state before
+    /// you use a new id.
     #[error(
         "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
     )]
     Expired,
-    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time). This attempt did
-    /// nothing. But another one with this id may be applied once its time has come, so the outcome is unknown.
+    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time).
+    /// This attempt did nothing. However, another attempt with this id may be applied once the
+    /// cluster's time has caught up, so the outcome is unknown.
     #[error(
         "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
     )]
@@ -156,8 +159,9 @@ pub enum ProposeError<R> {
         "there is no response yet, but the command may still be applied; check that enough servers run, or see `Replica::status`"
     )]
     TimedOut(Pending<R>),
-    /// The command was committed, but its response is gone. This server has caught up by a snapshot, which keeps
-    /// only 16 MiB of its responses. The lost outcome may also have been an error such as `NotUpgraded`.
+    /// The command was committed, but its response is gone. This server has caught up from a
+    /// snapshot, which keeps only 16 MiB of its responses. The lost outcome may also have been an
+    /// error such as `NotUpgraded`.
     #[error(
         "the command was committed, but its response is gone, since this server was far behind"
     )]

@@ -1,10 +1,10 @@
-//! What a server has shown that it can do.
+//! The capabilities that a server has demonstrated.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::Index;
 
-/// What a server has shown that it can do with a recent entry of the leader. Each capability includes the ones
+/// How far a server has processed a recent entry of the leader. Each capability includes the ones
 /// before it.
 ///
 /// A server that has the entries is not necessarily useful. Its state machine may hang, or may fail to load a
@@ -22,7 +22,8 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// Returns what a server has shown with the entry at index `recent`. The indexes say nothing about serving.
+    /// Returns the capability that a server has demonstrated with the entry at index `recent`. The
+    /// indexes say nothing about serving.
     pub(crate) fn shown(recent: Index, durable: Index, applied: Index) -> Option<Self> {
         if durable < recent {
             None

@@ -30,13 +30,14 @@ pub struct ClusterStatus {
 pub struct ServerStatus {
     /// The server.
     pub pid: Pid,
-    /// Its url in the cluster's log. Before the asking server has a log, it is that in the configuration.
+    /// Its url in the cluster's log. If the asking server has no log yet, this is the url in the
+    /// configuration.
     pub url: String,
     /// Whether it is a member, as a voter or as a learner.
     pub member: bool,
     /// Whether it counts for a majority.
     pub voter: bool,
-    /// How far the server has got with the last entry that was committed before the call. `None`
+    /// How far the server has processed the last entry that was committed before the call. `None`
     /// means that it has not answered or has not written that entry, or that no leader with a
     /// majority has answered.
     pub capability: Option<Capability>,
@@ -46,9 +47,10 @@ pub struct ServerStatus {
     pub version: Option<u32>,
     /// How many committed entries it has not applied, if it has answered.
     pub lag: Option<u64>,
-    /// The time since any answering server has got a packet from it, or `None` if none has since its own start.
+    /// The time since any answering server last received a packet from it, or `None` if none of
+    /// them has received one since it started.
     pub since_last_contact: Option<Duration>,
-    /// Its answer to this call. It is never an older one.
+    /// Its answer to this call. Answers to earlier calls are never reused.
     pub report: Option<ServerReport>,
 }
 
@@ -94,7 +96,7 @@ pub enum CheckError {
     #[error("this server waits for its promotion, demotion or removal")]
     OtherRole,
     /// A majority needs this server, since these voters are not healthy.
-    #[error("the others are no majority without this server; down or behind: {}", list(.0))]
+    #[error("a majority needs this server; down or behind: {}", list(.0))]
     Unhealthy(Vec<Pid>),
     /// The other voters cannot all connect to each other, and a majority needs this server to relay their packets.
     #[error(
@@ -105,8 +107,6 @@ pub enum CheckError {
     #[error("commands would fail without this server, since the disk or the log is full on {}; begin there", list(.0))]
     LowOnSpace(Vec<Pid>),
     /// A majority needs all voters, since there are fewer than three.
-    #[error(
-        "the others are no majority without this server, since there are fewer than three voters"
-    )]
+    #[error("a majority needs this server, since there are fewer than three voters")]
     TooFewVoters,
 }

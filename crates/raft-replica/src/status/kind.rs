@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 /// Defines [`ConditionKind`] from one table, so that each variant has a name and is part of `ALL`.
 macro_rules! condition_kinds {
     ($($(#[$documentation:meta])* $variant:ident = $name:literal,)*) => {
-        /// What a [`Condition`](crate::Condition) is about. Situations with the same cure have the same kind.
+        /// What a [`Condition`](crate::Condition) is about. Situations with the same remedy have
+        /// the same kind.
         ///
-        /// `Display` writes a name such as `disk_low`. That name is the label `kind` in the metrics, and has a row with
-        /// the cure in the runbook, `docs/operating/conditions.md` in the repository.
+        /// `Display` writes a name such as `disk_low`. That name is the label `kind` in the
+        /// metrics, and has a row with the remedy in the runbook, `docs/operating/conditions.md` in
+        /// the repository.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         #[non_exhaustive]
@@ -121,7 +123,8 @@ condition_kinds! {
     SnapshotFailed = "snapshot_failed",
     /// The last snapshot was not decoded, because a second state might not have fit in memory.
     SnapshotUnchecked = "snapshot_unchecked",
-    /// The last snapshot has turned `Some(None)` or `Some(())` into `None`, so a server that loads it has another state.
+    /// The last snapshot has turned `Some(None)` or `Some(())` into `None`, so a server that loads
+    /// it has a different state.
     SnapshotChangesValue = "snapshot_changes_value",
     /// A snapshot could not be sent or received. The servers keep trying.
     TransferFailed = "transfer_failed",
@@ -142,7 +145,7 @@ impl fmt::Display for ConditionKind {
     }
 }
 
-/// Kinds travel by name, so a new one needs no new version of the protocol.
+/// Kinds are serialized by name, so a new one needs no new version of the protocol.
 impl From<String> for ConditionKind {
     fn from(name: String) -> Self {
         Self::ALL.iter().copied().find(|kind| kind.name() == name).unwrap_or(Self::Unknown)

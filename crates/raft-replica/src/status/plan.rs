@@ -13,10 +13,10 @@ use super::Condition;
 pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,
-    /// What the change would wait for after these steps, or `None` if they complete it.
+    /// Why the change would have to wait after these steps, or `None` if they complete it.
     pub waiting: Option<Condition>,
-    /// The voters that the change removes or demotes, in order, even if it waits before these steps. A listed voter
-    /// counts also while it joins or rejoins.
+    /// The voters that the change removes or demotes, in order, even if it waits before these
+    /// steps. A listed voter is included even while it joins or rejoins.
     pub dropped_voters: Vec<Pid>,
 }
 
@@ -28,7 +28,7 @@ pub enum Step {
     SetUrl(Pid, String),
     /// Accepts this public key from a server.
     AddKey(Pid, String),
-    /// Revokes this public key of a server for good.
+    /// Permanently revokes this public key of a server.
     RevokeKey(Pid, String),
     /// Adds a server as a learner.
     Add(Pid),

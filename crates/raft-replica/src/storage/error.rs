@@ -79,7 +79,7 @@ impl From<Corruption> for io::Error {
     }
 }
 
-/// Why the log or its log maintenance could not write.
+/// Why the log or its maintenance could not write.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     /// Space or file descriptors have run out. Nothing is lost, and a later attempt can succeed.
@@ -102,13 +102,13 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         || matches!(error_code(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Returns whether the disk has failed. btrfs and ZFS also report a flipped bit in this way, and ext4 and XFS a wrong checksum
-/// of their own structures.
+/// Returns whether the disk has failed. btrfs and ZFS also use these errors for a flipped bit, and
+/// ext4 and XFS use them for a wrong checksum in their metadata.
 pub(super) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
 }
 
-/// Returns whether a corrupt file can cause this error of a read.
+/// Returns whether a corrupt file can cause this read error.
 pub(super) fn may_be_corruption(error: &io::Error) -> bool {
     Corruption::of(error).is_some() || is_disk_error(error)
 }

@@ -5,8 +5,9 @@
 //! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`Progress::oldest`] after the
 //!   snapshot has its name, and never beyond the segment with its last synced batch. They are deleted oldest first, as
 //!   far as the [`Retention`] demands.
-//! - **The files of a former member stay while they may be the last copy.** They are deleted when the cluster has
-//!   promoted its successor, which then has all committed entries. The files of another cluster stay for good.
+//! - **The files of a former member stay while they may be the last copy.** They are deleted when
+//!   the cluster has promoted its successor, which then has all committed entries. The files of
+//!   another cluster are never deleted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -44,7 +45,7 @@ pub(crate) struct LogMaintenance<F: Files> {
 /// A measurement of the disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskUsage {
-    /// Some file systems do not tell their space.
+    /// Some file systems do not report their free space.
     pub space: Option<DiskSpace>,
     /// The size of the old segments, which the log maintenance deletes when their space is needed.
     pub history_bytes: u64,
@@ -58,7 +59,7 @@ struct Released {
     bytes: u64,
 }
 
-/// The state that the log shares with its log maintenance.
+/// The state that the log shares with its maintenance.
 #[derive(Debug)]
 pub(crate) struct Shared<F: Files> {
     /// Locked during the allocation. The log needs it only when a segment is full.

@@ -187,7 +187,8 @@ fn cluster_name(content: &[u8]) -> Option<String> {
     record::read(content, 0)
 }
 
-/// Creates all files of a member before it gets the directory. From then on, a missing file means corruption.
+/// Creates all files of a member before the member takes over the directory. From then on, a
+/// missing file means corruption.
 pub(super) fn create_member(
     files: &MemberFiles<impl Files>,
     identity: &Identity,
@@ -242,7 +243,8 @@ fn resume<F: Files>(
     let former = identity.former.clone();
     let mut maintenance =
         LogMaintenance::open(files.clone(), wal.shared(), checkpoints.clone(), former)?;
-    // The server starts without these writes. The log maintenance retries the note, and the next start the name.
+    // The server starts without these writes. The log maintenance retries the note, and the next
+    // start writes the name again.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found, checkpoints.as_ref());

@@ -59,7 +59,7 @@ impl Found {
         Ok(found)
     }
 
-    /// Reads the files of a member. An unreadable place counts as corruption.
+    /// Reads the files of a member. An unreadable sector counts as corruption.
     pub(super) fn read(
         files: &MemberFiles<impl Files>,
         depth: Depth,
@@ -353,7 +353,7 @@ impl Replay {
     fn push(&mut self, entry: LogEntry) -> Option<()> {
         let before = entry.id.index.checked_sub(entry.payload.width())?;
         if before < self.base {
-            // The entry replaces some of an older segment.
+            // The entry replaces entries of an older segment.
             *self = Self { base: before, ..Self::default() };
         }
         let kept = self.count_to(before)?;

@@ -42,7 +42,7 @@ pub(super) struct Needs {
     pub reserve: u64,
     /// The latest snapshot. The next one has to fit beside it.
     pub snapshot: u64,
-    /// The entries after that snapshot. The state may have grown by as much.
+    /// The entries after that snapshot. The state may have grown by the same amount.
     pub entries: u64,
     /// The reserve for the growth of a database.
     pub growth: u64,
@@ -115,7 +115,7 @@ impl Disk {
         } else {
             needs.level_at(lasting_bytes.max(free_bytes))
         };
-        // A level ends only by a measurement, and with a margin.
+        // The level improves only after a measurement, and only with a margin.
         let margin = needs.reserve / 4;
         let kept = self.level.min(needs.level_at(free_bytes.saturating_sub(margin)));
         self.level = reached.max(kept);
@@ -126,7 +126,7 @@ impl Disk {
         let database_bytes = self.usage.database_bytes;
         // The leader's database may have grown meanwhile.
         let copy_bytes = database_bytes + database_bytes / 4;
-        // The margin keeps the warning from coming and going with the size of the log.
+        // The margin keeps the warning from flapping with the size of the log.
         let margin = if self.lacks_space_for_transfer { reserve } else { 0 };
         let has_space = free_bytes >= copy_bytes + reserve + margin;
         self.lacks_space_for_transfer = database_bytes > 0 && !has_space;

@@ -14,7 +14,8 @@ use crate::backup::BackupInfo;
 use crate::engine::Until;
 use crate::status::{ClusterStatus, Plan, Status};
 
-/// How much longer the client waits than the server, whose error says more.
+/// How much longer the client waits than the server, so that it receives the server's more specific
+/// error.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// How long the client waits within a backup. The server checks a whole database before it sends the last part.
@@ -83,8 +84,9 @@ impl Client {
         self.call(Operation::Ready, io::sink())
     }
 
-    /// Checks that the cluster keeps working without the server: a quorum of the voters stays healthy and connected, and
-    /// has enough free space for the commands that the cluster accepts now. See [`Replica::can_stop`](crate::Replica::can_stop).
+    /// Checks that the cluster keeps working without the server: a quorum of the voters stays
+    /// healthy and connected, and has enough free space for the commands that the cluster accepts
+    /// now. See [`Replica::can_stop`](crate::Replica::can_stop).
     pub fn can_stop(&self) -> Result<(), AdminError> {
         self.call(Operation::CanStop, io::sink())
     }
@@ -99,7 +101,8 @@ impl Client {
         self.call(Operation::Plan(config.to_owned()), io::sink())
     }
 
-    /// Makes the cluster consist of the servers in this text of a configuration file.
+    /// Changes the members to the servers listed in `config`, which is the text of a configuration
+    /// file.
     pub fn reconfigure(&self, config: &str) -> Result<(), AdminError> {
         self.call(Operation::Reconfigure(config.to_owned()), io::sink())
     }

@@ -76,7 +76,7 @@ fn restore_next_to_a_cluster(limits: Limits, random: &mut Rng) {
     assert!(cluster.run_until(limit, is_blocked), "the stray server does not say what is wrong");
 }
 
-/// Wipes a member of the real cluster, or lets the stray server forget the other servers' replies.
+/// Wipes a member of the real cluster, or restarts or isolates the stray server.
 fn disturb(cluster: &mut Journals, stray: Pid, victim: Pid, random: &mut Rng) {
     if victim != stray {
         if random.u8(..4) == 0 {
