@@ -80,15 +80,18 @@ impl<F: Files> ProcessParts<F> {
             response_bytes,
             request_limits,
         );
+        let apply = MachineWorker {
+            applier,
+            database_reserve_bytes,
+            needs_snapshot: false,
+            checkpoints: snapshots.checkpoints().cloned(),
+        };
+        // If a full disk has stopped the last process, its unfinished writes take the space that the replay needs.
+        apply.trim_if_low_on_space(apply.max_changed_bytes());
         let parts = Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
             maintenance,
-            apply: Box::new(MachineWorker {
-                applier,
-                database_reserve_bytes,
-                needs_snapshot: false,
-                checkpoints: snapshots.checkpoints().cloned(),
-            }),
+            apply: Box::new(apply),
             reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
             snapshots: SnapshotWorker {
                 snapshots,
@@ -245,9 +248,7 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
             self.needs_snapshot |= changed_bytes > limit / 3;
             if changed_bytes > limit {
                 self.applier.capture()?;
-                if limit < self.usual_changed_bytes() {
-                    self.trim();
-                }
+                self.trim_if_low_on_space(limit);
             }
         }
         Ok(outcomes)
@@ -255,10 +256,11 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
 
     /// Returns the pages that a checkpoint has freed to the file system. redb may fill the holes of its file before it
     /// reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
-    fn trim(&self) {
-        if let Some(checkpoints) = &self.checkpoints {
+    fn trim_if_low_on_space(&self, max_changed_bytes: u64) {
+        let Some(checkpoints) = &self.checkpoints else { return };
+        if max_changed_bytes < self.usual_changed_bytes() {
             // The batch may fit anyway. If the error lasts, the next transaction or the engine's trim reports it.
-            let _ = checkpoints.trim();
+            let _ = checkpoints.force_trim();
         }
     }
 

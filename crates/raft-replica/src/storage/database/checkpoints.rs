@@ -241,14 +241,30 @@ impl<F: Files> Checkpoints<F> {
     /// They cannot simply count as free space, because redb may fill the holes of its file before it reuses a large free
     /// range.
     ///
-    /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open.
+    /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
+    /// the trim has to give up its own view for lack of space.
     pub(crate) fn trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
         let Some(Trimming { view, mut needed }) = database.begin_trim(self.side_file()?) else {
             return Err(io::Error::new(ErrorKind::ResourceBusy, "an old read still needs them"));
         };
-        needed.extend(database.volume().confirm(|| PageMap::new(&view))?.blocks());
-        view.discard_all_but(&needed)
+        let result = database.volume().confirm(|| PageMap::new(&view)).and_then(|pages| {
+            needed.extend(pages.blocks());
+            view.discard_all_but(&needed)
+        });
+        match result {
+            Err(error) if view.has_ended() => Err(io::Error::new(ErrorKind::ResourceBusy, error)),
+            result => result,
+        }
+    }
+
+    /// Trims the database although a backup, a transfer or another trim still reads an earlier checkpoint. These fail,
+    /// which is better than a full disk that stops the server.
+    pub(crate) fn force_trim(&self) -> io::Result<()> {
+        if let Some(database) = self.in_use() {
+            database.volume().end_outdated_views("the server needs its disk space");
+        }
+        self.trim()
     }
 
     /// Removes the databases that the one in use has overtaken.

@@ -159,6 +159,16 @@ impl Volume {
         self.views.lock().iter().filter_map(Weak::upgrade).any(|view| view.lock().is_outdated())
     }
 
+    /// Makes all further reads of these views fail, and frees the blocks that they have saved.
+    pub(crate) fn end_outdated_views(&self, cause: &str) {
+        for view in self.views.lock().iter().filter_map(Weak::upgrade) {
+            let mut view = view.lock();
+            if view.is_outdated() {
+                view.end(cause);
+            }
+        }
+    }
+
     fn last_commit(&self) -> Arc<Commit> {
         Arc::clone(&self.state.lock().commit)
     }

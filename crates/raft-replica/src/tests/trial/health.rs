@@ -54,8 +54,7 @@ fn check_member(site: &Site, pid: Pid, leader: Pid, membership: &Membership) -> 
         true => Role::Follower,
         false => Role::Learner,
     };
-    let machine = site.cluster.machine_kind();
-    if let Some(condition) = status.conditions.iter().find(|it| !outlasts_faults(it, machine)) {
+    if let Some(condition) = status.conditions.iter().find(|it| !outlasts_faults(it, site, pid)) {
         return Err(format!("it still reports {}", condition.kind));
     }
     require(status.role == role && status.leader == Some(leader), "the role is wrong")?;
@@ -119,12 +118,16 @@ pub(super) fn is_unfit(status: &Status) -> bool {
         || status.has(ConditionKind::LogFull)
 }
 
-fn outlasts_faults(condition: &Condition, machine: MachineKind) -> bool {
+fn outlasts_faults(condition: &Condition, site: &Site, pid: Pid) -> bool {
     match condition.kind {
         _ if condition.severity == Severity::Problem => false,
-        // Incidents stay for minutes. That includes a failure to prepare a checkpoint or to trim a database.
+        // Incidents stay for minutes.
         ConditionKind::Corruption | ConditionKind::TransferFailed => true,
-        ConditionKind::SnapshotFailed => machine == MachineKind::OnDisk,
+        // A failure to prepare a checkpoint or to trim a database is such an incident, but it needs a faulty disk.
+        ConditionKind::SnapshotFailed => {
+            let had_disk_fault = site.checks.borrow().outcomes.may_lack_space.contains(&pid);
+            site.cluster.machine_kind() == MachineKind::OnDisk && had_disk_fault
+        }
         // Only a restore corrects the time, and only a restart the configuration.
         ConditionKind::TimeAhead | ConditionKind::ConfigMismatch => true,
         _ => false,
