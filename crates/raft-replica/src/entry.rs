@@ -122,6 +122,20 @@ impl LogEntry {
         self.id.index.saturating_sub(self.payload.width())
     }
 
+    /// Returns an entry with the first commands of this batch, unless `count` is 0.
+    ///
+    /// Only a restore may put the result into a log, since the logs of a running cluster must match.
+    pub(crate) fn beginning(&self, count: usize) -> Option<Self> {
+        let Payload::Command(command) = &self.payload else { return None };
+        let positions: Vec<usize> = (0..count).collect();
+        let body = command.body.select(&positions)?;
+        Some(Self {
+            id: LogId { term: self.id.term, index: self.previous_index() + count as u64 },
+            time: self.time,
+            payload: Payload::Command(Command { body, ..*command }),
+        })
+    }
+
     /// Adds this entry to the terms of the committed log.
     ///
     /// A restored cluster forgets the entries of its backup. A follower would take their members, addresses and keys.

@@ -37,7 +37,7 @@ impl<R: Read> Commands<R> {
         let mut backup = Reader::new(from)?;
         backup.skip_snapshot()?;
         let snapshot = backup.state();
-        let first_index = snapshot.entry_index(snapshot.last.index.next());
+        let first_index = snapshot.entry_index(snapshot.last_applied().next());
         Ok(Self { backup: Some(backup), first_index, batch: vec::IntoIter::default() })
     }
 
@@ -48,7 +48,8 @@ impl<R: Read> Commands<R> {
 
     fn next_command(&mut self) -> Result<Option<LoggedCommand>, BackupError> {
         loop {
-            if let Some(command) = self.batch.next() {
+            // A checkpoint may include the beginning of the first batch.
+            if let Some(command) = self.batch.find(|command| command.index >= self.first_index) {
                 return Ok(Some(command));
             }
             let Some(mut backup) = self.backup.take() else { return Ok(None) };

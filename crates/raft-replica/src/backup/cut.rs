@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 
 use super::BackupError;
 use super::validator::CheckedEntry;
-use crate::entry::{Command, LogEntry, Payload, Timestamp};
-use crate::id::{Index, LogId, MachineKind};
+use crate::entry::{LogEntry, Timestamp};
+use crate::id::{Index, MachineKind};
 use crate::machine::{Header, is_from_the_future};
 use crate::request_id::RequestId;
 
@@ -83,7 +83,9 @@ impl Cutter {
         };
         let kept = if kept_width < width {
             self.drop_rest(&next, kept_width);
-            beginning_of(&next.entry, kept_width)
+            // The kept commands may have been answered. No other log will ever have this shortened entry, because the
+            // restored server replaces it by a snapshot before it adds a member.
+            next.entry.beginning(kept_width)
         } else {
             Some(next.entry)
         };
@@ -132,19 +134,4 @@ impl Cutter {
         let floor = if is_from_the_future(id, self.now) { present } else { id };
         self.cut.request_floor = self.cut.request_floor.max(Some(floor));
     }
-}
-
-/// Returns an entry with the first commands of a batch, unless `count` is 0. These commands may have been answered.
-///
-/// A running cluster never splits an entry, because its logs must match. No other log will ever have this entry, since the
-/// restored server replaces it by a snapshot before it adds a member.
-fn beginning_of(entry: &LogEntry, count: usize) -> Option<LogEntry> {
-    let Payload::Command(command) = &entry.payload else { return None };
-    let positions: Vec<usize> = (0..count).collect();
-    let body = command.body.select(&positions)?;
-    Some(LogEntry {
-        id: LogId { term: entry.id.term, index: entry.previous_index() + count as u64 },
-        time: entry.time,
-        payload: Payload::Command(Command { body, ..*command }),
-    })
 }

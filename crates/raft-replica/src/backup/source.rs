@@ -193,7 +193,7 @@ fn replay(
     if let Some(batch) = state.unfinished_entry().cloned() {
         let first = entries.clone().next().transpose().map_err(BackupError::Directory)?;
         // The batch is committed. A log without it ends before it, or has only uncommitted entries from there on.
-        // The term identifies it. Its last index does not, because a restore may have dropped its last commands.
+        // The term identifies it. Its last index does not, because the checkpoint has only its beginning.
         if first.is_none_or(|first| first.id.term != batch.id.term) {
             state.apply(&batch);
             return Ok((Box::new([Ok(batch)].into_iter()), state));

@@ -127,7 +127,8 @@ pub(crate) struct Header {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct UnfinishedBatch {
-    /// A server applies a committed entry even before its own log has it, so a backup may need this copy.
+    /// The commands that were applied. A server applies a committed entry even before its own log has it, so a backup may
+    /// need this copy. It omits the other commands, because a restore may drop those.
     pub entry: LogEntry,
     /// The outcomes of the commands that were applied.
     pub outcomes: Outcomes,
@@ -171,7 +172,7 @@ impl Header {
         self.unfinished = Some(Box::new(batch));
     }
 
-    /// Returns the entry after `last`, if the state includes some of its commands.
+    /// Returns the part of the entry after `last` that the state includes, if any.
     pub(crate) fn unfinished_entry(&self) -> Option<&LogEntry> {
         self.unfinished.as_ref().map(|batch| &batch.entry)
     }

@@ -62,8 +62,8 @@ fn a_batch_may_change_more_than_the_free_space_also_at_a_follower_that_catches_u
     assert_eq!(count_events(&cluster, THREE, is_transfer), 0);
 }
 
-#[test]
-fn a_server_continues_inside_a_batch_although_its_reserve_is_gone() {
+/// Returns a single server that has lost power with a checkpoint inside its last batch.
+fn crashed_inside_batch() -> Databases {
     let mut undisturbed = crowded(1, 600_000);
     let before = undisturbed.disk(ONE).changes();
     rewrite_rows(&mut undisturbed, 64);
@@ -76,10 +76,31 @@ fn a_server_continues_inside_a_batch_although_its_reserve_is_gone() {
     cluster.run(millis(100));
     cluster.cut_power(ONE);
     assert!(has_checkpoint_inside_batch(&cluster, ONE));
+    cluster
+}
 
+#[test]
+fn a_server_continues_inside_a_batch_although_its_reserve_is_gone() {
+    let mut cluster = crashed_inside_batch();
     cluster.disk(ONE).limit_space(Some(cluster.disk(ONE).used_space() + 120_000));
     cluster.try_start(ONE).unwrap();
     assert_has(&mut cluster, ONE, 128);
+}
+
+#[test]
+fn a_server_that_starts_on_a_full_disk_returns_its_free_pages_before_it_replays_the_log() {
+    let mut cluster = crowded(1, 5_000_000);
+    cluster.propose(ONE, Command::DropBallast);
+    checkpoint(&mut cluster, ONE);
+    add_ballast(&mut cluster, 140_000);
+    append(&mut cluster, ONE, [64]);
+    cluster.kill(ONE);
+
+    let before = cluster.disk(ONE).used_space();
+    cluster.disk(ONE).limit_space(Some(before));
+    cluster.try_start(ONE).unwrap();
+    assert!(cluster.disk(ONE).used_space() < before - 500_000, "{cluster:#?}");
+    assert_has(&mut cluster, ONE, 65);
 }
 
 #[test]
@@ -100,13 +121,18 @@ fn deleted_rows_return_their_space_without_an_operator() {
 
 #[test]
 fn a_server_that_is_low_on_space_returns_free_pages_while_it_applies_commands() {
-    let mut cluster = crowded(3, 600_000);
+    let mut cluster = crowded(3, 270_000);
+    // The pages that have been free all along become holes, so the view below saves nothing and takes no space.
+    cluster.run(seconds(6));
     let before = cluster.disk(THREE).used_space();
-    cluster.disk(THREE).limit_space(Some(before + 250_000));
+    cluster.disk(THREE).limit_space(Some(before + 280_000));
+    // A backup, a transfer or an earlier trim still reads the old checkpoint.
+    let snapshots = cluster.process(THREE).unwrap().parts.snapshots.files();
+    let _old_view = StoredSnapshot::open(snapshots, snapshots.latest().unwrap().unwrap()).unwrap();
     // Only the state machine makes progress, so the engine cannot trim.
     cluster.server(THREE).disk_delay = FOREVER;
     cluster.propose(ONE, Command::DropBallast);
-    for row in 0..ROWS / 2 {
+    for row in 0..ROWS / 5 {
         cluster.propose(ONE, Command::RewriteBallast(row));
     }
     cluster.run(millis(100));
@@ -210,8 +236,8 @@ fn a_follower_without_space_for_a_transfer_names_a_cure_that_works() {
     assert_has(&mut cluster, THREE, 124);
 }
 
-/// Returns a cluster whose third server has stopped with a checkpoint inside the last batch.
-fn stopped_inside_batch() -> Databases {
+#[test]
+fn a_backup_has_the_applied_part_of_a_batch_although_the_log_lacks_it() {
     let mut cluster = crowded(3, 600_000);
     // The follower applies the batch, but neither writes it nor takes the checkpoint after it.
     cluster.server(THREE).disk_delay = FOREVER;
@@ -219,40 +245,53 @@ fn stopped_inside_batch() -> Databases {
     cluster.run(millis(100));
     cluster.kill(THREE);
     assert!(has_checkpoint_inside_batch(&cluster, THREE));
-    cluster
-}
-
-#[test]
-fn a_backup_finishes_the_batch_of_its_checkpoint_although_the_log_lacks_it() {
-    let mut cluster = stopped_inside_batch();
     let found = inspect(cluster.disk(THREE).start_process()).unwrap();
     assert_eq!(found.recovered.entries, []);
 
     let backup = cluster.backup(THREE).unwrap();
-    // A rewind cannot drop the commands that the checkpoint includes.
     let included = verify(&backup[..]).unwrap().snapshot;
-    assert!(included > found.recovered.snapshot.unwrap().last.index.0);
-    cluster.wipe(THREE);
-    let rewound = cluster.prepare_restore(THREE, &backup, RestoreOptions::new().before(included));
-    assert!(matches!(rewound, Err(BackupError::InSnapshot { .. })), "{rewound:?}");
-
+    let applied_commands = included - found.recovered.snapshot.unwrap().last.index.0;
     cluster.rebuild(&file([ONE]), ONE, &backup);
     cluster.try_start(ONE).unwrap();
-    assert_has(&mut cluster, ONE, 128);
+    // Every second command of the batch appends an id.
+    assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+}
+
+#[test]
+fn the_commands_of_a_backup_begin_where_a_rewind_can_cut() {
+    let mut cluster = crashed_inside_batch();
+    let backup = cluster.backup(ONE).unwrap();
+    let mut listed = commands(&backup[..]).unwrap();
+    let first = listed.first_index();
+    assert_eq!(listed.next().unwrap().unwrap().index, first);
+
+    cluster.wipe(ONE);
+    let rewound = cluster.prepare_restore(ONE, &backup, RestoreOptions::new().before(first - 1));
+    assert!(matches!(rewound, Err(BackupError::InSnapshot { .. })), "{rewound:?}");
+    cluster.prepare_restore(ONE, &backup, RestoreOptions::new().before(first)).unwrap();
 }
 
 #[test]
 fn a_backup_after_a_cut_inside_the_batch_of_its_checkpoint_lacks_the_dropped_commands() {
-    let mut cluster = stopped_inside_batch();
-    let original = cluster.backup(THREE).unwrap();
+    let mut cluster = crashed_inside_batch();
+    let original = cluster.backup(ONE).unwrap();
     let old = verify(&original[..]).unwrap();
-    let cut = old.snapshot + 1;
-    cluster.wipe(THREE);
-    let prepared = cluster.prepare_restore(THREE, &original, RestoreOptions::new().before(cut));
+    let cut = old.snapshot + 2;
+    cluster.wipe(ONE);
+    let prepared = cluster.prepare_restore(ONE, &original, RestoreOptions::new().before(cut));
     prepared.unwrap().commit().unwrap();
+    let indexes = |backup: &[u8]| -> Vec<u64> {
+        commands(backup).unwrap().map(|command| command.unwrap().index).collect()
+    };
 
-    let rewound = cluster.backup(THREE).unwrap();
-    let last_command = commands(&rewound[..]).unwrap().last().unwrap().unwrap();
-    assert_eq!(last_command.index, cut - 1);
+    let rewound = cluster.backup(ONE).unwrap();
+    assert_eq!(indexes(&rewound), [cut - 1]);
     assert_ne!(verify(&rewound[..]).unwrap().cluster_id, old.cluster_id);
+
+    // The checkpoint alone must not bring them back either.
+    let disk = cluster.disk(ONE).clone();
+    for name in disk.names().iter().filter(|name| name.ends_with(".log")) {
+        disk.remove(name);
+    }
+    assert_eq!(indexes(&cluster.backup(ONE).unwrap()), [0; 0]);
 }
