@@ -100,6 +100,6 @@ impl Visit for Members {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.insert(field.name(), format!("{value:?}"));
+        self.insert(field.name(), format_args!("{value:?}"));
     }
 }

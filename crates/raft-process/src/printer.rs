@@ -20,7 +20,7 @@ const DETAIL_CAPACITY: usize = 3_072;
 const BATCH_BYTES: usize = 4_096;
 
 /// For how long lines gather after a write. Otherwise each line of a busy log would cost a wake-up and a system call.
-const BATCH_TIME: Duration = Duration::from_millis(2);
+const BATCH_TIME: Duration = Duration::from_millis(20);
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
