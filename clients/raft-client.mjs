@@ -29,7 +29,7 @@ const CONNECT_ERRORS = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNE
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
 /**
- * The call has no result. A command was not applied, and never will be.
+ * The call has no result. A command was not applied, unless a proxy or the browser has repeated the request by itself.
  *
  * `status` and `code` are those of the last error, such as 400 and "refused". They are undefined if it had no response.
  */
@@ -46,7 +46,8 @@ export class Failed extends Error {
 /**
  * The command may have been applied, or may be applied later. Continue with `propose(command, error.id)`.
  *
- * `status` and `code` are as in `Failed`. After "expired" or "response_lost", only a query can show what has happened.
+ * `status` and `code` are as in `Failed`. After "expired", "response_lost", "invalid_response" or "reused", only a query
+ * can show what has happened.
  */
 export class Unknown extends Error {
   name = "Unknown";

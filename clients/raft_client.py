@@ -38,7 +38,7 @@ _TRANSIENT_STATUSES = {408, 429, 502, 503, 504}
 
 
 class Failed(Exception):
-    """The call has no result. A command was not applied, and never will be.
+    """The call has no result. A command was not applied, unless a proxy has repeated the request by itself.
 
     `status` and `code` are those of the last error, such as 400 and "refused". They are None if it had no response.
     """
@@ -52,7 +52,8 @@ class Failed(Exception):
 class Unknown(Exception):
     """The command may have been applied, or may be applied later. Continue with `propose(command, error.id)`.
 
-    `status` and `code` are as in `Failed`. After "expired" or "response_lost", only a query can show what has happened.
+    `status` and `code` are as in `Failed`. After "expired", "response_lost", "invalid_response" or "reused", only a
+    query can show what has happened.
     """
 
     def __init__(self, message, id=None, status=None, code=None):

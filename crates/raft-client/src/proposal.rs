@@ -7,7 +7,8 @@ use crate::transport::Reply;
 /// Why there is no response to a command.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// The command was not applied, and it never will be. It is safe to propose it again.
+    /// The command was not applied, so it is safe to propose it again. This assumes that no proxy repeats requests by
+    /// itself.
     #[error("the command was not applied")]
     NotApplied(#[source] Error),
     /// The command may have been applied, or may be applied later. To propose it under a new id could apply it twice.

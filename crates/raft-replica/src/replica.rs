@@ -188,6 +188,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt of
     /// another owner, or one without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same.
+    /// Keep the owner across retries, since that error does not mean that the first attempt has failed.
     /// The cluster compares 32-bit hashes of the owners, so do not let clients choose arbitrary names.
     ///
     /// # Errors

@@ -202,7 +202,8 @@ impl Api {
         let is_watch = matches!(request::watch(request.uri()), Ok(Some(_)));
         let origin = origins.find(request.headers());
         let is_call = Endpoint::CALLS.contains(&endpoint);
-        let is_preflight = is_call && origins::is_preflight(&request);
+        let is_for_pages = is_call || endpoint == Endpoint::OpenApi;
+        let is_preflight = is_for_pages && origins::is_preflight(&request);
         let result = if is_preflight {
             origins.preflight(request.headers())
         } else {

@@ -130,9 +130,10 @@ pub enum ProposeError<R> {
     /// [encoding and decoding](crate::StateMachine#encoding).
     #[error("the command was applied, but its response does not survive encoding: {0}")]
     InvalidResponse(String),
-    /// The request id belongs to another command. This one was not applied, and never will be under this id.
+    /// The request id belongs to another command, or to another [owner](crate::Replica::submit_once_as). This attempt was
+    /// not applied, and no attempt with the same command and owner ever will be.
     #[error(
-        "the request id belongs to another command, so this one was not applied; use a new id for each command"
+        "the request id belongs to another command or another caller, so this attempt was not applied; each command needs its own id"
     )]
     Reused,
     /// An earlier attempt with this request id was applied, but its response is gone. The cluster keeps a response for a

@@ -33,7 +33,7 @@ pub(super) struct LogLine<'a> {
     pub arrival: Instant,
     pub caller: Option<Caller>,
     pub request_id: Option<RequestId>,
-    /// The `Entry::index` of an applied command.
+    /// The position of a successful attempt in the log. It is the command's `Entry::index` unless this is a retry.
     pub index: Option<u64>,
     pub status: Option<StatusCode>,
     pub failure: Option<Code>,

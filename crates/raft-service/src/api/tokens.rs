@@ -66,7 +66,12 @@ impl Tokens {
     /// If the file cannot be read, has another kind of line, has no token, or gives one token different rights
     /// or names.
     pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
-        let file = Reloadable::load(TokenFile(file.as_ref().to_owned()))?;
+        let source = TokenFile(file.as_ref().to_owned());
+        let failed = format!("cannot use {source}");
+        let file = Reloadable::load(source)?;
+        if file.current().is_empty() {
+            return Err(SecretError::Missing).context(&failed);
+        }
         Ok(Self { file, changes: watch::Sender::default() })
     }
 
@@ -129,8 +134,13 @@ impl fmt::Display for TokenFile {
 }
 
 fn parse(text: &str) -> Result<Vec<Arc<Token>>, ParseError> {
+    let lines = match secrets::lines(text) {
+        // Removing the last token must revoke it too.
+        Err(SecretError::Missing) => Vec::new(),
+        lines => lines?,
+    };
     let mut tokens = Vec::new();
-    for line in secrets::lines(text)? {
+    for line in lines {
         tokens.push((parse_line(line)?, line.number));
     }
     tokens.sort_by(|(one, _), (other, _)| one.secret.cmp(&other.secret));

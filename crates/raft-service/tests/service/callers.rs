@@ -96,6 +96,22 @@ fn revoking_a_token_ends_its_watches_and_its_unfinished_requests() {
     assert_eq!(other_watcher.response().unwrap().ok(), json!({"All": {"blue/jobs": 1}}));
 }
 
+#[test]
+fn removing_the_last_tokens_revokes_them() {
+    let site = Site::with_clients(1);
+    let server = start(&site);
+    let url = &server.url;
+    let all = json!("All");
+    let waiting = watch(&all, by("nobody", &query(&all)).send(url).header("etag"), 300);
+    let mut watcher = by("team-red", &waiting).begin(url);
+    await_one_watcher(url);
+
+    site.write("tokens", "");
+
+    assert_eq!(watcher.response().unwrap().problem(), "401 unauthorized");
+    assert_eq!(query(&all).send(url).problem(), "401 unauthorized");
+}
+
 fn start_bookings(site: &Site, filter: &str) -> Server {
     site.write("tokens", TOKENS);
     let options = ["--tokens", "tokens", "--log", "json"];

@@ -189,6 +189,9 @@ fn only_pages_of_an_allowed_origin_may_call() {
     let permission = preflight.clone().header("origin", "https://shop.test").send(&server.url);
     assert_eq!(permission.status, 204);
     assert!(permission.header("access-control-allow-headers").contains("idempotency-key"));
+    let document =
+        request("OPTIONS", "/v1/openapi.json").header("access-control-request-method", "GET");
+    assert_eq!(document.header("origin", "https://shop.test").send(&server.url).status, 204);
     let answer = query(&Value::Null).header("origin", "https://shop.test").send(&server.url);
     assert_eq!(answer.status, 200);
     assert!(answer.header("access-control-expose-headers").contains("etag"));
