@@ -1,4 +1,4 @@
-//! The stream of a backup: `RAFTBACK`, and then these [records](record). Each checksum seeds the next one.
+//! The stream of a backup: `RAFT-BAK`, and then these [records](record). Each checksum seeds the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
@@ -22,12 +22,12 @@ use crate::machine::Header;
 use crate::storage::record::{self, Record};
 use crate::storage::{FrozenCheckpoint, Piece};
 
-const MAGIC: &[u8] = b"RAFTBACK";
+const MAGIC: &[u8] = b"RAFT-BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The format before the first release begins with this. It counts as version 0.
-const UNRELEASED_MAGIC: &[u8] = b"RAFTBKUP";
+/// The formats before the first release begin with one of these. They count as version 0.
+const UNRELEASED_MAGICS: [&[u8]; 2] = [b"RAFTBKUP", b"RAFTBACK"];
 
 /// More than the largest command. A corrupt size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
@@ -79,7 +79,7 @@ impl<R: Read> Reader<R> {
         start.read_to_end(&mut magic).map_err(BackupError::Read)?;
         match &magic[..] {
             MAGIC => {}
-            UNRELEASED_MAGIC => return Err(BackupError::UnknownFormat(0)),
+            old if UNRELEASED_MAGICS.contains(&old) => return Err(BackupError::UnknownFormat(0)),
             _ => return Err(BackupError::NotABackup),
         }
         let mut records = Records::new(stream);

@@ -2,7 +2,7 @@
 //!
 //! | byte | content |
 //! |---|---|
-//! | 0 | `R` |
+//! | 0 | `P` |
 //! | 1, 2 | the oldest and the newest version that the sender speaks |
 //! | 3 | the version of the rest. In version 1, that is an [encoded](encoding) [`Packet`] |
 
@@ -21,7 +21,7 @@ use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
 
-const MAGIC: u8 = b'R';
+const MAGIC: u8 = b'P';
 const VERSION: u8 = 1;
 const PREFIX: [u8; 4] = [MAGIC, Versions::OWN.oldest, Versions::OWN.newest, VERSION];
 

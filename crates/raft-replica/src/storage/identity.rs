@@ -1,6 +1,6 @@
 //! The file `identity` says whose data directory this is. It does not change during the life of a member.
 //!
-//! It consists of `RAFTDATA`, a [record] with the format version of all files, and a record with the
+//! It consists of `RAFT-DIR`, a [record] with the format version of all files, and a record with the
 //! [`Identity`]. Every later format must begin in the same way.
 //!
 //! # Invariant
@@ -21,11 +21,11 @@ use super::salvage::Salvage;
 use crate::id::{MachineKind, MemberId};
 
 pub(super) const IDENTITY: &str = "identity";
-const MAGIC: &[u8] = b"RAFTDATA";
+const MAGIC: &[u8] = b"RAFT-DIR";
 const VERSION: u32 = 1;
 
-/// The formats before the first release begin with this. They count as version 0.
-const UNRELEASED_MAGIC: &[u8] = b"RAFTREPL";
+/// The formats before the first release begin with one of these. They count as version 0.
+const UNRELEASED_MAGICS: [&[u8]; 2] = [b"RAFTREPL", b"RAFTDATA"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {
@@ -57,7 +57,7 @@ impl Identity {
     /// Returns `None` if the content is corrupt.
     fn decode(content: &[u8], files: &impl Files) -> Result<Option<Self>, OpenError> {
         let unknown = |version| OpenError::UnknownFormat { path: files.path(IDENTITY), version };
-        if content.starts_with(UNRELEASED_MAGIC) {
+        if UNRELEASED_MAGICS.iter().any(|magic| content.starts_with(magic)) {
             return Err(unknown(0));
         }
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };

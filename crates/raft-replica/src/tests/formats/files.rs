@@ -187,7 +187,7 @@ fn a_backup_keeps_its_encoding_and_its_effects() {
     cluster.rebuild(&file([PID]), PID, &bytes);
     cluster.start(PID);
     assert_frozen("calls.txt", cluster.read(PID, |calls| calls.lines.concat()).unwrap());
-    let unreleased = backup::verify(b"RAFTBKUP".chain(&bytes[8..]));
+    let unreleased = backup::verify(b"RAFTBACK".chain(&bytes[8..]));
     assert!(matches!(unreleased, Err(BackupError::UnknownFormat(0))));
 }
 
