@@ -1,8 +1,9 @@
 //! Three processes of a program that is built with `raft-service`.
 
-use std::fs;
+use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::process::Stdio;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -23,10 +24,14 @@ pub const SERVERS: usize = 3;
 /// A loop of scrapes pauses, so that it leaves the CPU to the servers.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
 
+const REQUEST_LOG: &str = "info,raft_service::requests=debug";
+
 /// The servers are [workers](crate::worker) whose role calls `raft_service::run`. Each has an index, from 0.
 pub struct Cluster {
     servers: Vec<Server>,
     role: Value,
+    /// The format of the request log, if the servers write one.
+    log_format: Option<&'static str>,
     agent: Agent,
     /// Dropped after the servers.
     site: Site,
@@ -41,13 +46,12 @@ struct Server {
 
 impl Cluster {
     pub fn on_loopback(role: &impl Serialize) -> Result<Self> {
-        let server = |_| Server {
-            namespace: None,
-            peer_url: free_address().to_string(),
-            address: free_address(),
-            worker: None,
-        };
-        Self::start(role, (0..SERVERS).map(server).collect())
+        Self::start(role, servers_on_loopback(), None)
+    }
+
+    /// Starts servers on loopback that log each request to [a file](Self::log_file), as `text` or `json`.
+    pub fn with_request_log(role: &impl Serialize, format: &'static str) -> Result<Self> {
+        Self::start(role, servers_on_loopback(), Some(format))
     }
 
     /// Starts the servers on these machines. Call the other methods from a namespace that reaches them.
@@ -58,10 +62,14 @@ impl Cluster {
             address: SocketAddr::from((machine.address, 8080)),
             worker: None,
         };
-        Self::start(role, machines.iter().map(server).collect())
+        Self::start(role, machines.iter().map(server).collect(), None)
     }
 
-    fn start(role: &impl Serialize, servers: Vec<Server>) -> Result<Self> {
+    fn start(
+        role: &impl Serialize,
+        servers: Vec<Server>,
+        log_format: Option<&'static str>,
+    ) -> Result<Self> {
         let site = Site::from(durable_directory()?);
         let urls: Vec<_> = (1..).zip(servers.iter().map(|it| it.peer_url.clone())).collect();
         site.configure(&configuration(&urls));
@@ -69,8 +77,8 @@ impl Cluster {
         site.set_info("clients", |pid| json!(address(pid)));
         site.set_info("public_url", |pid| json!(format!("http://{}", address(pid))));
         site.set_info("folder", |pid| json!(site.data(pid)));
-        let mut cluster =
-            Self { servers, role: serde_json::to_value(role)?, agent: http::agent(), site };
+        let role = serde_json::to_value(role)?;
+        let mut cluster = Self { servers, role, log_format, agent: http::agent(), site };
         for at in 0..SERVERS {
             cluster.start_server(at)?;
         }
@@ -94,12 +102,26 @@ impl Cluster {
         self.servers[at].worker.as_ref().context("the server is down")
     }
 
+    pub fn log_file(&self, at: usize) -> PathBuf {
+        self.site.path(&format!("{}.out", at + 1))
+    }
+
     pub fn start_server(&mut self, at: usize) -> Result<()> {
         let pid = (at + 1).to_string();
         let config = self.site.config_file().display().to_string();
         let arguments =
             ["--pid", &pid, "--config", &config, "--drain", "1", "--insecure", "--insecure-peers"];
-        let spawn = || Worker::spawn_with(&self.role, &arguments, Stdio::null());
+        let output = match self.log_format {
+            Some(_) => File::create(self.log_file(at))?.into(),
+            None => Stdio::null(),
+        };
+        let configure = |command: &mut Command| {
+            command.args(arguments).stdout(output);
+            if let Some(format) = self.log_format {
+                command.args(["--log", format]).env("RUST_LOG", REQUEST_LOG);
+            }
+        };
+        let spawn = || Worker::spawn_with(&self.role, configure);
         let worker = match &self.servers[at].namespace {
             Some(namespace) => namespace.enter(spawn)?,
             None => spawn()?,
@@ -161,4 +183,14 @@ impl Cluster {
     fn take_worker(&mut self, at: usize) -> Result<Worker> {
         self.servers[at].worker.take().context("the server is down")
     }
+}
+
+fn servers_on_loopback() -> Vec<Server> {
+    let server = |_| Server {
+        namespace: None,
+        peer_url: free_address().to_string(),
+        address: free_address(),
+        worker: None,
+    };
+    (0..SERVERS).map(server).collect()
 }

@@ -35,16 +35,18 @@ pub struct Worker {
 impl Worker {
     /// Starts a worker. It ends with the calling thread at the latest.
     pub fn spawn(role: &impl Serialize) -> Result<Self> {
-        Self::spawn_with(role, &["worker", "--ignored", "--nocapture"], Stdio::piped())
+        Self::spawn_with(role, |command| {
+            command.args(["worker", "--ignored", "--nocapture"]).stdout(Stdio::piped());
+        })
     }
 
-    /// Starts a worker that parses its arguments, and has an output other than notifications.
-    pub fn spawn_with(role: &impl Serialize, arguments: &[&str], output: Stdio) -> Result<Self> {
+    /// Starts a worker without notifications. `configure` sets its arguments, environment and output.
+    pub fn spawn_with(role: &impl Serialize, configure: impl FnOnce(&mut Command)) -> Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_read_timeout(Some(2 * BOUND))?;
         let mut command = Command::new("/proc/self/exe");
-        command.args(arguments).env(ROLE, serde_json::to_string(role)?);
-        command.stdin(OwnedFd::from(remote)).stdout(output);
+        command.env(ROLE, serde_json::to_string(role)?).stdin(OwnedFd::from(remote));
+        configure(&mut command);
         let mut child = command.spawn().context("cannot start a worker")?;
         let notifications = child.stdout.take();
         let process = Process::adopt(child);

@@ -3,6 +3,7 @@
 mod etcd;
 mod failover;
 mod overload;
+mod request_log;
 mod store;
 mod watchers;
 mod watches;
@@ -27,7 +28,7 @@ use wrk::Wrk;
 #[derive(Parser)]
 struct Args {
     /// What to measure
-    #[arg(value_enum, default_values = ["writes", "watches", "failover"])]
+    #[arg(value_enum, default_values = ["writes", "log", "watches", "failover"])]
     parts: Vec<Part>,
     /// How often each part is repeated
     #[arg(long, value_name = "N", default_value_t = 9)]
@@ -46,6 +47,8 @@ struct Args {
 enum Part {
     /// Writes per second, beside the JSON gateway of etcd
     Writes,
+    /// Writes per second with and without the request log
+    Log,
     /// Threads, memory and writes per second with 10,000 watchers
     Watches,
     /// The time from SIGKILL of the leader to the response of raft-client
@@ -65,6 +68,7 @@ fn main() -> Result<ExitCode> {
     for part in &args.parts {
         match part {
             Part::Writes => repeat(args.rounds, Writes::start(wrk)?, Writes::run_round)?,
+            Part::Log => println!("{}", request_log::measure(wrk, args.rounds)?),
             Part::Watches => repeat(args.rounds, Watches::start(wrk)?, Watches::run_round)?,
             Part::Failover => repeat(args.rounds, Failover::start()?, Failover::run_round)?,
             Part::Overload => overload::run(&args.overload)?,
