@@ -63,15 +63,10 @@ impl Tokens {
     ///
     /// # Errors
     ///
-    /// If the file cannot be read, has another kind of line, has no token, or gives one token different rights
-    /// or names.
+    /// If the file cannot be read, has another kind of line, or gives one token different rights or names. A file
+    /// without tokens is valid, and admits nobody.
     pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
-        let source = TokenFile(file.as_ref().to_owned());
-        let failed = format!("cannot use {source}");
-        let file = Reloadable::load(source)?;
-        if file.current().is_empty() {
-            return Err(SecretError::Missing).context(&failed);
-        }
+        let file = Reloadable::load(TokenFile(file.as_ref().to_owned()))?;
         Ok(Self { file, changes: watch::Sender::default() })
     }
 
@@ -123,7 +118,11 @@ impl Source for TokenFile {
     fn load(&self) -> Result<Self::Value, Error> {
         let failed = format!("cannot use {self}");
         let text = fs::read_to_string(&self.0).context(&failed)?;
-        parse(&text).context(&failed)
+        let tokens = parse(&text).context(&failed)?;
+        if tokens.is_empty() {
+            tracing::warn!("{} lists no token, so each call gets 401", self.0.display());
+        }
+        Ok(tokens)
     }
 }
 
@@ -135,7 +134,7 @@ impl fmt::Display for TokenFile {
 
 fn parse(text: &str) -> Result<Vec<Arc<Token>>, ParseError> {
     let lines = match secrets::lines(text) {
-        // Removing the last token must revoke it too.
+        // Removing the last token must revoke it too, and must not prevent the next start.
         Err(SecretError::Missing) => Vec::new(),
         lines => lines?,
     };
