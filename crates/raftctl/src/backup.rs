@@ -98,8 +98,7 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     if let Some(index) = before {
         let noun = if dropped == 1 { "command" } else { "commands" };
         note(format_args!(
-            "This drops {dropped} {noun} from index {index} on. Dropped commands may have been answered, unless \
-             every server has always panicked at that index."
+            "This drops {dropped} {noun} from index {index} on. Their effects are lost, even if their clients got a response."
         ));
         if !args.yes {
             ask("dropping commands needs --yes; nothing was changed")?;

@@ -55,7 +55,7 @@ impl RestoreOptions {
     /// Drops the entry with this [`Entry::index`](crate::Entry::index), and all later ones. The entry must be in the
     /// backup, after its snapshot. This replaces an earlier call of [`without_state`](Self::without_state).
     ///
-    /// **The dropped commands may have been answered**, unless every server has always panicked at this entry.
+    /// **The dropped commands may have been answered**, unless no server has ever got past this entry.
     ///
     /// The version of the cluster returns to its value before the entry, so an older program may run again. Revoked
     /// keys, fencing tokens and the time still continue from the end of the backup.
