@@ -116,3 +116,10 @@ impl From<OpenError> for BackupError {
         }
     }
 }
+
+impl BackupError {
+    /// Returns whether a running server should verify its snapshot after this error.
+    pub(crate) fn suggests_corruption(&self) -> bool {
+        matches!(self, Self::Directory(error) if error.kind() != io::ErrorKind::StorageFull)
+    }
+}

@@ -241,7 +241,7 @@ impl Snapshots {
         if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
             return;
         }
-        if ended.is_some() {
+        if ended.is_some() && error.kind() != io::ErrorKind::StorageFull {
             self.scrub.suspect();
         }
         let message = format!("cannot read the snapshot for a follower: {error}");

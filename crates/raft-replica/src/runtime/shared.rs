@@ -120,7 +120,7 @@ impl Shared {
         #[cfg(feature = "tracing")]
         tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
         let result = source.and_then(|source| source.write(to));
-        if let Err(BackupError::Directory(_)) = result {
+        if result.as_ref().is_err_and(BackupError::suggests_corruption) {
             self.report(JobResult::Snapshot(SnapshotReport::Unreadable));
         }
         result

@@ -247,15 +247,16 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
             // The engine's checkpoint comes first if it can, because its pause is shorter.
             self.needs_snapshot |= changed_bytes > limit / 3;
             if changed_bytes > limit {
-                self.applier.capture()?;
+                // Right after a checkpoint, any open query would prevent the trim.
                 self.trim_if_low_on_space(limit);
+                self.applier.capture()?;
             }
         }
         Ok(outcomes)
     }
 
-    /// Returns the pages that a checkpoint has freed to the file system. redb may fill the holes of its file before it
-    /// reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
+    /// Returns the pages that the last checkpoint has freed to the file system. redb may fill the holes of its file before
+    /// it reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
     fn trim_if_low_on_space(&self, max_changed_bytes: u64) {
         let Some(checkpoints) = &self.checkpoints else { return };
         if max_changed_bytes < self.usual_changed_bytes() {

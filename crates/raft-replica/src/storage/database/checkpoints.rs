@@ -22,8 +22,8 @@ pub(crate) use self::frozen::FrozenCheckpoint;
 pub(crate) use self::incoming::IncomingDatabase;
 pub(crate) use self::piece::Piece;
 use super::adapter;
-use super::file::{DatabaseFile, Trimming};
-use super::tree::{self, PageMap};
+use super::file::DatabaseFile;
+use super::tree;
 use super::volume::Volume;
 use crate::id::{Index, LogId, MachineKind, SnapshotId};
 use crate::storage::error::is_shortage;
@@ -222,8 +222,7 @@ impl<F: Files> Checkpoints<F> {
         // No block of a checkpoint is overwritten before the next one, so such a brief view needs no side file.
         let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.access, None);
         let bytes = MIN_SCRUB_BYTES.max(frozen.id().size / MAX_SCRUB_STEPS);
-        let result = frozen.verify_part(&database.scrub_position(), bytes);
-        let next = result.map_err(|error| postpone_if_ended(&frozen, error))?;
+        let next = frozen.verify_part(&database.scrub_position(), bytes)?;
         let continues = next.is_some();
         database.set_scrub_position(next.unwrap_or_default());
         Ok(continues)
@@ -232,8 +231,7 @@ impl<F: Files> Checkpoints<F> {
     /// Verifies all pages of the latest checkpoint at once, and marks a corrupt database.
     pub(crate) fn check(&self) -> io::Result<()> {
         let Some(database) = self.latest_database() else { return Ok(()) };
-        let frozen = FrozenCheckpoint::new(database, self.access, self.side_file()?);
-        frozen.check().map_err(|error| postpone_if_ended(&frozen, error))
+        FrozenCheckpoint::new(database, self.access, self.side_file()?).check()
     }
 
     /// Turns the free pages of the database in use into holes. This reads the branches of its trees.
@@ -245,26 +243,17 @@ impl<F: Files> Checkpoints<F> {
     /// the trim has to give up its own view for lack of space.
     pub(crate) fn trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
-        let Some(Trimming { view, mut needed }) = database.begin_trim(self.side_file()?) else {
-            return Err(io::Error::new(ErrorKind::ResourceBusy, "an old read still needs them"));
-        };
-        let result = database.volume().confirm(|| PageMap::new(&view)).and_then(|pages| {
-            needed.extend(pages.blocks());
-            view.discard_all_but(&needed)
-        });
-        match result {
-            Err(error) if view.has_ended() => Err(io::Error::new(ErrorKind::ResourceBusy, error)),
-            result => result,
-        }
+        database.trim(self.side_file()?)
     }
 
     /// Trims the database although a backup, a transfer or another trim still reads an earlier checkpoint. These fail,
     /// which is better than a full disk that stops the server.
+    ///
+    /// Only the thread that takes checkpoints may call this. The view then needs no side file, and so no free space.
     pub(crate) fn force_trim(&self) -> io::Result<()> {
-        if let Some(database) = self.in_use() {
-            database.volume().end_outdated_views("the server needs its disk space");
-        }
-        self.trim()
+        let Some(database) = self.in_use() else { return Ok(()) };
+        database.volume().end_outdated_views("the server needs its disk space");
+        database.trim(None)
     }
 
     /// Removes the databases that the one in use has overtaken.
@@ -360,9 +349,4 @@ impl<F: Files> Checkpoints<F> {
 
 fn open_volume(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Arc<Volume>> {
     Volume::open(Box::new(files.open(name)?), files.path(name))
-}
-
-/// Reports the end of a view as a lack of space, after which the scrub tries again. It says nothing about the database.
-fn postpone_if_ended(frozen: &FrozenCheckpoint, error: io::Error) -> io::Error {
-    if frozen.has_ended() { io::Error::new(ErrorKind::StorageFull, error) } else { error }
 }

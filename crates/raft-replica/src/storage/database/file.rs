@@ -1,14 +1,13 @@
 //! The file of a database, and its current checkpoint.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::tree::Position;
-use super::volume::blocks::BlockSet;
+use super::tree::{PageMap, Position};
 use super::volume::{View, Volume};
 use crate::id::{LogId, SnapshotId};
 use crate::storage::files::File;
@@ -40,17 +39,6 @@ pub(crate) struct DatabaseFile {
     is_in_use: AtomicBool,
     /// Where the scrub continues, once this process has read the bookmark.
     scrub: Mutex<Option<Position>>,
-}
-
-/// The beginning of a trim.
-///
-/// The present state, each later one, and all open reads and views use only pages of the view's checkpoint, and pages that
-/// are written after its commit has begun. All other blocks are therefore free.
-#[derive(Debug)]
-pub(crate) struct Trimming {
-    pub view: View,
-    /// The blocks that were written between the commit and the freeze. The view knows the later ones.
-    pub needed: BlockSet,
 }
 
 impl DatabaseFile {
@@ -131,15 +119,28 @@ impl DatabaseFile {
         }
     }
 
-    /// Returns `None` while a read or a view from before the checkpoint is open.
-    pub(crate) fn begin_trim(&self, side: Option<Box<dyn File>>) -> Option<Trimming> {
-        let _no_commit = self.checkpoint.lock();
+    /// Turns the free blocks into holes. Fails with `ResourceBusy` if it is worth another attempt later.
+    ///
+    /// The present state, each later one, and all open reads and views use only pages of the checkpoint, and pages that
+    /// are written after its commit has begun. All other blocks are therefore free.
+    pub(super) fn trim(&self, side: Option<Box<dyn File>>) -> io::Result<()> {
+        let no_commit = self.checkpoint.lock();
         let has_earlier_read = self.earlier_reads.lock().iter().any(|read| read.strong_count() > 0);
         if has_earlier_read || self.volume.has_outdated_view() {
-            return None;
+            return Err(io::Error::new(ErrorKind::ResourceBusy, "an old read still needs them"));
         }
         let view = self.volume.freeze(side);
-        let needed = self.volume.written();
-        Some(Trimming { view, needed })
+        // These blocks were written between the commit and the freeze. The view knows the later ones.
+        let mut needed = self.volume.written();
+        drop(no_commit);
+
+        let result = self.volume.confirm(|| PageMap::new(&view)).and_then(|pages| {
+            needed.extend(pages.blocks());
+            view.discard_all_but(&needed)
+        });
+        match result {
+            Err(error) if view.has_ended() => Err(io::Error::new(ErrorKind::ResourceBusy, error)),
+            result => result,
+        }
     }
 }

@@ -24,7 +24,7 @@ impl<M: Machine> Cluster<M> {
         };
         let mut backup = Vec::new();
         let result = source.and_then(|source| source.write(&mut backup));
-        if let Err(BackupError::Directory(_)) = &result {
+        if result.as_ref().is_err_and(BackupError::suggests_corruption) {
             if let Some(process) = &mut self.server(pid).process {
                 process.parts.engine.handle_report(JobResult::Snapshot(SnapshotReport::Unreadable));
             }

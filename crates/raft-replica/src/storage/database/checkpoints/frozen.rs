@@ -1,6 +1,6 @@
 //! A checkpoint that stays readable while its database changes.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
 
 use super::Access;
@@ -12,7 +12,8 @@ use crate::storage::database::tree::{self, PageMap, Position};
 use crate::storage::database::volume::View;
 use crate::storage::files::File;
 
-/// A frozen view of a checkpoint. Its reads fail once the server has stopped, or the disk has no space for the view.
+/// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view
+/// has ended for lack of space, which says nothing about the database.
 ///
 /// All reads are verified. At a server, a read that finds corruption also marks the database.
 #[derive(Debug)]
@@ -72,14 +73,16 @@ impl FrozenCheckpoint {
         self.examine(|view| tree::verify_part(view, from, bytes))
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        self.view.has_ended()
-    }
-
     fn examine<T>(&self, read: impl Fn(&View) -> io::Result<T>) -> io::Result<T> {
-        match self.access {
+        let result = match self.access {
             Access::Tool => read(&self.view),
             Access::Server(_) => self.database.volume().confirm(|| read(&self.view)),
+        };
+        match result {
+            Err(error) if self.view.has_ended() => {
+                Err(io::Error::new(ErrorKind::StorageFull, error))
+            }
+            result => result,
         }
     }
 }

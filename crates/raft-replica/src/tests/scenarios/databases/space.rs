@@ -121,18 +121,17 @@ fn deleted_rows_return_their_space_without_an_operator() {
 
 #[test]
 fn a_server_that_is_low_on_space_returns_free_pages_while_it_applies_commands() {
-    let mut cluster = crowded(3, 270_000);
-    // The pages that have been free all along become holes, which the view below need not save.
-    cluster.run(seconds(6));
-    let before = cluster.disk(THREE).used_space();
-    cluster.disk(THREE).limit_space(Some(before + 280_000));
+    let mut cluster = crowded(3, 5_000_000);
     // A backup, a transfer or an earlier trim still reads the old checkpoint.
     let snapshots = cluster.process(THREE).unwrap().parts.snapshots.files();
     let checkpoints = snapshots.checkpoints().unwrap();
     let old_view = checkpoints.freeze(checkpoints.latest().unwrap()).unwrap();
+    cluster.propose(ONE, Command::DropBallast);
+    checkpoint(&mut cluster, THREE);
+    let before = cluster.disk(THREE).used_space();
+    cluster.disk(THREE).limit_space(Some(before + 290_000));
     // Only the state machine makes progress, so the engine cannot trim.
     cluster.server(THREE).disk_delay = FOREVER;
-    cluster.propose(ONE, Command::DropBallast);
     for row in 0..ROWS / 5 {
         cluster.propose(ONE, Command::RewriteBallast(row));
     }
@@ -141,6 +140,7 @@ fn a_server_that_is_low_on_space_returns_free_pages_while_it_applies_commands() 
     // The view has ended before any write could fail on a full disk.
     let error = old_view.check().unwrap_err();
     assert!(error.to_string().contains("needs its disk space"), "{error}");
+    assert!(!BackupError::Directory(error).suggests_corruption());
 }
 
 /// An ample disk has had its first trim after this time.
