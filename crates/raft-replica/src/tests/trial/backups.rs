@@ -51,12 +51,18 @@ impl Archive {
             result => result.unwrap(),
         };
         let info = verify(&bytes[..]).unwrap();
-        let last = LogId { term: Term(info.term), index: Index(info.index) };
+        let end = LogId { term: Term(info.term), index: Index(info.index) };
         let checks = site.checks.borrow();
+        // A backup ends inside a batch only if its checkpoint does, and the log lacks that batch.
+        let last = if info.index == info.snapshot { checks.safety.whole_entry(end) } else { end };
         let is_committed = checks.safety.is_committed(last);
         assert!(is_committed || !is_running, "a backup has uncommitted entries");
         // A corrupt directory may end before the first entry of its cluster.
-        let Some(model) = checks.model_at(last) else { return };
+        let Some(mut model) = checks.model_at(last) else { return };
+        if end != last {
+            let first_missing = end.index.next().0 + model.membership.origin.offset;
+            model = model.before(first_missing);
+        }
         if is_running {
             assert!(model.journal.len() >= seen, "a backup lacks answered commands");
         } else {

@@ -144,7 +144,9 @@ impl Model {
                 && entry.id.index > index
                 && !self.premature_batches.contains(&entry.id.index)
             {
-                let tokens = first..first + entry.payload.width();
+                // A checkpoint can lie inside a batch.
+                let included = index.0.saturating_sub(entry.previous_index().0);
+                let tokens = first + included..first + entry.payload.width();
                 commands.extend(tokens.map(|token| (token, entry.time.to_system_time())));
             }
         }
