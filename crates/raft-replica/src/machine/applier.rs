@@ -174,7 +174,9 @@ impl<M: Machine> Applier<M> {
             unfinished.map_or_else(|| Outcomes::with_capacity(count), |batch| batch.outcomes);
         self.apply_batch(writer, command, previous.index, &mut outcomes, max_changed_bytes)?;
         if outcomes.count() < count.into() {
-            let entry = entry.beginning(outcomes.count()).expect("a transaction applies a command");
+            let Some(entry) = entry.beginning(outcomes.count()) else {
+                unreachable!("each transaction applies at least one command");
+            };
             let batch = UnfinishedBatch { entry, outcomes };
             self.header.interrupt(previous, command.session, batch);
             return Ok(None);
