@@ -40,6 +40,32 @@ pub(crate) struct LogMaintenance<F: Files> {
     oldest_needed: u64,
     /// The former members whose files wait for the promotion.
     former: BTreeSet<MemberId>,
+    unreadable: UnreadableMembers,
+}
+
+/// The former members whose cluster is unknown because of read errors.
+///
+/// The errors may be temporary. The pause between two attempts doubles, because each one may read a whole log from a
+/// failing disk.
+#[derive(Debug, Default)]
+struct UnreadableMembers {
+    members: BTreeSet<MemberId>,
+    /// How many runs of the maintenance have found such members waiting.
+    runs: u64,
+}
+
+impl UnreadableMembers {
+    /// Counts a run, and returns the members that are due for another attempt.
+    fn poll_retry(&mut self) -> BTreeSet<MemberId> {
+        if self.members.is_empty() {
+            return BTreeSet::new();
+        }
+        self.runs += 1;
+        if !self.runs.is_power_of_two() {
+            return BTreeSet::new();
+        }
+        std::mem::take(&mut self.members)
+    }
 }
 
 /// A measurement of the disk.
@@ -99,7 +125,17 @@ impl<F: Files> LogMaintenance<F> {
         }
         let identity = files.directory.open(IDENTITY)?;
         let notes = Notes::open(&files)?;
-        Ok(Self { files, identity, notes, shared, checkpoints, released, oldest_needed, former })
+        Ok(Self {
+            files,
+            identity,
+            notes,
+            shared,
+            checkpoints,
+            released,
+            oldest_needed,
+            former,
+            unreadable: UnreadableMembers::default(),
+        })
     }
 
     /// Does a part of the work. Returns whether there is more to do now.
@@ -122,6 +158,7 @@ impl<F: Files> LogMaintenance<F> {
                 return Ok(true);
             }
         }
+        self.former.extend(self.unreadable.poll_retry());
         noted?;
         self.shared.spare.lock().allocate(0)?;
         Ok(false)
@@ -169,8 +206,11 @@ impl<F: Files> LogMaintenance<F> {
         let files = MemberFiles::new(&self.files.directory, id);
         let is_obsolete = match recovery::find_cluster(&files) {
             Ok(cluster) => cluster.is_none_or(|cluster| cluster == own),
-            // The files may belong to another cluster. The next process tries again.
-            Err(error) if is_disk_error(&error) => false,
+            // The files may belong to another cluster, so they stay until a later run can read them.
+            Err(error) if is_disk_error(&error) => {
+                self.unreadable.members.insert(id);
+                false
+            }
             Err(error) => return Err(error),
         };
         if is_obsolete {

@@ -111,8 +111,6 @@ fn former_files_stay_while_read_errors_hide_their_cluster() {
 
     // The segments name the cluster too.
     disk.cancel_faults();
-    let (mut server, _) = Server::start(&disk).unwrap();
-    server.wal.delete_former_files(CLUSTER);
     server.run_maintenance().unwrap();
     assert!(contents(&disk, &FIRST.to_string()).is_empty());
 }
