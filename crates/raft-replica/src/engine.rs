@@ -754,6 +754,7 @@ impl Engine {
             self.conditions.handle_incident(incident);
         }
         if self.conditions.poll_comparison() {
+            self.clock.settle_lead(&self.raft);
             let current = self.status_sources().conditions();
             let changes = self.conditions.compare(current);
             self.output.events.extend(changes);

@@ -14,6 +14,10 @@ use crate::status::{Condition, ConditionKind};
 /// within seconds, so even a small lead can make it refuse the ids of clients with correct clocks.
 const TOLERATED_LEAD: Duration = Duration::from_secs(5);
 
+/// The warning ignores smaller changes of the lead. The measured lead varies with the delay of each packet, so near a
+/// threshold the warning would otherwise change all the time.
+const LEAD_HYSTERESIS: Duration = Duration::from_millis(500);
+
 /// The time that this server gives to new entries.
 ///
 /// It continues from the last entry with the monotonic clock. It jumps forward only to a time that the wall clocks
@@ -26,6 +30,8 @@ pub(super) struct Clock {
     /// The latest wall clock of each member, until it expires.
     samples: BTreeMap<MemberId, Sample>,
     sample_lifetime: Duration,
+    /// The lead over the wall clocks at the last call of [`settle_lead`](Self::settle_lead).
+    settled_lead: Duration,
 }
 
 #[derive(Debug)]
@@ -81,11 +87,16 @@ impl Clock {
         self.now().min(wall_clock).max(raft.log().last_time())
     }
 
-    /// Warns if the time is ahead of the wall clocks of a quorum.
+    /// Remembers the current lead, which then applies until the measurements clearly differ from it.
+    pub(super) fn settle_lead(&mut self, raft: &Raft) {
+        self.settled_lead = self.lead(raft);
+    }
+
+    /// Returns how far the time is ahead of the wall clocks of a quorum.
     ///
     /// A follower counts only its own clock and that of its leader. It hears the others so rarely that the warning
     /// would come and go.
-    pub(super) fn condition(&self, raft: &Raft) -> Option<Condition> {
+    fn lead(&self, raft: &Raft) -> Duration {
         let counts = |id| raft.is_leader() || id == raft.id() || Some(id) == raft.leader();
         let now = self.now();
         let behind = |id| match self.samples.get(&id) {
@@ -96,7 +107,14 @@ impl Clock {
             }
             _ => Duration::ZERO,
         };
-        let ahead = raft.log().membership().quorum_value(behind);
+        let measured = raft.log().membership().quorum_value(behind);
+        let has_changed = measured.abs_diff(self.settled_lead) > LEAD_HYSTERESIS;
+        if has_changed { measured } else { self.settled_lead }
+    }
+
+    /// Warns if the time is ahead of the wall clocks of a quorum.
+    pub(super) fn condition(&self, raft: &Raft) -> Option<Condition> {
+        let ahead = self.lead(raft);
         if ahead <= TOLERATED_LEAD {
             return None;
         }
@@ -114,6 +132,7 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::tests::follower_of;
     use crate::membership::tests::voters;
 
     fn observe(clock: &mut Clock, member: u64, time: u64) -> u64 {
@@ -137,6 +156,25 @@ mod tests {
         clock.tick(Duration::from_micros(5_000), Timestamp(5_000));
         clock.tick(Duration::from_micros(10), Timestamp(5_001));
         assert_eq!(clock.now(), Timestamp(5_011));
+    }
+
+    #[test]
+    fn the_delay_of_packets_does_not_change_the_warning() {
+        let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
+        let mut clock = Clock::new(Duration::MAX);
+        let now = Duration::from_secs(100);
+        clock.tick(now, Timestamp(0));
+        let mut warning_at = |lead_in_milliseconds| {
+            let lead = Duration::from_millis(lead_in_milliseconds);
+            clock.observe(MemberId(1), Timestamp::after_epoch(now - lead));
+            clock.observe(MemberId(2), Timestamp::after_epoch(now - lead));
+            clock.settle_lead(&raft);
+            clock.condition(&raft)
+        };
+        assert!(warning_at(5_001).is_some());
+        assert!(warning_at(4_999).is_some());
+        assert_eq!(warning_at(7_499), warning_at(7_501));
+        assert_eq!(warning_at(4_000), None);
     }
 
     #[test]
