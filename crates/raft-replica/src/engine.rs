@@ -405,7 +405,7 @@ impl Engine {
             self.clock.observe(from.member, clock);
             self.members.handle_applied(from.member, applied, &self.raft);
             self.leadership.handle_fitness(from.member, fitness, &self.raft);
-            self.router.handle_unlinked(from.member, unlinked);
+            self.router.handle_unlinked(from.member, &unlinked);
         }
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
@@ -446,7 +446,9 @@ impl Engine {
                 let response = self.handle_status_request(request);
                 self.router.respond(from, Content::StatusResponse(response.into()));
             }
-            Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
+            Content::StatusResponse(status) => {
+                self.inquiries.handle_response(from.member, *status, unlinked);
+            }
         }
     }
 
@@ -836,7 +838,8 @@ impl Engine {
             let content = Content::StatusRequest(request);
             self.router.send_to_members(self.raft.log().membership(), &content);
             let own = self.handle_status_request(request);
-            self.inquiries.handle_response(self.raft.id(), own);
+            // The router always knows the current links of this server.
+            self.inquiries.handle_response(self.raft.id(), own, Vec::new());
         }
         if !self.inquiries.may_have_answers() {
             return;

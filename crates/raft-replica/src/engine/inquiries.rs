@@ -74,9 +74,15 @@ impl Inquiries {
         }
     }
 
-    pub(super) fn handle_response(&mut self, from: MemberId, response: StatusResponse) {
+    /// Records a response. Its sender had no direct connection with the `unlinked` members.
+    pub(super) fn handle_response(
+        &mut self,
+        from: MemberId,
+        response: StatusResponse,
+        unlinked: Vec<MemberId>,
+    ) {
         if let Some(inquiry) = self.open.get_mut(&response.request.inquiry) {
-            inquiry.evidence.add(from, response);
+            inquiry.evidence.add(from, response, unlinked);
             self.has_news = true;
         }
     }
@@ -117,10 +123,13 @@ impl Inquiries {
         let mut answers = Vec::new();
         self.open.retain(|&id, Inquiry { question, age, timeout, evidence, .. }| {
             evidence.drop_stale(age.saturating_sub(lifetime), router);
+            let availability = &evidence.with_reported_links(availability);
             let verdict = match question {
                 Question::Status => Ok(()),
                 Question::Ready => evidence.ready(local, raft),
-                Question::CanStop => evidence.can_stop(local, raft.id(), availability),
+                Question::CanStop => {
+                    evidence.can_stop(local, raft.id(), raft.log().membership(), availability)
+                }
             };
             // A member without a connection gets a moment to respond through others.
             let is_young = *age < self.settings.election_timeouts(1);

@@ -147,7 +147,8 @@ impl Router {
     }
 
     /// Records the members that another member has no direct connection with.
-    pub(super) fn handle_unlinked(&mut self, from: MemberId, mut unlinked: Vec<MemberId>) {
+    pub(super) fn handle_unlinked(&mut self, from: MemberId, unlinked: &[MemberId]) {
+        let mut unlinked = unlinked.to_vec();
         unlinked.retain(|id| self.pids.contains_key(id));
         unlinked.truncate(self.pids.len());
         if unlinked.is_empty() {

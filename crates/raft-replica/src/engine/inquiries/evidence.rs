@@ -6,12 +6,12 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus::Raft;
-use crate::engine::availability::{Availability, Obstacle, surplus};
+use crate::engine::availability::{Availability, Obstacle, Voters, surplus};
 use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
 use crate::engine::routing::Router;
 use crate::id::{Index, MemberId, Term};
 use crate::machine::Sessions;
-use crate::membership::{Address, Membership, Servers};
+use crate::membership::{Address, Membership, Servers, Suffrage};
 use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
@@ -19,10 +19,17 @@ pub(super) struct Evidence {
     /// The first baseline of the latest leader. It stays fixed, because under load no follower would reach a moving one.
     baseline: Option<Baseline>,
     responses: BTreeMap<MemberId, StatusResponse>,
+    /// The members with which each respondent had no direct connection when it responded.
+    unlinked: BTreeMap<MemberId, Vec<MemberId>>,
 }
 
 impl Evidence {
-    pub(super) fn add(&mut self, from: MemberId, mut response: StatusResponse) {
+    pub(super) fn add(
+        &mut self,
+        from: MemberId,
+        mut response: StatusResponse,
+        unlinked: Vec<MemberId>,
+    ) {
         let term = Term(response.report.term);
         if self.baseline.as_ref().is_none_or(|baseline| baseline.term < term) {
             self.baseline = response.baseline.take();
@@ -30,7 +37,18 @@ impl Evidence {
         let known = self.responses.get(&from);
         if known.is_none_or(|known| known.request.sent <= response.request.sent) {
             self.responses.insert(from, response);
+            self.unlinked.insert(from, unlinked);
         }
+    }
+
+    /// Adds the broken links that came with the responses. The router believes the last packet of each member, which
+    /// may be old, for example if its relay was paused.
+    pub(super) fn with_reported_links(&self, availability: &Availability) -> Availability {
+        let mut availability = availability.clone();
+        for (&member, unlinked) in &self.unlinked {
+            availability.broken_links.extend(unlinked.iter().map(|&other| (member, other)));
+        }
+        availability
     }
 
     /// Drops the responses of disconnected members, and those to requests before `oldest`: this process may have paused.
@@ -71,9 +89,30 @@ impl Evidence {
         &self,
         local: &Status,
         own: MemberId,
+        membership: &Membership,
         availability: &Availability,
     ) -> Result<(), CheckError> {
         let voters = &self.confirmed().ok_or_else(|| unconfirmed(local))?.voters;
+        self.check_without(own, voters, availability)?;
+
+        // The leader may promote this server at any moment, and the quorum can grow with it.
+        let Some(member) = membership.members.get(&own) else { return Ok(()) };
+        let listed = membership.target.get(&member.pid);
+        if listed.is_some_and(|address| address.suffrage == Suffrage::Voter) {
+            let mut after_promotion = voters.clone();
+            after_promotion.insert(member.pid, own);
+            self.check_without(own, &after_promotion, availability)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a cluster with these voters would work without this server.
+    fn check_without(
+        &self,
+        own: MemberId,
+        voters: &Voters,
+        availability: &Availability,
+    ) -> Result<(), CheckError> {
         if surplus(voters, |id| id != own).is_none() {
             return Err(CheckError::TooFewVoters);
         }
@@ -217,12 +256,32 @@ mod tests {
         let voters = [1, 2, 3].map(|pid| (Pid::new(pid), MemberId(pid.into())));
         let baseline = Baseline { term: Term(2), index: Index(RECENT), voters: voters.into() };
         let mut evidence = Evidence::default();
-        evidence
-            .add(MemberId(1), StatusResponse { baseline: Some(baseline), ..response(2, RECENT) });
+        let of_leader = StatusResponse { baseline: Some(baseline), ..response(2, RECENT) };
+        evidence.add(MemberId(1), of_leader, Vec::new());
         for (member, response) in (2..).zip(others) {
-            evidence.add(MemberId(member), response);
+            evidence.add(MemberId(member), response, Vec::new());
         }
-        evidence.can_stop(&Status::new(Role::Leader), MemberId(1), &Availability::default())
+        let local = Status::new(Role::Leader);
+        evidence.can_stop(&local, MemberId(1), &Membership::default(), &Availability::default())
+    }
+
+    #[test]
+    fn a_learner_cannot_stop_if_the_quorum_needs_it_after_its_promotion() {
+        let leader = [(Pid::new(1), MemberId(1))];
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters: leader.into() };
+        let mut evidence = Evidence::default();
+        let of_leader = StatusResponse { baseline: Some(baseline), ..response(2, RECENT) };
+        evidence.add(MemberId(1), of_leader, Vec::new());
+        let verdict_if_listed_as = |suffrage| {
+            let mut membership = crate::membership::tests::voters(&[1, 2]);
+            membership.members.get_mut(&MemberId(2)).unwrap().suffrage = Suffrage::Learner;
+            let address = Address { url: "2".into(), keys: BTreeSet::new(), suffrage };
+            membership.target.insert(Pid::new(2), address);
+            let local = Status::new(Role::Learner);
+            evidence.can_stop(&local, MemberId(2), &membership, &Availability::default())
+        };
+        assert_eq!(verdict_if_listed_as(Suffrage::Learner), Ok(()));
+        assert_eq!(verdict_if_listed_as(Suffrage::Voter), Err(CheckError::TooFewVoters));
     }
 
     #[test]
