@@ -61,3 +61,13 @@ pub(crate) use open::{Opened, Owner, Recovered, open};
 pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::transfer::{Incoming, Outgoing};
 pub(crate) use snapshots::{Snapshots, Verified};
+
+/// Returns the last cluster that the files of a member name.
+#[cfg(test)]
+pub(crate) fn cluster_of(
+    disk: &SimulatedDisk,
+    member: crate::id::MemberId,
+) -> Option<crate::id::ClusterId> {
+    let files = names::MemberFiles::new(&disk.copy().start_process(), member);
+    recovery::find_cluster(&files).unwrap()
+}

@@ -321,16 +321,19 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
         Ok(salvage.read(&files.directory, &name.of(files.member))?.unwrap_or_default())
     };
     let note = Note::decode(&read(Name::Notes)?, files.member);
-    if let Some(cluster) = note.and_then(|note| note.cluster) {
-        return Ok(Some(cluster));
-    }
     for name in files.list()?.into_iter().rev() {
         let Name::Segment(_) = name else { continue };
         let content = read(name)?;
         let headers = batch::find_headers(&content, files.member);
-        if let Some(cluster) = headers.rev().find_map(|header| header.cluster) {
-            return Ok(Some(cluster));
+        let Some(last) = headers.rev().find(|header| header.cluster.is_some()) else { continue };
+        // The note lags behind the log, but it is newer if the end of the log is lost.
+        if note.is_none_or(|note| note.batch <= last.number) {
+            return Ok(last.cluster);
         }
+        break;
+    }
+    if let Some(cluster) = note.and_then(|note| note.cluster) {
+        return Ok(Some(cluster));
     }
     salvage.into_error().map_or(Ok(None), Err)
 }

@@ -99,6 +99,21 @@ fn former_files_belong_to_the_cluster_of_their_last_batch() {
 }
 
 #[test]
+fn an_outdated_note_does_not_decide_the_cluster_of_former_files() {
+    let (disk, mut server) = Server::new(1024);
+    server.wal.write(ClusterId(8), voted(1, 2), &[]).unwrap();
+    server.run_maintenance().unwrap();
+    server.wal.write(CLUSTER, voted(1, 2), &entries(1, [1])).unwrap();
+    server.wal.retire().unwrap();
+    for (cluster, is_deleted) in [(ClusterId(8), false), (CLUSTER, true)] {
+        let (mut server, _) = Server::start(&disk).unwrap();
+        server.wal.delete_former_files(cluster);
+        server.run_maintenance().unwrap();
+        assert_eq!(contents(&disk, &FIRST.to_string()).is_empty(), is_deleted);
+    }
+}
+
+#[test]
 fn former_files_stay_while_read_errors_hide_their_cluster() {
     let (disk, _) = Server::with_data();
     disk.make_unreadable(&Name::Notes.of(FIRST), 0);

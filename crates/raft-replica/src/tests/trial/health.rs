@@ -62,7 +62,9 @@ fn check_member(site: &Site, pid: Pid, leader: Pid, membership: &Membership) -> 
     require(status.pending == 0, "commands are pending")?;
     let members = &site.checks.borrow().members;
     require(!members.has_open_call(&site.cluster, pid), "a change has no result")?;
-    require(!members.has_former_files(&site.cluster, pid), "the files of a former member stay")
+    let has_obsolete_files = members.has_former_files(&site.cluster, pid)
+        && !members.has_foreign_files(&site.cluster, pid, membership.cluster);
+    require(!has_obsolete_files, "the files of a former member stay")
 }
 
 /// The time of the log must have reached the clocks of a quorum. The leader must warn if it is far ahead of them.

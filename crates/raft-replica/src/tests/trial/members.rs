@@ -7,7 +7,7 @@ use super::*;
 use crate::consensus::{Body, Message, Raft};
 use crate::engine::packet::{Content, Eviction, Packet};
 use crate::engine::{CallError, Stop, Until};
-use crate::id::{Index, LogId, MemberId, Term};
+use crate::id::{ClusterId, Index, LogId, MemberId, Term};
 use crate::membership::{Member, Membership, Servers, listed_voters};
 use crate::testing::cluster::CallTicket;
 
@@ -80,6 +80,15 @@ impl Members {
     pub(super) fn has_former_files(&self, cluster: &Journals, pid: Pid) -> bool {
         let former = self.at(pid).and_then(|id| self.predecessors.get(&id));
         former.is_some_and(|former| has_log(cluster, pid, *former))
+    }
+
+    /// Returns whether the files of the former member name another cluster, so that they must stay. That happens if a
+    /// corruption leaves only the batches from an abandoned bootstrap.
+    pub(super) fn has_foreign_files(&self, cluster: &Journals, pid: Pid, own: ClusterId) -> bool {
+        let former = self.at(pid).and_then(|id| self.predecessors.get(&id));
+        let named =
+            former.and_then(|former| crate::storage::cluster_of(cluster.disk(pid), *former));
+        named.is_some_and(|named| named != own)
     }
 
     /// Notes that the operator has corrupted a file, which may have removed the log of a former member.
