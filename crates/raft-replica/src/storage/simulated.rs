@@ -312,10 +312,25 @@ impl Content {
         self.cached.len() - self.holes.len() * PAGE
     }
 
-    /// Returns how many bytes the unsynced writes have, apart from those that punch holes.
+    /// Returns how many bytes a sync has to store. Holes take no space, and the page cache merges repeated writes.
     fn unsynced_space(&self) -> usize {
-        let writes = self.unsynced.iter().filter(|(at, _)| !self.holes.contains(&(at / PAGE)));
-        writes.map(|(_, bytes)| bytes.len()).sum()
+        let mut writes: Vec<_> =
+            self.unsynced.iter().map(|(at, bytes)| (*at, at + bytes.len())).collect();
+        writes.sort_unstable();
+        let mut space = 0;
+        let mut position = 0;
+        for (start, end) in writes {
+            position = position.max(start);
+            while position < end {
+                let page = position / PAGE;
+                let next = end.min((page + 1) * PAGE);
+                if !self.holes.contains(&page) {
+                    space += next - position;
+                }
+                position = next;
+            }
+        }
+        space
     }
 
     /// Returns the holes that a write fills.
