@@ -252,6 +252,20 @@ impl Site {
         })
     }
 
+    /// Returns whether the changes that have not reached a log yet would leave a majority without this server.
+    ///
+    /// The leader does not shrink a cluster onto a wiped server, but it cannot see latent corruption.
+    pub(super) fn can_lose_after_requested_changes(&self, pid: Pid) -> bool {
+        let Checks { members, safety, .. } = &*self.checks.borrow();
+        let is_lost =
+            |other: &Pid| *other == pid || members.at(*other).is_some_and(|id| members.is_lost(id));
+        let targets = members.requested_targets(&self.cluster, safety.memberships());
+        targets.into_iter().all(|target| {
+            let (lost, sound): (Vec<Pid>, Vec<Pid>) = listed_voters(target).partition(is_lost);
+            lost.is_empty() || sound.len() > lost.len()
+        })
+    }
+
     /// Returns whether a member runs that may give up its directory at any later time.
     pub(super) fn has_latent_corruption(&self) -> bool {
         let checks = self.checks.borrow();

@@ -72,7 +72,8 @@ pub(super) fn rot_database(site: &mut Site, pid: Pid, random: &mut Rng) {
     let is_listed = site.membership().is_some_and(|it| {
         it.members.contains_key(&id) || it.joining().any(|joining| joining == pid)
     });
-    if !is_known || !is_listed || !site.can_lose(pid) {
+    let can_lose = site.can_lose(pid) && site.can_lose_after_requested_changes(pid);
+    if !is_known || !is_listed || !can_lose {
         return;
     }
     trace(&site.cluster, format_args!("operator: corrupts {name} of {pid}"));
