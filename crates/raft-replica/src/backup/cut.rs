@@ -115,7 +115,10 @@ impl Cutter {
     fn drop_rest(&mut self, checked: &CheckedEntry, kept_width: usize) {
         self.is_dropping = true;
         if checked.has_commands_to_apply {
-            self.cut.dropped_commands += checked.entry.payload.width() - kept_width as u64;
+            // Only the commands after the snapshot count, and a checkpoint can include the beginning of a batch.
+            let after_cut = checked.indexes.clone().skip(kept_width);
+            let dropped = after_cut.filter(|index| self.seen.contains(index));
+            self.cut.dropped_commands += dropped.count() as u64;
         }
         // The ids of other batches count too: `NotUpgraded` has promised that its command is never applied.
         for item in checked.items().skip(kept_width) {
