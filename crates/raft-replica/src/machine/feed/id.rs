@@ -13,7 +13,8 @@ use crate::machine::Entry;
 /// [seed](Entry::seed). The seed differs between clusters, so an id never means another event after a restore. Two feeds
 /// can use the same id, however.
 ///
-/// Later events have greater ids. In every format, an id is a string of 42 characters that sorts in the same order:
+/// Later events have greater ids. In every format, an id is a string of 42 characters that sorts in the same order. Its
+/// parts are hexadecimal, so this event belongs to the entry that `raftctl log` lists as 93:
 ///
 /// ```
 /// use raft_replica::EventId;
