@@ -312,17 +312,8 @@ pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBat
     })
 }
 
-/// Returns a batch of one command with a request id.
-#[cfg(any(test, feature = "testing"))]
+/// Returns a batch of one command with a request id, which may have an owner.
 pub(crate) fn encode_once<M: Machine>(
-    id: RequestId,
-    command: &M::Command,
-) -> Result<OpenBatch, CodecError> {
-    encode_once_as::<M>(None, id, command)
-}
-
-/// Works like [`encode_once`], for a request id that may have an owner.
-pub(crate) fn encode_once_as<M: Machine>(
     owner: Option<&str>,
     id: RequestId,
     command: &M::Command,

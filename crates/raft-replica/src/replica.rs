@@ -29,7 +29,7 @@ use crate::engine::Question;
 use crate::entry::{OpenBatch, Timestamp};
 use crate::event::Event;
 use crate::id::Index;
-use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once_as};
+use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once};
 use crate::request_id::RequestId;
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
@@ -216,7 +216,7 @@ impl<M: Machine> Replica<M> {
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
         let space_use = SpaceUse::of::<M>(command);
-        let command = encode_once_as::<M>(owner, id, command)
+        let command = encode_once::<M>(owner, id, command)
             .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
         self.enqueue(command, space_use)
     }

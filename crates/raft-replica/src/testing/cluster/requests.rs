@@ -58,18 +58,19 @@ impl<M: Machine> Cluster<M> {
     /// As for [`propose`](Self::propose).
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose_once(&mut self, server: Pid, id: RequestId, command: M::Command) -> Ticket {
-        self.propose_once_as::<M>(server, id, &command)
+        self.propose_once_as::<M>(server, None, id, &command)
     }
 
-    /// Proposes a command in the encoding of [another version](Self::deploy).
+    /// Proposes a command for the owner of its id, if any, and in the encoding of [any version](Self::deploy).
     pub(crate) fn propose_once_as<V: Machine>(
         &mut self,
         server: Pid,
+        owner: Option<&str>,
         id: RequestId,
         command: &V::Command,
     ) -> Ticket {
         let space_use = SpaceUse::of::<V>(command);
-        let command = encode_once::<V>(id, command).expect("the command survives encoding");
+        let command = encode_once::<V>(owner, id, command).expect("the command survives encoding");
         self.enqueue(server, command, space_use)
     }
 

@@ -80,12 +80,12 @@ pub(super) fn entries() -> Vec<LogEntry> {
     // The second command of each batch has a request id.
     let batch = |sequence: u64, [first, second]: [Request; 2]| {
         let mut body = encode_command::<Calls>(&first).unwrap();
-        let second = encode_once::<Calls>(id(sequence), &second).unwrap();
+        let second = encode_once::<Calls>(None, id(sequence), &second).unwrap();
         body.append(&second, usize::MAX).unwrap();
         Payload::command(SESSION, sequence, body.close())
     };
     // This does not reach the state machine.
-    let repetition = encode_once::<Calls>(id(1), &echo("two")).unwrap();
+    let repetition = encode_once::<Calls>(None, id(1), &echo("two")).unwrap();
     let payloads = all_variants([
         Payload::Membership(membership().into()),
         Payload::OpenSession(open_session().into()),

@@ -55,7 +55,7 @@ fn entries() -> Vec<LogEntry> {
     let commands = [Command::Answer(0x11), Command::Answer(0x22), Command::Fail, Command::Upgrade];
     for (sequence, command) in (1..).zip(commands) {
         let id = RequestId::from_parts(Timestamp(sequence * 1_000), [0x1d; 10]);
-        let batch = encode_once::<Echo>(id, &command).unwrap();
+        let batch = encode_once::<Echo>(None, id, &command).unwrap();
         payloads.push(Payload::command(SESSION, sequence, batch.close()));
     }
     payloads.push(Payload::Noop);

@@ -170,7 +170,7 @@ fn old_servers_apply_a_command_whose_new_field_is_none_and_a_rollback_replays_it
 fn a_retry_through_an_upgraded_server_gets_the_first_response_but_another_command_does_not() {
     let mut cluster = cluster(&[THREE]);
     let id = cluster.request_id();
-    let first = cluster.propose_once_as::<Old>(THREE, id, &OldCommand::Add { job: 1 });
+    let first = cluster.propose_once_as::<Old>(THREE, None, id, &OldCommand::Add { job: 1 });
     assert_eq!(outcome(&mut cluster, first), Ok(1));
     let retry = cluster.propose_once(ONE, id, NewCommand::Add { job: 1, note: None });
     assert_eq!(outcome(&mut cluster, retry), Ok(1));

@@ -11,6 +11,9 @@ use crate::entry::Timestamp;
 use crate::request_id::RequestId;
 use crate::tests::journal::Labelled;
 
+/// The clients take turns. One of them has no name.
+const OWNERS: [Option<&str>; 3] = [None, Some("alice"), Some("bob")];
+
 #[derive(Default)]
 pub(super) struct Retries {
     requests: Vec<Request>,
@@ -19,6 +22,7 @@ pub(super) struct Retries {
 #[derive(Clone, Copy)]
 struct Request {
     id: RequestId,
+    owner: Option<&'static str>,
     /// The id of its command in the history.
     command: u64,
     needs_upgrade: bool,
@@ -63,7 +67,8 @@ impl Retries {
 
     fn add(&mut self, id: RequestId, site: &Site, random: &mut Rng) -> Request {
         let command = site.checks.borrow_mut().history.add_repeatable() as u64;
-        let request = Request { id, command, needs_upgrade: random.u8(..8) == 0 };
+        let owner = OWNERS[self.requests.len() % OWNERS.len()];
+        let request = Request { id, owner, command, needs_upgrade: random.u8(..8) == 0 };
         self.requests.push(request);
         request
     }
@@ -80,7 +85,7 @@ impl Request {
         let mut tags = vec![1, 2, 3];
         random.shuffle(&mut tags);
         let label = self.needs_upgrade.then_some(0);
-        site.submit_once(server, self.id, Labelled { id: self.command, tags, label });
+        site.submit_once(server, self.owner, self.id, Labelled { id: self.command, tags, label });
     }
 }
 

@@ -165,6 +165,7 @@ impl Site {
     pub(super) fn submit_once(
         &mut self,
         server: Pid,
+        owner: Option<&str>,
         id: RequestId,
         command: Labelled<1>,
     ) -> Ticket {
@@ -172,9 +173,11 @@ impl Site {
         // Each server encodes the command with the fields of its own program.
         let ticket = if self.cluster.servers[&server].program.is_some() && command.label.is_none() {
             let old = Labelled { id: command.id, tags: command.tags, label: None };
-            self.cluster.propose_once_as::<Journal<0>>(server, id, &Command::AppendLabelled(old))
+            let old = Command::AppendLabelled(old);
+            self.cluster.propose_once_as::<Journal<0>>(server, owner, id, &old)
         } else {
-            self.cluster.propose_once(server, id, Command::AppendLabelled(command))
+            let command = Command::AppendLabelled(command);
+            self.cluster.propose_once_as::<Journal<1>>(server, owner, id, &command)
         };
         self.watch(operation, ticket)
     }
