@@ -570,7 +570,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Checks that the cluster keeps working without this server: a majority of the voters stays healthy and connected,
-    /// and still accepts the commands that the cluster accepts now.
+    /// and still accepts the commands that the cluster accepts now. During a membership change, that must also hold after
+    /// the next step.
     ///
     /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that has failed
     /// within the last two election timeouts.

@@ -128,7 +128,9 @@ impl Inquiries {
                 Question::Status => Ok(()),
                 Question::Ready => evidence.ready(local, raft),
                 Question::CanStop => {
-                    evidence.can_stop(local, raft.id(), raft.log().membership(), availability)
+                    let membership = raft.log().membership();
+                    let is_reachable = |id| router.reaches_member(id);
+                    evidence.can_stop(local, raft.id(), membership, availability, is_reachable)
                 }
             };
             // A member without a connection gets a moment to respond through others.

@@ -11,7 +11,7 @@ use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
 use crate::engine::routing::Router;
 use crate::id::{Index, MemberId, Term};
 use crate::machine::Sessions;
-use crate::membership::{Address, Membership, Servers, Suffrage};
+use crate::membership::{Address, Membership, Servers, listed_voters};
 use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
@@ -47,6 +47,11 @@ impl Evidence {
         let mut availability = availability.clone();
         for (&member, unlinked) in &self.unlinked {
             availability.broken_links.extend(unlinked.iter().map(|&other| (member, other)));
+        }
+        // A member reports only on those that its log names, so two that are behind may know nothing of each other.
+        let behind = self.responses.keys().copied().filter(|id| self.capability(*id).is_none());
+        for member in behind.clone() {
+            availability.broken_links.extend(behind.clone().map(|other| (member, other)));
         }
         availability
     }
@@ -85,48 +90,32 @@ impl Evidence {
         }
     }
 
+    /// Checks that the cluster would work without this server, now and after the next step of a membership change. The
+    /// leader may take that step before it notices the stop.
     pub(super) fn can_stop(
         &self,
         local: &Status,
         own: MemberId,
         membership: &Membership,
         availability: &Availability,
+        is_reachable: impl Fn(MemberId) -> bool,
     ) -> Result<(), CheckError> {
         let voters = &self.confirmed().ok_or_else(|| unconfirmed(local))?.voters;
-        self.check_without(own, voters, availability)?;
+        check_without(own, voters, self.respondents(), availability, |id| self.is_healthy(id))?;
 
-        // The leader may promote this server at any moment, and the quorum can grow with it.
-        let Some(member) = membership.members.get(&own) else { return Ok(()) };
-        let listed = membership.target.get(&member.pid);
-        if listed.is_some_and(|address| address.suffrage == Suffrage::Voter) {
-            let mut after_promotion = voters.clone();
-            after_promotion.insert(member.pid, own);
-            self.check_without(own, &after_promotion, availability)?;
+        for next in next_voters(voters, membership, is_reachable) {
+            // A learner is promoted only once it works, and it may not have responded yet.
+            let promoted =
+                next.iter().find(|(pid, _)| !voters.contains_key(pid)).map(|(_, id)| *id);
+            let works = |id| id == own || Some(id) == promoted || self.is_healthy(id);
+            let mut present = self.respondents();
+            present.extend(promoted);
+            let is_possible = availability.check(&next, &present, works).is_ok();
+            if is_possible {
+                check_without(own, &next, present, availability, works)?;
+            }
         }
         Ok(())
-    }
-
-    /// Checks that a cluster with these voters would work without this server.
-    fn check_without(
-        &self,
-        own: MemberId,
-        voters: &Voters,
-        availability: &Availability,
-    ) -> Result<(), CheckError> {
-        if surplus(voters, |id| id != own).is_none() {
-            return Err(CheckError::TooFewVoters);
-        }
-        let mut others = self.respondents();
-        others.remove(&own);
-        let verdict = availability.check(voters, &others, |id| self.is_healthy(id));
-        verdict.map_err(|obstacle| match obstacle {
-            Obstacle::Unhealthy => {
-                let unhealthy = voters.iter().filter(|&(_, &id)| id != own && !self.is_healthy(id));
-                CheckError::Unhealthy(unhealthy.map(|(pid, _)| *pid).collect())
-            }
-            Obstacle::Disconnected => CheckError::OnlyRelay,
-            Obstacle::LowOnSpace(voters) => CheckError::LowOnSpace(voters),
-        })
     }
 
     pub(super) fn failure_tolerance(&self, availability: &Availability) -> Option<usize> {
@@ -220,6 +209,57 @@ impl Evidence {
     }
 }
 
+/// Checks that a cluster with these voters would work without the member `own`.
+fn check_without(
+    own: MemberId,
+    voters: &Voters,
+    mut present: BTreeSet<MemberId>,
+    availability: &Availability,
+    works: impl Fn(MemberId) -> bool,
+) -> Result<(), CheckError> {
+    if surplus(voters, |id| id != own).is_none() {
+        return Err(CheckError::TooFewVoters);
+    }
+    present.remove(&own);
+    let verdict = availability.check(voters, &present, &works);
+    verdict.map_err(|obstacle| match obstacle {
+        Obstacle::Unhealthy => {
+            let unhealthy = voters.iter().filter(|&(_, &id)| id != own && !works(id));
+            CheckError::Unhealthy(unhealthy.map(|(pid, _)| *pid).collect())
+        }
+        Obstacle::Disconnected => CheckError::OnlyRelay,
+        Obstacle::LowOnSpace(voters) => CheckError::LowOnSpace(voters),
+    })
+}
+
+/// Returns the sets of voters that one step towards the target can lead to. The leader takes away a working voter only
+/// after all promotions.
+fn next_voters(
+    voters: &Voters,
+    membership: &Membership,
+    is_reachable: impl Fn(MemberId) -> bool,
+) -> Vec<Voters> {
+    let listed: Vec<Pid> = listed_voters(&membership.target).collect();
+    let missing: Vec<Pid> =
+        listed.iter().copied().filter(|pid| !voters.contains_key(pid)).collect();
+    let mut sets = Vec::new();
+    for &pid in &missing {
+        if let Some(id) = membership.member_at(pid).filter(|id| is_reachable(*id)) {
+            let mut after_promotion = voters.clone();
+            after_promotion.insert(pid, id);
+            sets.push(after_promotion);
+        }
+    }
+    if missing.is_empty() && !listed.is_empty() {
+        for pid in voters.keys().filter(|pid| !listed.contains(pid)) {
+            let mut after_removal = voters.clone();
+            after_removal.remove(pid);
+            sets.push(after_removal);
+        }
+    }
+    sets
+}
+
 fn unconfirmed(local: &Status) -> CheckError {
     local.problem().cloned().map_or(CheckError::Unconfirmed, CheckError::Problem)
 }
@@ -227,7 +267,10 @@ fn unconfirmed(local: &Status) -> CheckError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::membership::target::with_target;
     use crate::engine::packet::{InquiryId, StatusRequest};
+    use crate::membership::Suffrage;
+    use crate::membership::tests::{servers, voters};
     use crate::status::{Role, ServerReport};
 
     const RECENT: u64 = 7;
@@ -251,37 +294,84 @@ mod tests {
         }
     }
 
-    /// Asks whether member 1 can stop. It leads term 2, and the members 2 and 3 respond like this.
+    /// Returns the responses of some members that are up to date. Member 1 leads term 2, with the voters up to `last`.
+    fn evidence(last: u32, respondents: &[u64]) -> Evidence {
+        let voters = (1..=last).map(|pid| (Pid::new(pid), MemberId(pid.into()))).collect();
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters };
+        let mut evidence = Evidence { baseline: Some(baseline), ..Evidence::default() };
+        for &member in respondents {
+            evidence.add(MemberId(member), response(2, RECENT), Vec::new());
+        }
+        evidence
+    }
+
+    fn ask(evidence: &Evidence, own: u64, membership: &Membership) -> Result<(), CheckError> {
+        let local = Status::new(Role::Follower);
+        let availability = evidence.with_reported_links(&Availability::default());
+        evidence.can_stop(&local, MemberId(own), membership, &availability, |_| true)
+    }
+
+    /// Asks whether member 1 can stop, if the members 2 and 3 respond like this.
     fn can_stop(others: [StatusResponse; 2]) -> Result<(), CheckError> {
-        let voters = [1, 2, 3].map(|pid| (Pid::new(pid), MemberId(pid.into())));
-        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters: voters.into() };
-        let mut evidence = Evidence::default();
-        let of_leader = StatusResponse { baseline: Some(baseline), ..response(2, RECENT) };
-        evidence.add(MemberId(1), of_leader, Vec::new());
+        let mut evidence = evidence(3, &[1]);
         for (member, response) in (2..).zip(others) {
             evidence.add(MemberId(member), response, Vec::new());
         }
-        let local = Status::new(Role::Leader);
-        evidence.can_stop(&local, MemberId(1), &Membership::default(), &Availability::default())
+        ask(&evidence, 1, &voters(&[1, 2, 3]))
     }
 
     #[test]
     fn a_learner_cannot_stop_if_the_quorum_needs_it_after_its_promotion() {
-        let leader = [(Pid::new(1), MemberId(1))];
-        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters: leader.into() };
-        let mut evidence = Evidence::default();
-        let of_leader = StatusResponse { baseline: Some(baseline), ..response(2, RECENT) };
-        evidence.add(MemberId(1), of_leader, Vec::new());
         let verdict_if_listed_as = |suffrage| {
-            let mut membership = crate::membership::tests::voters(&[1, 2]);
+            let mut membership = voters(&[1, 2]);
             membership.members.get_mut(&MemberId(2)).unwrap().suffrage = Suffrage::Learner;
-            let address = Address { url: "2".into(), keys: BTreeSet::new(), suffrage };
-            membership.target.insert(Pid::new(2), address);
-            let local = Status::new(Role::Learner);
-            evidence.can_stop(&local, MemberId(2), &membership, &Availability::default())
+            membership.target.get_mut(&Pid::new(2)).unwrap().suffrage = suffrage;
+            ask(&evidence(1, &[1]), 2, &membership)
         };
         assert_eq!(verdict_if_listed_as(Suffrage::Learner), Ok(()));
         assert_eq!(verdict_if_listed_as(Suffrage::Voter), Err(CheckError::TooFewVoters));
+    }
+
+    #[test]
+    fn the_only_relay_of_a_learner_cannot_stop_before_its_promotion() {
+        let mut evidence = evidence(3, &[1, 2, 3]);
+        let growing = voters(&[1, 2, 3, 4]);
+        assert_eq!(ask(&evidence, 3, &growing), Ok(()));
+        for member in [1, 2] {
+            evidence.add(MemberId(member), response(2, RECENT), vec![MemberId(4)]);
+        }
+        assert_eq!(ask(&evidence, 3, &growing), Err(CheckError::OnlyRelay));
+
+        let local = Status::new(Role::Follower);
+        let availability = evidence.with_reported_links(&Availability::default());
+        let is_reachable = |id| id != MemberId(4);
+        let verdict = evidence.can_stop(&local, MemberId(3), &growing, &availability, is_reachable);
+        assert_eq!(verdict, Ok(()), "a learner that is down is not promoted");
+    }
+
+    #[test]
+    fn a_voter_cannot_stop_if_the_quorum_needs_it_after_a_removal() {
+        let towards = |target| with_target(&voters(&[1, 2, 3]), servers(target));
+        let complete = evidence(3, &[1, 2, 3]);
+        assert_eq!(ask(&complete, 3, &towards(&[2, 3])), Err(CheckError::TooFewVoters));
+        assert_eq!(ask(&complete, 1, &towards(&[2, 3])), Ok(()));
+        assert_eq!(ask(&complete, 3, &towards(&[2, 3, 4])), Ok(()), "server 4 must join first");
+        let verdict = ask(&evidence(3, &[1, 2, 4]), 4, &towards(&[2, 3]));
+        assert_eq!(verdict, Ok(()), "the removal waits for server 3 anyway");
+    }
+
+    #[test]
+    fn two_members_without_a_log_are_no_chain_of_relays() {
+        let verdict_if_learners_have = |applied| {
+            let mut evidence = evidence(3, &[1]);
+            evidence.add(MemberId(2), response(2, RECENT), vec![MemberId(3), MemberId(4)]);
+            evidence.add(MemberId(3), response(2, RECENT), vec![MemberId(2), MemberId(5)]);
+            evidence.add(MemberId(4), response(2, applied), Vec::new());
+            evidence.add(MemberId(5), response(2, applied), Vec::new());
+            ask(&evidence, 1, &voters(&[1, 2, 3]))
+        };
+        assert_eq!(verdict_if_learners_have(RECENT), Ok(()));
+        assert_eq!(verdict_if_learners_have(0), Err(CheckError::OnlyRelay));
     }
 
     #[test]

@@ -150,7 +150,9 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            _ => Ok(()),
+            // The learner has lost its relay since it applied the canary.
+            Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
+            Ok(()) => Ok(()),
         };
     }
     let is_demoted = |id| current.is_voter(id) && !next.is_voter(id);
@@ -337,6 +339,14 @@ mod tests {
     fn a_learner_that_only_writes_is_not_promoted() {
         let steps = plan(three_towards(&[1, 2, 4]), survey_with_writers(&[1, 2, 3], &[4], &[]));
         assert_eq!(steps, ("123(4)".into(), Some(Waiting::ToCatchUp(pids(&[4])))));
+    }
+
+    #[test]
+    fn a_learner_that_has_lost_its_relay_is_not_promoted() {
+        let current = with_target(&voters(&[1]), servers(&[1, 4]));
+        let mut survey = survey(&[1, 4], &[]);
+        survey.availability.broken_links.insert((MemberId(1), MemberId(4)));
+        assert_eq!(plan(current, survey), ("1(4)".into(), Some(Waiting::ToCatchUp(pids(&[4])))));
     }
 
     #[test]

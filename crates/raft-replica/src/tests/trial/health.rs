@@ -70,6 +70,10 @@ fn check_member(site: &Site, pid: Pid, leader: Pid, membership: &Membership) -> 
 /// The time of the log must have reached the clocks of a quorum. The leader must warn if it is far ahead of them.
 fn check_time(site: &mut Site, leader: Pid, membership: &Membership) -> Verdict {
     let log_offset = site.checks.borrow().safety.clock_offset();
+    let Some(log_offset) = log_offset else {
+        site.append(leader, 0);
+        return Err("the log does not show the leader's time".to_owned());
+    };
     let offset = |id| site.cluster.servers[&membership.members[&id].pid].clock_offset;
     let reached = membership.quorum_value(offset);
     let lead = membership.quorum_value(|id| log_offset.saturating_sub(offset(id)));

@@ -95,10 +95,12 @@ impl Safety {
         Some(entries)
     }
 
-    /// Returns the offset of a clock that agrees with the time of the last committed entry.
-    pub(super) fn clock_offset(&self) -> Duration {
+    /// Returns the offset of a clock that agrees with the time of the last committed entry. The first entry of a term
+    /// says nothing about that, because it repeats the time of its predecessor.
+    pub(super) fn clock_offset(&self) -> Option<Duration> {
         let last = &self.entries[&self.committed.last().unwrap().id];
-        last.entry.time.since_epoch().saturating_sub(last.at)
+        let has_own_time = last.previous.term == last.entry.id.term;
+        has_own_time.then(|| last.entry.time.since_epoch().saturating_sub(last.at))
     }
 
     pub(super) fn memberships(&self) -> &[Arc<Membership>] {
