@@ -30,6 +30,10 @@ use crate::storage::{
 /// The time between two runs of the log maintenance.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// About how many commands share a transaction at most. If its pages do not fit into the cache, redb has to read and write
+/// each of them again at the commit.
+const MAX_TRANSACTION_COMMANDS: u64 = 1_024;
+
 /// Returns the default settings for a kind of machine. The engine sees only these numbers, and not the kind.
 pub(crate) fn default_settings(machine: MachineKind) -> Settings {
     match machine {
@@ -237,9 +241,11 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
     /// change gigabytes before the engine's checkpoint gets its turn.
     fn apply(&mut self, mut entries: &[LogEntry]) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let mut outcomes = Vec::new();
-        while !entries.is_empty() {
+        while let Some(first) = entries.first() {
+            let distance = |entry: &LogEntry| entry.id.index.0 - first.id.index.0;
+            let count = entries.partition_point(|entry| distance(entry) < MAX_TRANSACTION_COMMANDS);
             let limit = self.max_changed_bytes();
-            let transaction = self.applier.transact(entries, limit)?;
+            let transaction = self.applier.transact(&entries[..count], limit)?;
             outcomes.extend(transaction.outcomes);
             entries = &entries[transaction.entries..];
 

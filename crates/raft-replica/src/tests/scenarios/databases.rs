@@ -5,7 +5,7 @@ mod space;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use redb::{ReadableTableMetadata, WriteTransaction};
+use redb::{ReadableTableMetadata, TableDefinition, WriteTransaction};
 
 use super::*;
 use crate::backup::{BackupError, verify};
@@ -235,6 +235,39 @@ fn changed_pages_cause_checkpoints_even_within_a_backlog() {
     assert!(cluster.response(ticket).is_some());
     let durable = inspect(cluster.disk(ONE).durable_copy().start_process()).unwrap().recovered;
     assert!(durable.snapshot.unwrap().last.index.0 > before);
+}
+
+/// Responds whether the command is the first of its transaction. redb refuses a savepoint after the first change.
+struct NoticesTransactions;
+
+impl DiskMachine for NoticesTransactions {
+    type Command = ();
+    type Response = bool;
+
+    fn apply(tx: &WriteTransaction, (): (), _: &Entry) -> Result<bool, redb::Error> {
+        let is_first = tx.ephemeral_savepoint().is_ok();
+        tx.open_table(TableDefinition::<(), ()>::new("table"))?.insert((), ())?;
+        Ok(is_first)
+    }
+}
+
+#[test]
+fn a_backlog_is_split_into_several_transactions() {
+    let mut cluster =
+        Cluster::with_settings(1, 1, Settings::default(), OnDisk::<NoticesTransactions>::new);
+    cluster.run(seconds(1));
+    // Almost all entries are committed at once.
+    cluster.server(ONE).disk_delay = millis(400);
+    let mut tickets = Vec::new();
+    for _ in 0..30 {
+        tickets.extend((0..100).map(|_| cluster.propose(ONE, ())));
+        cluster.run(millis(10));
+    }
+    let are_first: Vec<bool> =
+        tickets.iter().map(|ticket| cluster.wait(*ticket).unwrap()).collect();
+    let transactions = are_first.chunk_by(|_, is_first| !is_first);
+    let largest = transactions.map(<[bool]>::len).max().unwrap();
+    assert!((1_000..1_200).contains(&largest), "a transaction had {largest} commands");
 }
 
 #[test]
