@@ -206,7 +206,9 @@ impl Found {
         let mut is_chain = true;
         for &number in numbers {
             let bytes = salvage.read(&files.directory, &Name::Segment(number).of(files.member))?;
-            let mut segment = Content::decode(number, &bytes.unwrap_or_default(), files.member);
+            let bytes = bytes.unwrap_or_default();
+            let mut segment = Content::decode(number, &bytes, files.member);
+            free_segment(bytes);
             is_chain = self.replay(&mut log, &mut segment);
             segments.push(segment);
             if !is_chain {
@@ -324,8 +326,9 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
     for name in files.list()?.into_iter().rev() {
         let Name::Segment(_) = name else { continue };
         let content = read(name)?;
-        let headers = batch::find_headers(&content, files.member);
-        let Some(last) = headers.rev().find(|header| header.cluster.is_some()) else { continue };
+        let last = batch::find_headers(&content, files.member).rfind(|it| it.cluster.is_some());
+        free_segment(content);
+        let Some(last) = last else { continue };
         // The note lags behind the log, but it is newer if the end of the log is lost.
         if note.is_none_or(|note| note.batch <= last.number) {
             return Ok(last.cluster);
@@ -336,6 +339,17 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
         return Ok(Some(cluster));
     }
     salvage.into_error().map_or(Ok(None), Err)
+}
+
+/// Frees the bytes of a segment without changing the limits of the allocator.
+///
+/// Once a process has freed a block of 16 MiB, glibc keeps up to 32 MiB of free memory in the heap of each thread
+/// (`M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block returns its memory without that effect.
+fn free_segment(mut bytes: Vec<u8>) {
+    bytes.clear();
+    bytes.shrink_to(1);
+    // The compiler would otherwise skip the shrinking.
+    std::hint::black_box(bytes);
 }
 
 /// The log after some of its batches.
