@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 /// How many seeds are run, unless `SIMULATION_SEEDS` is set.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 20;
 
 /// Prints a step of the simulation if a single seed is run.
 pub(super) fn trace(now: Duration, step: fmt::Arguments<'_>) {

@@ -148,6 +148,7 @@ mod tests {
     fn all_copies_agree() -> Result<(), Failure> {
         Simulation::new(Locks::default, command)
             .invariant("each lease has one end", |locks| locks.held.len() == locks.by_end.len())
+            .seeds(0..50)
             .run()
     }
 

@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn all_copies_agree() -> Result<(), Failure> {
-        Simulation::new(Scheduler::default, command).run()
+        Simulation::new(Scheduler::default, command).seeds(0..50).run()
     }
 
     #[test]

@@ -115,6 +115,7 @@ mod tests {
                 let last = store.changes.iter().next_back();
                 last.is_none_or(|(_, set)| store.values[&set.key] == set.value)
             })
+            .seeds(0..50)
             .run()
     }
 

@@ -217,6 +217,7 @@ fn all_copies_stay_equal() -> Result<(), Failure> {
         let times = store.keys.keys_from(0).filter_map(|(_, key)| store.expires(key));
         times.min() == store.keys.next_expiry()
     })
+    .seeds(0..50)
     .run()
 }
 

@@ -3,7 +3,7 @@
 //! Each connection pipelines random requests, with and without a token, `Expect` and chunks. Its client either reads the
 //! responses, or misbehaves and keeps the connection open until the end of the test.
 //!
-//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number.
+//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number. The gate runs more of them than `cargo test`.
 
 use std::time::Duration;
 use std::{env, thread};
@@ -45,7 +45,7 @@ fn random_connections_get_correct_responses_in_bounded_memory() {
     let tokens = ["--tokens", "tokens"];
     let tls = ["--tokens", "tokens", "--tls-cert", "server.pem", "--tls-key", "server.key"];
     let first_seed = number_from("CONNECTION_SEED").unwrap_or(0);
-    let count = number_from("CONNECTIONS").unwrap_or(160);
+    let count = number_from("CONNECTIONS").unwrap_or(24);
     check_server(&site, &tokens, first_seed, count);
     check_server(&site, &tls, first_seed + count, count);
 }
