@@ -22,22 +22,21 @@
 //! 2. **Leader Append-Only: a leader never removes or changes its entries.** It only calls [`Node::append`]. Only a
 //!    follower [truncates](Node::truncate) its log, or [replaces](Raft::install_snapshot) it by a snapshot.
 //! 3. **Log Matching: if two logs share the id of an entry, they are equal up to that entry.** By 1 and 2, an id names
-//!    one entry. A follower accepts entries only if it has the entry before them
+//!    one entry. A follower accepts entries only if its log contains the preceding entry
 //!    ([`Follower::handle_append_entries`]). The rest follows by induction.
-//! 4. **Leader Completeness: a leader has all entries that were committed in earlier terms.** A
-//!    leader commits an entry of its own term when a quorum has it on disk
-//!    ([`Leader::advance_commit`]). Take the first later leader that lacks this entry. A member of
-//!    that quorum has voted for it, and still had the entry then. The candidate's log was at least
-//!    as up to date as the voter's ([`VoteRequest::is_up_to_date`]), so it ended either with this
-//!    entry, or with a later one from a leader that had this entry. By 3, the candidate had the
+//! 4. **Leader Completeness: a leader's log contains all entries that were committed in earlier terms.** A leader
+//!    commits an entry of its own term once it is durable on a quorum ([`Leader::advance_commit`]). Take the first
+//!    later leader that lacks this entry. A member of that quorum voted for that leader while it still stored the
+//!    entry. The candidate's log was at least as up to date as the voter's ([`VoteRequest::is_up_to_date`]), so it
+//!    ended either with this entry, or with a later one from a leader that had this entry. By 3, the candidate had the
 //!    entry too, which is a contradiction.
 //! 5. **State Machine Safety: all members commit the same entry at each index.** A follower commits only entries that
-//!    its leader has committed, and that it knows to match ([`Follower::handle_message`]). By 4, all later leaders have
-//!    the same entries there.
+//!    are committed on its leader and known to match ([`Follower::handle_message`]). By 4, the logs of all later
+//!    leaders contain the same entries at those indexes.
 //!
-//! Compaction removes only committed entries. By 4, each leader has the same ones, so a follower accepts any id before
-//! its snapshot ([`Log::matches`]). A leader sends a compacted entry from its disk only if its id is among those that it
-//! has committed ([`Progress::send_history`]).
+//! Compaction removes only committed entries. By 4, every leader agrees on them, so a follower accepts any id before
+//! its snapshot ([`Log::matches`]). A leader sends a compacted entry from its disk only if its id is among the
+//! committed ones ([`Progress::send_history`]).
 //!
 //! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
 //!
@@ -104,7 +103,7 @@ enum Role {
     Leader(Leader),
 }
 
-/// The work that the caller has to do.
+/// The work that the caller must do.
 #[derive(Debug)]
 pub(crate) struct Output {
     /// Messages to send now.
@@ -140,7 +139,7 @@ impl Raft {
     ///
     /// Unlike in the thesis, it needs no votes. This is safe because no other member has a log, so none can campaign.
     pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
-        // Forged entries without a membership could fill the log of a server that has no cluster.
+        // Forged entries without a membership could fill the log of a server that belongs to no cluster.
         debug_assert_eq!(
             self.log().last().index,
             Index::ZERO,
@@ -188,7 +187,7 @@ impl Raft {
         self.node.writes.durable()
     }
 
-    /// Returns how long no write has completed although one is in flight.
+    /// Returns how long the disk has gone without completing a write while one was in flight.
     pub(crate) fn disk_stalled_for(&self) -> Duration {
         self.node.writes.stalled_for()
     }
@@ -198,7 +197,7 @@ impl Raft {
         self.node.committed_membership()
     }
 
-    /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
+    /// Returns whether this member committed an entry of this term and reached its leader's commit index.
     pub(crate) fn is_caught_up(&self) -> bool {
         let has_reached_leader = match &self.role {
             Role::Follower(follower) => {
@@ -219,8 +218,8 @@ impl Raft {
         if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
     }
 
-    /// Returns whether a crash would make this member forget the cluster that it has started. It must stay silent,
-    /// or it could lead the first term twice.
+    /// Returns whether a crash would make this member forget the cluster that it started. It must stay silent, or it
+    /// could lead the first term twice.
     fn is_bootstrapping(&self) -> bool {
         self.is_leader() && self.durable() == Index::ZERO
     }
@@ -308,12 +307,12 @@ impl Raft {
         }
     }
 
-    /// Notes that the transport has returned a packet for a peer.
+    /// Notes that the transport could not deliver a packet to a peer.
     pub(crate) fn handle_loss(&mut self, id: MemberId) {
         self.with_leader(|leader, _| leader.handle_loss(id));
     }
 
-    /// Returns when [`tick`](Self::tick) has something to do.
+    /// Returns when the next call of [`tick`](Self::tick) is due.
     pub(crate) fn poll_timeout(&self) -> Duration {
         if self.is_bootstrapping() {
             return self.node.config.heartbeat_interval();
@@ -324,7 +323,7 @@ impl Raft {
         }
     }
 
-    /// Returns the work that has arisen since the last call.
+    /// Returns the work that accumulated since the last call.
     pub(crate) fn poll_output(&mut self) -> Output {
         if !self.is_bootstrapping() {
             self.request_read_index();
@@ -424,7 +423,7 @@ impl Raft {
         self.timer.handle_leader();
     }
 
-    /// Begins a `PreVote` (§9.6). A candidate keeps the votes that it has.
+    /// Begins a `PreVote` (§9.6). A candidate keeps the votes that it already received.
     fn handle_election_timeout(&mut self) {
         if self.is_candidate() {
             self.timer.reset();
@@ -484,10 +483,9 @@ impl Raft {
     /// Tells a candidate whether it would get this member's vote in the next term (§9.6). Promises nothing.
     fn handle_pre_vote(&mut self, request: VoteRequest) {
         if !request.is_up_to_date(&self.node) {
-            // The candidate may count this learner as a voter, because of a promotion that a later
-            // leader has replaced. It is then possible that no voter can win, so the learner
-            // campaigns itself and steps down after its first commit. This is safe, since it needs
-            // a quorum of the voters like any other candidate.
+            // The candidate may count this learner as a voter, because of a promotion that a later leader overwrote. It
+            // is then possible that no voter can win, so the learner campaigns itself and steps down after its first
+            // commit. This is safe, since it needs a quorum of the voters like any other candidate.
             if !self.node.may_be_voter() && !self.is_candidate() {
                 self.campaign(VoteKind::PreVote);
             }
@@ -558,8 +556,8 @@ impl Raft {
         self.node.append(payload, now)
     }
 
-    /// Returns whether this leader has committed the last change (§4.1) and an entry of its own.
-    /// Without the latter, a change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
+    /// Returns whether this leader committed both the last change (§4.1) and an entry of its own. Without the latter, a
+    /// change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()
     }
@@ -584,7 +582,7 @@ impl Raft {
         self.node.reads.begin()
     }
 
-    /// Returns the last read that a leader has confirmed.
+    /// Returns the last read that a leader confirmed.
     pub(crate) fn confirmed_read(&self) -> ConfirmedRead {
         self.node.reads.confirmed()
     }
@@ -624,7 +622,7 @@ impl Raft {
         self.with_leader(|leader, node| leader.send_history(node, wanted.follower, entries));
     }
 
-    /// Notes that a follower has installed a snapshot up to an index.
+    /// Notes that a follower installed a snapshot up to an index.
     pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         let index = index.min(self.commit());
         self.with_leader(|leader, _| leader.handle_snapshot_sent(id, index));
@@ -636,8 +634,8 @@ impl Raft {
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
-    /// Continues after a durable snapshot that this member [has needed](Self::needs_snapshot). `log` is the empty log
-    /// after it.
+    /// Continues after the snapshot that this member [needed](Self::needs_snapshot) is durable. `log` is the empty
+    /// log after it.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
         if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
@@ -646,9 +644,9 @@ impl Raft {
         self.node.install_snapshot(log);
     }
 
-    /// Drops entries that a snapshot has, while the log is larger than `keep_bytes`. The rest serves slow followers.
+    /// Drops entries that a snapshot covers, while the log is larger than `keep_bytes`. The rest serves slow followers.
     pub(crate) fn compact(&mut self, to: Index, keep_bytes: usize) {
-        // Entries that the leader has only held back must not cost a follower a snapshot.
+        // Send the entries that the leader held back first, or a follower would need a snapshot just for them.
         self.with_leader(Leader::flush);
         self.node.compact(to, keep_bytes);
     }

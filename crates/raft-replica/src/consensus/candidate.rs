@@ -20,7 +20,7 @@ const MAX_YIELDS: u8 = 3;
 /// if it takes longer than the timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
-    /// The votes for this term, if this candidate has begun it.
+    /// The votes for this term, if this candidate began it.
     votes: Option<BTreeSet<MemberId>>,
     /// The members that would vote for it in the next term, during a `PreVote`.
     pre_votes: Option<BTreeSet<MemberId>>,
@@ -31,8 +31,8 @@ impl Candidate {
     /// Begins to collect votes, with the candidate's own.
     ///
     /// Unlike in the thesis, the requests leave while the disk still writes that vote. After a crash, the next process
-    /// may thus begin the same term again, with a shorter log. It has another nonce, so it cannot count the votes for
-    /// this log.
+    /// may thus begin the same term again, with a shorter log. Its nonce is different, so it cannot count the votes
+    /// that were granted for the longer log.
     pub(super) fn request_votes(&mut self, node: &mut Node, kind: VoteKind) {
         *self.granted(kind) = Some(BTreeSet::from([node.id]));
         let last = node.log().last();

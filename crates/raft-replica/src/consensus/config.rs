@@ -8,7 +8,7 @@ pub(crate) struct Config {
     pub election_timeout: Duration,
     /// The limit for the entries of one message. A larger entry travels alone.
     pub max_append_bytes: usize,
-    /// The limit for the entries that a follower has not acknowledged. A larger entry travels alone.
+    /// The limit for the unacknowledged entries in flight to one follower. A larger entry travels alone.
     pub max_inflight_bytes: usize,
 }
 

@@ -1,7 +1,7 @@
 //! The follower's side of log replication (§3.5).
 //!
-//! - The log matches the leader's up to `matched`. The index rises only to an entry whose id the leader has named, and
-//!   Log Matching extends that to all entries before it. It begins at 0 with each leader.
+//! - The log matches the leader's up to `matched`. The index rises only to an entry whose id the leader named, and Log
+//!   Matching extends that to all entries before it. It begins at 0 with each leader.
 //! - The follower commits only up to `matched`. Later entries may be left over from another leader.
 //! - The follower acknowledges only entries that are on its disk, since the leader counts them for a commit (§3.8).
 
@@ -44,7 +44,7 @@ impl Follower {
         self.since_last_contact += elapsed;
     }
 
-    /// Handles a message from the leader of the current term. Then commits what the leader has committed, as far as
+    /// Handles a message from the leader of the current term. Then commits up to the leader's commit index, as far as
     /// the logs are known to match (figure 3.1).
     pub(super) fn handle_message(
         &mut self,
@@ -72,7 +72,7 @@ impl Follower {
         result
     }
 
-    /// Appends the entries that the log lacks, if it has the entry before them: the consistency check (§3.5).
+    /// Appends the entries that the log lacks, if it contains the preceding entry: the consistency check (§3.5).
     pub(super) fn handle_append_entries(
         &mut self,
         node: &mut Node,
@@ -88,8 +88,8 @@ impl Follower {
         }
         let last = entries.last().map_or(previous, |entry| entry.id);
         let response = |durable| Body::AppendEntriesResponse { received: last.index, durable };
-        // Only a conflict removes entries, so a late message cannot remove entries that the
-        // follower has acknowledged.
+        // Only a conflict removes entries, so a late message cannot remove entries that the follower already
+        // acknowledged.
         let known = entries.iter().take_while(|entry| node.log().matches(entry.id)).count();
         if let Some(first_new) = entries.get(known) {
             let from = first_new.previous_index() + 1;

@@ -1,4 +1,4 @@
-//! The `AppendEntries` messages that one follower has not acknowledged. Their size limits the pipeline (§10.2.2).
+//! The `AppendEntries` messages in flight to one follower. Their size limits the pipeline (§10.2.2).
 
 use std::collections::VecDeque;
 

@@ -1,14 +1,14 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
 //!
-//! - The leader commits an index only if a quorum has it on disk, and its entry is of this term (§3.6.2).
+//! - The leader commits an index only if its entry is durable on a quorum and belongs to this term (§3.6.2).
 //! - It answers a read only if each member of a quorum was still in this term after the read began,
 //!   which proves that no later leader was elected before the read (§6.4). The evidence is a new
 //!   round of heartbeats, or [the request itself](Leader::completes_quorum). It never depends on a
 //!   clock.
-//! - It has a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
+//! - It keeps a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
 //!
-//! A leader may be deposed without knowing it. That is safe: a quorum has a later term then, and neither acknowledges
-//! its entries nor confirms a read that begins afterwards.
+//! A leader may be deposed without knowing it. That is safe: a quorum is then in a later term, so it neither
+//! acknowledges its entries nor confirms a read that begins afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -79,13 +79,14 @@ impl Leader {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Returns `false` shortly before the leader steps down, so that its successor has the whole log.
+    /// Returns `false` shortly before the leader steps down, so that its successor can receive the whole log.
     pub(super) fn accepts_proposals(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout() - node.config.heartbeat_interval();
         self.transfer.is_none() && node.is_voter() && !node.writes.lags_behind_quorum(limit)
     }
 
-    /// Returns whether the leader is removed (§4.2.2), fails `CheckQuorum` (§6.2), or has a bad disk.
+    /// Returns whether the leader is removed (§4.2.2), fails `CheckQuorum` (§6.2), or writes to a disk that lags behind
+    /// the quorum.
     pub(super) fn must_step_down(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout();
         let is_removed = !node.is_voter() && node.is_membership_settled();
@@ -144,7 +145,7 @@ impl Leader {
         }
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
-            // The target may have to finish one write and do another one, on a disk like this one.
+            // The target may need to finish one write and then do another. Assume that its disk is as slow as this one.
             let timeout = node.config.leader_timeout();
             let limit = timeout + 2 * node.writes.latency().min(4 * timeout);
             if transfer.elapsed < limit && self.is_eligible(node, transfer.to) {
@@ -159,11 +160,11 @@ impl Leader {
         followers.chain(hedges).flatten().fold(self.until_heartbeat, Duration::min)
     }
 
-    /// Commits the entries that a quorum has on disk (§3.5). The leader need not be part of it (§10.2.1).
+    /// Commits the entries that are durable on a quorum (§3.5). The leader need not be part of that quorum (§10.2.1).
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let index = self.quorum_value(node, node.writes.durable(), Progress::matched);
-        // An entry of an earlier term can be replaced even if a quorum has it (§3.6.2, and `transcripts/figure_8.txt`).
-        // It is committed together with the first entry of this term.
+        // An entry of an earlier term can be replaced even if a quorum stores it (§3.6.2, and
+        // `transcripts/figure_8.txt`). It is committed together with the first entry of this term.
         if node.log().term(index) != Some(node.term()) {
             return;
         }
@@ -219,7 +220,7 @@ impl Leader {
         self.flush(node);
     }
 
-    /// Lets the target of a transfer campaign once it has the whole log (§3.10).
+    /// Lets the target of a transfer campaign once its log matches the leader's (§3.10).
     fn send_timeout_now(&mut self, node: &mut Node) {
         let Some(transfer) = &mut self.transfer else { return };
         let matched = self.followers.get(&transfer.to).map(Progress::matched);
@@ -248,21 +249,21 @@ impl Leader {
 
     /// Returns whether a `ReadIndex` of this term from a follower makes a round of heartbeats unnecessary.
     ///
-    /// The thesis always has a round. But the follower has sent the request after its reads began, and was in this term
-    /// then. The leader still is. If the two are a quorum, a later leader needs the vote of one of them, so it was
-    /// elected after these reads began. That also holds during a membership change: the first later leader has this
+    /// The thesis always requires a round. But the follower sent the request after its reads began, and was in this
+    /// term then. The leader still is. If the two are a quorum, a later leader needs the vote of one of them, so it was
+    /// elected after these reads began. That also holds during a membership change: the first later leader uses this
     /// membership or the one before it, and their quorums overlap.
     ///
-    /// The request may be old or repeated, and the follower may have voted since, so the request
-    /// proves nothing about other reads and confirms no round. A follower that has lost entries
-    /// does not count at all, because it may have forgotten a vote.
+    /// The request may be old or repeated, and the follower may have voted since, so the request proves nothing about
+    /// other reads and confirms no round. A follower that lost entries does not count at all, because it may have
+    /// forgotten a vote.
     fn completes_quorum(&self, node: &Node, from: MemberId) -> bool {
         let Some(progress) = self.followers.get(&from) else { return false };
         let is_quorum = node.log().membership().has_quorum(|id| id == node.id || id == from);
         is_quorum && !progress.has_lost_entries()
     }
 
-    /// Answers the reads whose round a quorum has confirmed (§6.4).
+    /// Answers the reads whose round was confirmed by a quorum (§6.4).
     fn confirm_reads(&mut self, node: &mut Node) {
         // A new leader does not know yet which entries are committed.
         if self.reads.is_empty() || !node.has_committed_in_term() {
@@ -282,7 +283,7 @@ impl Leader {
         }
     }
 
-    /// Returns the greatest index or round that a quorum has reached.
+    /// Returns the greatest index or round that a quorum reached.
     fn quorum_value<N: Copy + Default + Ord>(
         &self,
         node: &Node,
@@ -304,7 +305,7 @@ impl Leader {
     }
 }
 
-/// Returns the followers whose value has reached a number.
+/// Returns the followers whose value is at least `number`.
 fn reached<N: Copy + Ord>(
     followers: &BTreeMap<MemberId, Progress>,
     value: fn(&Progress) -> N,

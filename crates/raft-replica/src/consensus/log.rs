@@ -3,7 +3,8 @@
 //! - Each entry begins where the one before it ends, and terms never decrease along the log, so a
 //!   binary search can find an index or a term.
 //! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
-//! - `compacted` has the ids of the latest of them. The disk may still have these entries, for followers that are behind.
+//! - `compacted` remembers the ids of the latest of them. The disk may still store these entries, for followers that
+//!   are behind.
 //! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
 //!   before it.
 //!
@@ -22,7 +23,7 @@ pub(crate) struct Log {
     /// The entry before the first one in memory.
     start: LogId,
     start_time: Timestamp,
-    /// The ids up to `start`, as far back as the disk may have the entries after them.
+    /// The ids up to `start`, as far back as the disk may store the entries after them.
     compacted: Terms,
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
@@ -58,7 +59,7 @@ impl Log {
         }
     }
 
-    /// Adds the ids up to the start. They are useful only if this member's own disk has had the entries.
+    /// Adds the ids up to the start. They are useful only if this member's own disk stored the entries.
     pub(crate) fn with_compacted(mut self, compacted: Terms) -> Self {
         if compacted.last() == self.start.index && compacted.contains(self.start) {
             self.compacted = compacted;
@@ -105,12 +106,12 @@ impl Log {
         self.term(index).map(|term| LogId { term, index })
     }
 
-    /// Returns the id of an entry, if a follower that has it can continue without a snapshot.
+    /// Returns the id of an entry, if a follower that stores it can continue without a snapshot.
     pub(super) fn known_id(&self, index: Index) -> Option<LogId> {
         if index < self.start.index { self.compacted.id(index) } else { self.id(index) }
     }
 
-    /// Returns whether the log has an entry of a leader. Compacted entries are committed, so they match
+    /// Returns whether the log contains an entry that a leader names. Compacted entries are committed, so they match
     /// (§3.6).
     pub(super) fn matches(&self, id: LogId) -> bool {
         id.index < self.start.index || self.id(id.index) == Some(id)

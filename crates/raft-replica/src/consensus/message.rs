@@ -42,7 +42,7 @@ pub(crate) enum Body {
         nonce: Nonce,
         is_granted: bool,
     },
-    /// Appends entries after `previous`. Without entries, it probes whether the follower has `previous`.
+    /// Appends entries after `previous`. Without entries, it probes whether the follower's log contains `previous`.
     AppendEntries {
         attempt: Attempt,
         previous: LogId,
@@ -52,7 +52,7 @@ pub(crate) enum Body {
     AppendEntriesResponse {
         /// The index at which the request ended.
         received: Index,
-        /// The follower acknowledges that its disk has the log up to this entry.
+        /// The follower acknowledges that its log is durable up to this entry.
         durable: LogId,
     },
     /// The follower lacks the previous entry of an `AppendEntries`.
@@ -64,13 +64,13 @@ pub(crate) enum Body {
     Heartbeat {
         /// A response confirms that the sender still led when this round began.
         round: Round,
-        /// The last entry that the follower has acknowledged to this leader.
+        /// The last entry that the follower acknowledged to this leader.
         matched: LogId,
         commit: Index,
     },
     HeartbeatResponse {
         round: Round,
-        /// The last entry on the follower's disk. It is an acknowledgement if the leader has it too.
+        /// The last entry on the follower's disk. It is an acknowledgement if the leader's log contains it too.
         durable: LogId,
     },
     /// The follower lacks the matched entry of a `Heartbeat`.
@@ -113,7 +113,7 @@ pub(crate) struct ReadId {
     pub number: ReadNumber,
 }
 
-/// Counts how often a leader has gone back in its log for one follower.
+/// Counts how often a leader went back in its log for one follower.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -149,7 +149,8 @@ impl ReadNumber {
     }
 }
 
-/// A random number of a process. Responses repeat it, so that those to an earlier process have no effect.
+/// A random number that identifies a process. Responses echo it, so a process can ignore those meant for an earlier
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Nonce(#[serde(with = "postcard::fixint::le")] pub u64);
 

@@ -1,4 +1,4 @@
-//! The state that a member has in every role (figure 3.1 of the thesis).
+//! The state that all roles of a member share (figure 3.1 of the thesis).
 //!
 //! The term, the vote, the log and the commit index are private, so only this file can break these
 //! invariants:
@@ -6,7 +6,7 @@
 //! - The term never falls, and no entry has a later term.
 //! - The vote of a term never changes.
 //! - The commit index never falls, and lies between the start and the end of the log.
-//! - A committed entry is never replaced. It leaves the log only if a snapshot has it.
+//! - A committed entry is never replaced. It leaves the log only if a snapshot covers it.
 
 use std::sync::Arc;
 
@@ -107,7 +107,7 @@ impl Node {
         index
     }
 
-    /// Appends an entry that the leader has sent.
+    /// Appends an entry received from the leader.
     pub(super) fn push(&mut self, entry: LogEntry) {
         self.log.push(entry);
     }
@@ -129,7 +129,7 @@ impl Node {
         self.log.term(self.commit) == Some(self.term())
     }
 
-    /// Returns whether the leader of this term must have this member's entry at an index (§3.6).
+    /// Returns whether the log of this term's leader must contain this member's entry at an index (§3.6).
     ///
     /// That holds for entries that were committed in this term or before. However, a snapshot does
     /// not record when its entries were committed. A deposed leader may lack them, and this member
@@ -140,7 +140,7 @@ impl Node {
 
     /// Commits the entries of a snapshot, and continues with the empty log after it (§5.1).
     ///
-    /// A log that has the snapshot's last entry stays, since this member may have acknowledged later entries.
+    /// A log that contains the snapshot's last entry stays, since this member may have acknowledged later entries.
     pub(super) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
         if !self.log.matches(last) {
@@ -177,7 +177,7 @@ impl Node {
 
     /// Returns the last membership that is known to be committed.
     pub(super) fn committed_membership(&self) -> &Arc<Membership> {
-        // A leader appends a membership only after it has committed the one before (§4.1).
+        // A leader appends a membership only after the previous one is committed (§4.1).
         let before_last = self.log.membership_index().saturating_sub(1);
         // A restore from a backup writes its membership to the disk of the only voter.
         let restored = self.log.membership().origin.index;
@@ -197,12 +197,12 @@ impl Node {
         self.writes.durable_state() == self.state
     }
 
-    /// Returns whether a new vote would have to wait for the last one, or for a stalled write.
+    /// Returns whether a new vote would queue behind the last one, or behind a stalled write.
     pub(super) fn is_disk_busy(&self) -> bool {
         !self.is_state_durable() || self.writes.stalled_for() >= self.config.election_timeout
     }
 
-    /// Returns whether a snapshot has overtaken a stalled write.
+    /// Returns whether a snapshot overtook a stalled write.
     pub(super) fn is_disk_overtaken(&self) -> bool {
         self.writes.is_behind(self.log.start().index)
             && self.writes.stalled_for() >= self.config.leader_timeout()

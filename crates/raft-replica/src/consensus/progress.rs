@@ -4,12 +4,12 @@
 //! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
 //!
 //! A follower that is behind the log in memory gets entries from the *history*: the old segments on the disk. They
-//! share the window and the probes with all other entries. The history also has overwritten entries, so each id is
+//! share the window and the probes with all other entries. The history also contains overwritten entries, so each id is
 //! checked before it is sent. Only if the history lacks an entry does the follower need a snapshot.
 //!
-//! Of the fields, only `matched` and `round` affect safety, since the leader counts them for commits and reads. `matched` rises only
-//! to an entry of the leader's log that the follower has reported as durable in this term. Neither falls, unless the
-//! follower has provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
+//! Of the fields, only `matched` and `round` affect safety, since the leader counts them for commits and reads.
+//! `matched` rises only to an entry of the leader's log that the follower reported as durable in this term. Neither
+//! falls, unless the follower provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
 
 use std::time::Duration;
 
@@ -23,11 +23,11 @@ use crate::id::{Index, LogId, MemberId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
     state: State,
-    /// The last entry that the follower has acknowledged. The term lets heartbeats check it after compaction.
+    /// The last entry that the follower acknowledged. The term lets heartbeats check it after compaction.
     matched: LogId,
     /// The next message continues after this index. It is `nextIndex - 1` in the thesis.
     sent: Index,
-    /// The greatest value that `sent` has had.
+    /// The greatest value of `sent` so far.
     max_sent: Index,
     /// Counts the rewinds. One loss causes many rejections, and only the first one may cause a retransmission.
     attempt: Attempt,
@@ -39,31 +39,31 @@ pub(crate) struct Progress {
     sent_round: Round,
     /// The commit index in the last message.
     sent_commit: Index,
-    /// The last round of heartbeats that the follower has confirmed.
+    /// The last round of heartbeats that the follower confirmed.
     round: Round,
     since_last_contact: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum State {
-    /// The leader sends only probes, until it knows that the follower has the log up to `sent`.
+    /// The leader sends only probes, until it knows that the follower's log matches up to `sent`.
     #[default]
     Probe,
     /// The leader sends entries as they come, from the memory or from the history.
     Replicate,
     /// The follower needs entries that are gone.
     Snapshot,
-    /// The follower has lost entries that it had acknowledged. It gets only heartbeats, and counts for nothing.
+    /// The follower lost entries that it had acknowledged. It gets only heartbeats, and counts for no quorum.
     RolledBack,
 }
 
 impl Progress {
-    /// Returns the progress of a follower that probably has the log up to this index.
+    /// Returns the progress of a follower whose log probably matches up to this index.
     pub(super) fn new(sent: Index) -> Self {
         Self { sent, max_sent: sent, ..Self::default() }
     }
 
-    /// Returns the last index of the leader's log that the follower has on its disk.
+    /// Returns the last index of the leader's log that is durable on the follower.
     pub(crate) fn matched(&self) -> Index {
         self.matched.index
     }
@@ -76,7 +76,7 @@ impl Progress {
         self.state == State::Snapshot
     }
 
-    /// Returns whether the follower provably lacks an entry that it has acknowledged to this leader.
+    /// Returns whether the follower provably lacks an entry that it acknowledged to this leader.
     pub(crate) fn has_lost_entries(&self) -> bool {
         self.state == State::RolledBack
     }
@@ -172,7 +172,7 @@ impl Progress {
 
     /// Sends compacted entries, as far as they are committed and continue the last message.
     ///
-    /// The last one may exceed the window. Otherwise it would have to be read again.
+    /// The last one may exceed the window. Otherwise it would be read from the disk twice.
     pub(super) fn send_history(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
         let mut rest = entries;
         while self.state == State::Replicate {
@@ -206,7 +206,7 @@ impl Progress {
         if entries.is_empty() && !self.is_probe_due() {
             return None;
         }
-        // Probes continue during a snapshot. The follower may have more entries than the leader knows.
+        // Probes continue during a snapshot. The follower may store more entries than the leader knows of.
         Some(self.append_entries(node, previous.unwrap_or(log.start()), entries))
     }
 
@@ -273,9 +273,9 @@ impl Progress {
         self.state == State::Replicate && self.sent_commit < node.commit().min(self.sent)
     }
 
-    /// Notes that the follower has the log up to `received` in memory, and up to `durable` on its disk (§3.5).
+    /// Notes that the follower's log reaches `received` in memory, and `durable` on its disk (§3.5).
     fn acknowledge(&mut self, node: &Node, received: Index, durable: LogId) {
-        // The follower can have committed entries from a snapshot.
+        // The follower may have received committed entries in a snapshot.
         let possible = durable.index..=self.max_sent.max(node.commit());
         let is_own_entry = node.log().matches(durable) && durable.term <= node.term();
         if !possible.contains(&received) || !is_own_entry {
@@ -289,7 +289,7 @@ impl Progress {
             self.matched = durable;
             self.inflights.remove_up_to(durable.index);
             if self.state == State::Probe {
-                // The link has space again.
+                // The link is no longer congested.
                 self.until_probe = Duration::ZERO;
             }
         }
@@ -302,7 +302,7 @@ impl Progress {
         let can_agree = log.find_conflict(hint).or_else(|| log.compacted().find_conflict(hint));
         self.rewind(can_agree.map_or(Index::ZERO, |id| id.index).min(before));
         if log.known_id(self.sent) == Some(hint) {
-            // The follower has named this very entry, so no probe is needed.
+            // The follower named this very entry, so no probe is needed.
             self.state = State::Replicate;
         } else if self.sent < before {
             self.until_probe = Duration::ZERO;
@@ -317,8 +317,8 @@ impl Progress {
         self.inflights.remove_after(self.sent);
     }
 
-    /// Returns as many of the unsent entries as fit into the next message, and records them as in flight. The
-    /// window has `available_bytes` left.
+    /// Returns as many of the unsent entries as fit into the next message, and records them as in flight.
+    /// `available_bytes` is the unused part of the window.
     fn take_entries<'a>(
         &mut self,
         node: &Node,

@@ -1,22 +1,22 @@
 //! The linearizable reads of this process (`ReadIndex`; §6.4).
 //!
-//! A read must see every entry that was committed before it began. A request names the last read that has begun, so it
-//! gets its term after the start of that read and of all earlier ones. The leader's response thus holds for all of
-//! them, however late it arrives. The nonce keeps it from confirming a read of a later process with the same number.
+//! A read must see every entry that was committed before it began. A request names the most recent read, so it gets its
+//! term after the start of that read and of all earlier ones. The leader's response thus holds for all of them, however
+//! late it arrives. The nonce keeps it from confirming a read of a later process with the same number.
 
 use std::time::Duration;
 
 use super::message::{Nonce, ReadId, ReadNumber};
 use crate::id::Index;
 
-/// The reads up to `number` may run once the state machine has applied the log up to `index`.
+/// The reads up to `number` may run once the log is applied up to `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ConfirmedRead {
     pub number: ReadNumber,
     pub index: Index,
 }
 
-/// The last read that has reached each stage.
+/// The last read that reached each stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     nonce: Nonce,
@@ -40,7 +40,7 @@ impl Reads {
         self.confirmed
     }
 
-    /// Returns one request for all reads that have begun since the last request.
+    /// Returns one request for all reads that began since the last request.
     pub(super) fn poll_request(&mut self) -> Option<ReadId> {
         if self.requested == self.begun {
             return None;

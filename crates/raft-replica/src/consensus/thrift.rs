@@ -20,7 +20,7 @@ const LATE: u32 = 3;
 const HEDGE_COST: u32 = 200;
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
-/// Times one request at a time. Requests have growing numbers: indexes or rounds.
+/// Times one request at a time. Requests carry increasing numbers: indexes or rounds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Thrift<N> {
     /// The followers to serve first, or `None` for all.
@@ -47,7 +47,7 @@ impl<N: Copy + Ord> Thrift<N> {
         self.request.get_or_insert(TimedRequest { number, age: Duration::ZERO });
     }
 
-    /// Notes that these followers have completed a quorum for all requests up to a number.
+    /// Notes that these followers completed a quorum for all requests up to a number.
     pub(super) fn handle_quorum(&mut self, number: N, quorum: impl Iterator<Item = MemberId>) {
         let Some(TimedRequest { number: timed, age }) = self.request else { return };
         if number < timed {

@@ -7,18 +7,20 @@
 //!
 //! These cases look similar, but are not violations:
 //!
-//! - A follower lacks an entry that it has acknowledged. A quorum may still have the entry, so the leader only stops
+//! - A follower lacks an entry that it acknowledged. A quorum may still store the entry, so the leader only stops
 //!   counting that follower (`progress.rs`).
 //! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot can come
 //!   from a later leader, whose term neither of the two knows.
-//! - A message has an impossible number. That shows a bad message, but no bad decision, so the receiver only drops it.
+//! - A message contains an impossible number. That shows a bad message, but no bad decision, so the receiver only drops
+//!   it.
 
 use crate::id::{Index, MemberId, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Violation {
-    /// Two members have acted as the leader of one term. This breaks Election Safety.
+    /// Two members acted as the leader of one term. This breaks Election Safety.
     TwoLeaders { term: Term, first: MemberId, second: MemberId },
-    /// The leader has another entry at an index that this member has committed. This breaks Leader Completeness.
+    /// The leader's log contains a different entry at an index that this member committed. This breaks Leader
+    /// Completeness.
     ContradictedCommit { term: Term, leader: MemberId, index: Index },
 }

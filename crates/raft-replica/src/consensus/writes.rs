@@ -4,9 +4,8 @@
 //! other members rely only on what a crash cannot take back:
 //!
 //! - A granted vote or an acknowledgement of new entries travels in [`Write::then`], and leaves after that write.
-//! - The disk has the *current* log up to [`Writes::durable`]. A truncation lowers this index, and
-//!   that of each write in flight, so the write of a replaced entry never counts for its
-//!   replacement.
+//! - The *current* log is durable up to [`Writes::durable`]. A truncation lowers this index, and that of each write in
+//!   flight, so the write of a replaced entry never counts for its replacement.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use crate::entry::{HardState, LogEntry};
 use crate::id::{Index, MemberId};
 
 /// A disk lags if a write takes this many times as long as on a quorum. Equal disks can differ by a factor of two,
-/// since a write may have to wait for the one before it.
+/// since a write may wait for the one before it.
 const LAG_FACTOR: u32 = 4;
 
 /// Counts the writes of one process. The first one is 1.
@@ -54,7 +53,7 @@ pub(super) struct Writes {
 struct InFlight {
     number: WriteNumber,
     state: HardState,
-    /// After this write, the disk has the current log up to this index.
+    /// After this write, the current log is durable up to this index.
     last: Index,
     began_at: Duration,
     /// How long a quorum of followers took to write the same entries.
@@ -94,7 +93,7 @@ impl Writes {
         self.latency.max(self.stalled_for())
     }
 
-    /// Returns whether the disk has stalled for this time, on entries that a quorum has written much faster.
+    /// Returns whether the disk has been stalled for `limit`, on entries that a quorum wrote much faster.
     pub(super) fn lags_behind_quorum(&self, limit: Duration) -> bool {
         let Some(write) = self.in_flight.front() else { return false };
         let Some(quorum_latency) = write.quorum_latency else { return false };
@@ -145,7 +144,7 @@ impl Writes {
         }
     }
 
-    /// Notes that a quorum has written the entries up to an index.
+    /// Notes that a quorum wrote the entries up to an index.
     pub(super) fn handle_commit(&mut self, index: Index) {
         let known = self.in_flight.partition_point(|write| write.quorum_latency.is_some());
         for write in self.in_flight.range_mut(known..).take_while(|write| write.last <= index) {
@@ -161,7 +160,7 @@ impl Writes {
         }
     }
 
-    /// Notes that a durable snapshot up to an index has replaced the log.
+    /// Notes that a durable snapshot up to an index replaced the log.
     pub(super) fn install_snapshot(&mut self, index: Index) {
         self.durable = index;
         for write in &mut self.in_flight {

@@ -6,7 +6,7 @@ use crate::consensus::{Raft, Violation, Write};
 use crate::entry::LogEntry;
 use crate::id::{Index, LogId, MemberId, Term};
 
-/// Everything that the servers of a cluster have ever decided.
+/// Everything that the servers of a cluster decided so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Audit {
     leaders: BTreeMap<Term, MemberId>,
@@ -16,7 +16,7 @@ pub(super) struct Audit {
     committed: Vec<Commit>,
     /// The only member that may be suspected of having lost entries.
     pub(super) rolled_back: Option<MemberId>,
-    /// The test has forged a message, so servers may report violations.
+    /// The test forged a message, so servers may report violations.
     pub(super) has_forgeries: bool,
 }
 
@@ -28,12 +28,12 @@ struct Commit {
 }
 
 impl Audit {
-    /// Returns the index of the last entry that any server has committed.
+    /// Returns the index of the last entry that any server committed.
     pub(super) fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
-    /// Forgets the entries that no log has any more.
+    /// Forgets the entries that no log contains any more.
     pub(super) fn forget_entries(&mut self) {
         self.entries.clear();
     }
@@ -47,15 +47,14 @@ impl Audit {
         }
     }
 
-    /// Without forged messages, no server has a reason to report a violation.
+    /// Without forged messages, no server may report a violation.
     pub(super) fn check_report(&self, violation: Option<Violation>) {
         if !self.has_forgeries {
             assert_eq!(violation, None);
         }
     }
 
-    /// Each term has at most one leader, and a leader has all entries of earlier terms that were
-    /// committed.
+    /// Each term has at most one leader, and a leader's log contains all committed entries of earlier terms.
     fn check_leader(&mut self, server: &Raft) {
         if !server.is_leader() || self.leaders.get(&server.term()) == Some(&server.id()) {
             return;
@@ -99,7 +98,7 @@ impl Audit {
         }
     }
 
-    /// If two logs have an entry with the same term and index, all entries before it are the same, too.
+    /// If two logs contain an entry with the same term and index, all entries before it are the same, too.
     pub(super) fn check_write(&mut self, server: &Raft, write: &Write) {
         for entry in &write.entries {
             let index = entry.previous_index();

@@ -26,7 +26,7 @@ pub(super) struct Cluster {
     pub(super) audit: Audit,
     /// Makes the commands different, and the random numbers of the servers.
     pub(super) number: u64,
-    /// How many commands the next proposals have.
+    /// How many commands each of the next proposals contains.
     pub(super) batch: u16,
     /// The disks keep the entries that a snapshot replaces.
     pub(super) keeps_history: bool,
@@ -43,7 +43,7 @@ pub(super) struct Server {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Process {
     pub(super) raft: Raft,
-    /// The last committed entry that the audit has seen.
+    /// The last committed entry that the audit checked.
     seen: Index,
     /// A snapshot of the leader is being installed. Until then, the protocol stands still.
     pub(super) is_installing: bool,
@@ -62,7 +62,7 @@ pub(super) struct Envelope {
 pub(super) enum Content {
     Message(Message),
     Snapshot(Log),
-    /// The receiver of a snapshot up to this index has it on its disk.
+    /// The receiver of a snapshot up to this index wrote it to its disk.
     Installed(Index),
 }
 
@@ -112,7 +112,7 @@ impl Cluster {
         cluster
     }
 
-    /// Returns a cluster that has only one of its servers.
+    /// Returns a cluster that consists of this one server.
     pub(super) fn of(server: Server, audit: Audit) -> Self {
         let id = server.process.as_ref().expect("the server runs").raft.id();
         Self { servers: [(id, server)].into(), audit, batch: 2, ..Self::without_members(0, 0) }
@@ -256,7 +256,7 @@ impl Cluster {
         true
     }
 
-    /// Kills a server. It loses the writes that have not ended.
+    /// Kills a server. It loses the writes that are still in flight.
     pub(super) fn crash(&mut self, number: u64) {
         let server = self.server(number);
         server.process = None;

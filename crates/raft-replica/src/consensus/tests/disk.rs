@@ -9,13 +9,13 @@ use crate::id::{Index, MemberId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Disk {
-    /// How often a process has started with this disk.
+    /// How often a process started with this disk.
     pub(super) starts: u64,
     pub(super) state: HardState,
     /// The latest snapshot, as an empty log that continues after it.
     pub(super) snapshot: Log,
     entries: BTreeMap<Index, LogEntry>,
-    /// What the server has asked for, in order. A crash loses it.
+    /// The jobs that the server requested, in order. A crash loses them.
     pub(super) jobs: VecDeque<Job>,
 }
 
@@ -48,7 +48,7 @@ impl Disk {
         Some(job)
     }
 
-    /// Returns whether the disk has the vote or the entry that a message reports.
+    /// Returns whether the disk stores the vote or the entry that a message reports.
     pub(super) fn backs(&self, to: MemberId, message: &Message) -> bool {
         match message.body {
             Body::RequestVoteResponse { kind, term, is_granted: true, .. }
@@ -68,7 +68,7 @@ impl Disk {
         }
     }
 
-    /// Returns up to `count` entries, if the disk has the one after an index.
+    /// Returns up to `count` entries, if the disk stores the one after an index.
     pub(super) fn entries_after(&self, index: Index, count: usize) -> Vec<LogEntry> {
         let later = self.entries.range(index.next()..).map(|(_, entry)| entry);
         let entries: Vec<LogEntry> = later.take(count).cloned().collect();

@@ -52,7 +52,7 @@ fn a_candidate_that_forgets_entries_does_not_keep_the_votes_for_them() {
     cluster.server(3).hangs = true;
     let index = cluster.propose(1).unwrap();
     cluster.settle();
-    // Server 3 has the entry only in memory when it asks server 2 for its vote.
+    // The entry is not yet durable on server 3 when it asks server 2 for its vote.
     cluster.heal();
     cluster.isolate(&[2, 3]);
     cluster.elect(3);
@@ -96,7 +96,7 @@ fn a_candidate_with_an_old_term_catches_up() {
     cluster.settle();
     cluster.crash(1);
     cluster.heal();
-    // Server 3 has the latest term, and server 2 has a committed entry.
+    // Server 3 is in the latest term, and server 2 stores a committed entry.
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.leader(), Some(2));
 }

@@ -18,7 +18,7 @@ enum Fault {
     /// One or two servers campaign, as if the leader had asked for it.
     Campaign,
     Repeat,
-    /// A server gets messages again that it got at any earlier time.
+    /// A server receives duplicates of messages from any earlier time.
     Replay,
     Lose,
     Crash,
@@ -49,7 +49,7 @@ struct Exploration {
     cluster: Cluster,
     random: Rng,
     servers: u64,
-    /// Each seed has only some of the faults, so that the others get further.
+    /// Each seed enables only some of the faults, so that the others get further.
     faults: Vec<Fault>,
     /// One step of this many is a fault.
     calm: u64,
@@ -195,7 +195,7 @@ impl Exploration {
         }
     }
 
-    /// Some of the writes have reached the disk, although the server does not know it yet.
+    /// Some of the writes reached the disk, although the server does not know it yet.
     fn crash(&mut self, number: u64) {
         let disk = &mut self.cluster.server(number).disk;
         for _ in 0..self.random.usize(..=disk.jobs.len()) {

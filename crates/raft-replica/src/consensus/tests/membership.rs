@@ -91,7 +91,7 @@ fn the_vote_of_an_empty_disk_does_not_count() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[3]);
     cluster.elect(3);
-    // Server 2 has lost its disk, and answers with a new id.
+    // Server 2 lost its disk, and answers with a new id.
     let nonce = cluster.at(3).node.nonce;
     let vote = Body::RequestVoteResponse {
         kind: VoteKind::Transfer,

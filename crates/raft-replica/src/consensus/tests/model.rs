@@ -132,7 +132,7 @@ struct Step {
     action: Action,
 }
 
-/// The parts that a step has changed, and the messages that it has sent.
+/// The parts that a step changed, and the messages that it sent.
 #[derive(Clone)]
 struct Outcome {
     audit: u32,
@@ -270,7 +270,7 @@ impl Search {
         }
     }
 
-    /// Returns whether a server has committed in the last term, after the reads and changes of the scope.
+    /// Returns whether a server committed in the last term, after the reads and changes of the scope.
     fn reaches_goal(&self, state: &State) -> bool {
         let Scope { terms, budget, .. } = self.scope;
         state.servers.iter().map(|&number| self.servers.get(number)).any(|server| {

@@ -94,7 +94,7 @@ pub(super) fn envelope(envelope: &Envelope) -> String {
     format!("{} -> {}  {content}", name(envelope.from), name(envelope.to))
 }
 
-/// Shows what a write changes on a disk that has this state.
+/// Shows what a write changes on a disk whose hard state is `before`.
 pub(super) fn write(write: &Write, before: HardState) -> String {
     let mut parts = Vec::new();
     if write.state != before {

@@ -7,7 +7,7 @@ impl Raft {
         self.node.nonce
     }
 
-    /// Returns the number of the last read that has begun.
+    /// Returns the number of the most recent read.
     pub(crate) fn last_read(&self) -> ReadNumber {
         let ReadNumber(next) = self.node.reads.clone().begin();
         ReadNumber(next - 1)

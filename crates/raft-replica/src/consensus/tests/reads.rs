@@ -41,7 +41,7 @@ fn with_uninformed_leader() -> Cluster {
     cluster.propose(1);
     cluster.settle();
     cluster.crash(1);
-    // Server 2 leads, and has not committed its first entry yet.
+    // Server 2 leads, but its first entry is not committed yet.
     cluster.loses =
         |body| matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty());
     cluster.elect(2);

@@ -120,7 +120,7 @@ fn an_entry_that_is_replaced_during_its_write_is_not_acknowledged() {
     cluster.server(3).hangs = true;
     cluster.propose(1);
     cluster.settle();
-    // Server 2 replaces it, and only server 4 has written the new one.
+    // Server 2 replaces it, and only server 4 writes the new one.
     cluster.heal();
     cluster.isolate(&[1]);
     cluster.loses = carries_entries;
@@ -142,7 +142,7 @@ fn a_late_message_removes_no_entries() {
     let late = cluster.network.clone();
     cluster.propose(1);
     cluster.settle();
-    // Servers 1 and 2 have committed entry 3. Then entry 2 arrives again.
+    // Servers 1 and 2 committed entry 3. Then entry 2 arrives again.
     cluster.network.extend(late);
     cluster.settle();
     cluster.crash(1);

@@ -6,7 +6,7 @@ use crate::consensus::{Body, Log, Raft, ReadNumber};
 use crate::entry::Timestamp;
 use crate::id::{Index, LogId, Term};
 
-/// Returns an idle cluster in which server 3 has just lost the acknowledged entry 2.
+/// Returns an idle cluster in which server 3 just lost the acknowledged entry 2.
 fn rolled_back() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.propose(1);
@@ -132,7 +132,7 @@ fn a_snapshot_that_contradicts_a_former_leader_proves_no_rollback() {
     cluster.isolate(&[2, 3]);
     cluster.propose(2);
     cluster.pass(SECOND / 5);
-    // A later leader has committed an entry of term 1. Its snapshot does not tell server 3 the later term.
+    // A later leader committed an entry of term 1. Its snapshot does not tell server 3 the later term.
     let membership = cluster.at(3).log().membership().clone();
     let mut follower = cluster.at(3).clone();
     follower.install_snapshot(Log::after(

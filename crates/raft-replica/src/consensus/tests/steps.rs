@@ -72,7 +72,7 @@ impl Cluster {
         Payload::command(session, self.number, CommandBatch::of_count(self.batch))
     }
 
-    /// Server 1 is cut off, and has nine entries that the others lack. Server 2 leads them, and has committed one.
+    /// Server 1 is cut off, with nine entries that the others lack. Server 2 leads them, and committed one entry.
     pub(super) fn with_different_logs() -> Self {
         let mut cluster = Self::new(3);
         cluster.isolate(&[1]);
@@ -107,7 +107,7 @@ impl Cluster {
         Some(id)
     }
 
-    /// Takes a snapshot of what a server has committed, and forgets the entries.
+    /// Takes a snapshot of a server's committed entries, and drops them from its log.
     pub(super) fn take_snapshot(&mut self, number: u64) {
         let keeps_history = self.keeps_history;
         let server = self.server(number);

@@ -211,7 +211,7 @@ impl Transcript {
         self.observe(server, |cluster| _ = cluster.act(server, action));
     }
 
-    /// Runs an action, and prints how it has changed a server.
+    /// Runs an action, and prints how it changed a server.
     fn observe(&mut self, server: u64, action: impl FnOnce(&mut Cluster)) {
         let before = self.view(server).expect("the server runs");
         action(&mut self.cluster);

@@ -26,7 +26,7 @@ fn append(previous: LogId, ids: &[LogId], payload: &Payload) -> Body {
 fn invalid_messages_change_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
-    // The leader has entry 3, but has not sent it.
+    // The leader appends entry 3, but does not send it.
     for number in 2..=3 {
         cluster.act(1, |server| server.handle_loss(id(number)));
     }
