@@ -307,7 +307,7 @@ impl Raft {
         }
     }
 
-    /// Notes that the transport could not deliver a packet to a peer.
+    /// Notes that a packet to a peer may be lost.
     pub(crate) fn handle_loss(&mut self, id: MemberId) {
         self.with_leader(|leader, _| leader.handle_loss(id));
     }
@@ -634,7 +634,7 @@ impl Raft {
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
-    /// Continues after the snapshot that this member [needed](Self::needs_snapshot) is durable. `log` is the empty
+    /// Continues once the snapshot that this member [needed](Self::needs_snapshot) is durable. `log` is the empty
     /// log after it.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();

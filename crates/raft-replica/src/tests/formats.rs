@@ -1,6 +1,6 @@
 //! Compares the encodings with the samples in `tests/formats`, and reads these. See `docs/internals/formats.md`.
 //!
-//! The fields of a sample have different values, so that a change of their order shows.
+//! Each field of a sample gets a different value, so that reordering the fields changes the encoding.
 
 mod database;
 mod files;
@@ -28,7 +28,7 @@ fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/1").join(name)
 }
 
-/// Checks that a sample has this content. With `WRITE_FORMATS=1`, writes a sample that is missing.
+/// Checks that a sample equals `content`. With `WRITE_FORMATS=1`, writes a sample that is missing.
 fn assert_frozen(name: &str, content: impl AsRef<[u8]>) {
     let path = path(name);
     if setting("WRITE_FORMATS") == Some(1) && !path.exists() {
@@ -42,7 +42,7 @@ fn assert_frozen(name: &str, content: impl AsRef<[u8]>) {
     );
 }
 
-/// Returns the samples of an enum, and checks that each variant has one.
+/// Returns the samples of an enum, and checks that they cover every variant.
 fn all_variants<T: DeserializeOwned>(samples: impl IntoIterator<Item = T>) -> Vec<T> {
     let samples = Vec::from_iter(samples);
     let count = samples.iter().map(mem::discriminant).collect::<HashSet<_>>().len();

@@ -1,4 +1,4 @@
-//! A state machine that remembers every command, has an alarm, and comes in two versions.
+//! A state machine that remembers every command, keeps an alarm, and comes in two versions.
 
 mod flaw;
 mod labelled;
@@ -28,7 +28,7 @@ use crate::testing::process::Program;
 /// How many events the feed keeps.
 pub(super) const FEED_LENGTH: usize = 4;
 
-/// How many bytes an encoded [`Response`] can have.
+/// The possible sizes of an encoded [`Response`].
 pub(super) const RESPONSE_BYTES: RangeInclusive<usize> = 16..=40;
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Content {
     /// The ids of the appended commands, in order.
     pub ids: Vec<u64>,
     pub alarm: Option<SystemTime>,
-    /// Has the id of each labelled command. A journal on disk has it in a table instead.
+    /// Publishes the id of each labelled command. A journal on disk stores the feed in a table instead.
     #[serde(default, skip_serializing_if = "Feed::is_empty")]
     feed: Feed<u64>,
     /// Makes the snapshots larger.
@@ -60,7 +60,7 @@ pub(super) enum Quirk {
     #[default]
     None,
     FailsToLoadSnapshot,
-    /// The responses have this pid, so they differ from those of all other servers.
+    /// The responses contain this pid, so they differ from those of all other servers.
     Responds(Pid),
 }
 
@@ -75,13 +75,13 @@ pub(super) struct Response {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Command<const VERSION: u32 = 1> {
-    /// Has an id and padding.
+    /// Appends an id. The bytes are padding.
     Append(u64, Bytes),
     SetAlarm(Duration),
     RaiseVersion,
     AddBallast(Bytes),
     DropBallast,
-    /// Replaces a large row of ballast in a database, so it changes far more bytes than it has.
+    /// Replaces a large row of ballast in a database, so a small command changes many bytes.
     RewriteBallast(u8),
     /// Makes a machine on disk return an I/O error of its own.
     ReturnError,
@@ -105,7 +105,7 @@ impl<const VERSION: u32> Command<VERSION> {
     }
 }
 
-/// The entry of each call that any copy has got, by the number of the call.
+/// The entry of each call that any copy received, keyed by the number of the call.
 pub(super) type Record = Arc<Mutex<BTreeMap<u64, Entry>>>;
 
 impl<const VERSION: u32> Journal<VERSION> {
@@ -200,7 +200,7 @@ impl<const VERSION: u32> State for Journal<VERSION> {
     }
 }
 
-/// Reads the copy of a running server of either version. Returns `None` if its database has failed.
+/// Reads the copy of a running server of either version. Returns `None` if its database failed.
 pub(super) fn read<R>(
     cluster: &Cluster<Journal<1>>,
     pid: Pid,
@@ -227,7 +227,7 @@ pub(super) struct Page {
     pub last: EventId,
 }
 
-/// Reads the feed of a running server. Returns `None` if its database has failed, or has no feed yet.
+/// Reads the feed of a running server. Returns `None` if its database failed or contains no feed yet.
 pub(super) fn read_feed(cluster: &Cluster<Journal<1>>, pid: Pid, cursor: EventId) -> Option<Page> {
     if cluster.machine_kind() == MachineKind::InMemory {
         return read(cluster, pid, |Content { feed, .. }| Page {

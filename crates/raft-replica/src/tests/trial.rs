@@ -1,7 +1,7 @@
 //! Random trials: clients, faults and an operator act at the same time, and checks run after each step.
 //!
-//! A trial is one loop of steps ([`exercise`]). Then the faults end, and the cluster must recover. If the operator has
-//! taken a backup, the trial continues in a cluster that is restored from it.
+//! A trial is one loop of steps ([`exercise`]). Then the faults end, and the cluster must recover. If the operator took
+//! a backup, the trial continues in a cluster that is restored from it.
 //!
 //! | role | modules |
 //! |---|---|
@@ -194,7 +194,7 @@ impl Limits {
     }
 }
 
-/// Returns a configuration file, mostly with three voters. Half of the files have keys.
+/// Returns a configuration file, mostly with three voters. Half of the files list keys.
 fn random_file(random: &mut Rng) -> Servers {
     let count = [1, 1, 2, 4, 5, 5].get(random.usize(..16)).copied().unwrap_or(3);
     let mut file = file((1..=count).map(Pid::new));
@@ -231,7 +231,7 @@ fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut 
     };
     let mut min_rate = 10_000;
     if machine == MachineKind::OnDisk {
-        // Even an empty database has over 100 kB.
+        // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;
         min_rate *= 4;
         settings.database_reserve_bytes = 64 << random.u8(10..14);
@@ -251,8 +251,8 @@ fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut 
     cluster
 }
 
-/// Corrupts one voter, and corrupts or wipes others, until no quorum is left. None of them has `join_only`.
-/// They must neither answer nor bootstrap another cluster.
+/// Corrupts one voter, and corrupts or wipes others, until no quorum is left. None of them sets `join_only`. They must
+/// neither answer nor bootstrap another cluster.
 fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     let file = site.with_real_urls(site.membership().unwrap().target.clone());
     let mut victims: Vec<Pid> = listed_voters(&file).collect();

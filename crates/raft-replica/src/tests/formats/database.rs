@@ -1,4 +1,5 @@
-//! The directory and the backup of a machine on disk. Each has a whole database file, with its checksums and its checkpoint.
+//! The directory and the backup of a machine on disk. Each contains a whole database file, with its checksums and its
+//! checkpoint.
 //!
 //! A later release of redb may place its pages differently, so these tests only read the samples.
 
@@ -46,7 +47,7 @@ fn filled_cluster() -> Cluster<OnDisk<Words>> {
     cluster
 }
 
-/// Checks that the server has both words, and that a retry adds neither again.
+/// Checks that the server stores both words, and that a retry adds neither again.
 fn assert_filled(cluster: &mut Cluster<OnDisk<Words>>) {
     assert_eq!(words(cluster), ["checkpoint", "log"]);
     add_once(cluster, "checkpoint");

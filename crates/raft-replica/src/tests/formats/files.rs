@@ -26,7 +26,7 @@ const SEGMENT_BYTES: u64 = 512;
 /// How many of the entries the snapshot includes.
 const COMPACTED: usize = 4;
 
-/// Has a line for each call, with all that the library has passed to it.
+/// Records each call as a line, with all the values that the library passed in.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Calls {
     lines: Vec<String>,
@@ -77,7 +77,7 @@ fn id(second: u64) -> RequestId {
 
 pub(super) fn entries() -> Vec<LogEntry> {
     let echo = |text: &str| Request::Echo { text: text.into() };
-    // The second command of each batch has a request id.
+    // The second command of each batch carries a request id.
     let batch = |sequence: u64, [first, second]: [Request; 2]| {
         let mut body = encode_command::<Calls>(&first).unwrap();
         let second = encode_once::<Calls>(None, id(sequence), &second).unwrap();
@@ -191,7 +191,7 @@ fn a_backup_keeps_its_encoding_and_its_effects() {
     assert!(matches!(unreleased, Err(BackupError::UnknownFormat(0))));
 }
 
-/// The snapshot in the directory has only one block, and not each kind of outcome.
+/// The snapshot in the directory consists of only one block, and lacks some kinds of outcome.
 #[test]
 fn a_large_snapshot_keeps_its_encoding() {
     use NoResponse::*;

@@ -16,7 +16,7 @@ const PADDING: [u8; 200] = [7; 200];
 /// The number of calls, and the alarm.
 const REST: TableDefinition<(), &[u8]> = TableDefinition::new("rest");
 
-/// Has a row for each command with ballast.
+/// Contains a row for each command with ballast.
 const BALLAST: TableDefinition<u64, &[u8]> = TableDefinition::new("ballast");
 
 const FEED_NAME: &str = "feed";
@@ -32,7 +32,7 @@ pub(in crate::tests) const DELETION_INTERVAL: u64 = 64;
 pub(in crate::tests) const CACHE_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// A machine on disk has no fields, and a simulation has one thread.
+    /// A machine on disk has no fields, and a simulation runs on one thread.
     static RECORD: RefCell<Record> = RefCell::default();
 }
 

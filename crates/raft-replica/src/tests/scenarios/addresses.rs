@@ -61,7 +61,7 @@ fn a_working_link_stays_until_the_server_moves_to_its_url_in_the_log() {
     cluster.assert_available(&[TWO], seconds(10), millis(100));
     cluster.restart_with(&[TWO], &at("1b"));
     assert!(cluster.write(TWO, [1]) < seconds(10));
-    // The file of server 1 still has the old url.
+    // The file of server 1 still lists the old url.
     cluster.restart(&[ONE]);
     assert!(cluster.write(TWO, [2]) < seconds(10));
 }

@@ -74,7 +74,7 @@ fn a_link_that_first_returns_in_one_direction_causes_no_pause() {
     });
 }
 
-/// The successor that the leader names may not have the last entries yet.
+/// The successor that the leader names may still lack the last entries.
 #[test]
 fn a_leader_that_removes_itself_under_load_is_replaced_quickly() {
     for_seeds(20, |seed| {

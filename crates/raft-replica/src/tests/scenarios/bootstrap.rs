@@ -3,7 +3,7 @@
 use super::*;
 use crate::id::{Index, Term};
 
-/// Server 1 fails before or after it has told the others of the new cluster.
+/// Server 1 fails before or after it tells the others of the new cluster.
 #[test]
 fn a_bootstrap_survives_a_power_cut_at_any_moment() {
     for_seeds(50, |seed| {
@@ -18,7 +18,7 @@ fn a_bootstrap_survives_a_power_cut_at_any_moment() {
     });
 }
 
-/// The others have heard of the cluster, and may have voted in it.
+/// The others know of the cluster and may have voted in it.
 #[test]
 fn a_bootstrap_is_repeated_if_the_only_copy_of_the_first_entry_is_wiped() {
     for (before, after) in [(&[][..], &[][..]), (&[ONE], &[]), (&[ONE], &[TWO, THREE])] {

@@ -22,7 +22,7 @@ fn received_snapshots(cluster: &Scenario, server: Pid) -> usize {
     events.filter(|event| matches!(event, Event::SnapshotReceived(_))).count()
 }
 
-/// Returns a cluster in which server 3 has missed the commands 10 to 500, and does not run.
+/// Returns a cluster in which server 3 is down and missed the commands 10 to 500.
 fn with_absent_follower() -> Scenario {
     let mut cluster = with_history(3);
     write_slowly(&mut cluster, ONE, 0..10);

@@ -1,4 +1,4 @@
-//! Membership changes that are based on a list which the operator has read.
+//! Membership changes that are based on a list that the operator read earlier.
 
 use super::*;
 use crate::engine::{Call, Until};

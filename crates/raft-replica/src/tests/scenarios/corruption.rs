@@ -58,7 +58,7 @@ fn a_corrupt_server_rejoins_and_keeps_its_old_files_until_its_promotion() {
     }
 }
 
-/// Servers 2 and 3 are a majority, but only server 1 still has all answered commands.
+/// Servers 2 and 3 are a majority, but only server 1 still stores all answered commands.
 #[test]
 fn a_server_that_lost_entries_does_not_vote_them_away() {
     for lost in [None, Some(".notes"), Some("identity")] {
@@ -84,7 +84,7 @@ fn marked(id: u64) -> Command {
     Command::sized(id, 1_000)
 }
 
-/// Returns the segment that has a [`marked`] command, and an offset near the end of that command.
+/// Returns the segment that contains a [`marked`] command, and an offset near the end of that command.
 fn find_marked(cluster: &Scenario, server: Pid) -> (String, usize) {
     for name in cluster.files(server, ".log") {
         let content = cluster.disk(server).content(&name).unwrap();
@@ -99,7 +99,7 @@ fn reports_corruption(cluster: &Scenario, server: Pid) -> bool {
     cluster.raised(server, Kind::Corruption).iter().any(|it| it.message.contains("rejoins"))
 }
 
-/// Two servers crash right after a response, before their notes have the command. The intact one starts last.
+/// Two servers crash right after a response, before their notes record the command. The intact one starts last.
 #[test]
 fn corruption_in_the_last_batch_loses_no_answered_command() {
     let flip: fn(&mut Vec<u8>, usize) = |content, offset| content[offset] ^= 1;
@@ -122,7 +122,7 @@ fn corruption_in_the_last_batch_loses_no_answered_command() {
     }
 }
 
-/// No server is down, but the slower follower does not have the last command yet.
+/// No server is down, but the slower follower still lacks the last command.
 #[test]
 fn a_cut_log_of_the_leader_loses_no_answered_command_after_a_crash_of_all() {
     let mut cluster = Scenario::new(3);
@@ -176,7 +176,7 @@ fn the_directory_of_a_removed_or_replaced_member_is_stale() {
     cluster.change(ONE, &[ONE, TWO]);
     cluster.until(|it| it.exit(THREE) == Some(&REMOVED));
     assert!(matches!(check(&cluster, THREE), Err(BackupError::Stale(_))));
-    // The server may end before it has marked its directory.
+    // The server may end before it marks its directory.
     cluster.disk(THREE).remove(&cluster.files(THREE, ".retired")[0]);
     let info = verify(&cluster.backup(THREE).unwrap()[..]).unwrap();
     let is_listed = info.members.iter().any(|member| member.pid == THREE);
@@ -195,7 +195,7 @@ fn a_server_that_lost_its_term_does_not_help_a_deposed_leader() {
     let mut cluster = Scenario::new(3);
     let notes = cluster.files(TWO, ".notes").remove(0);
     let old_notes = cluster.disk(TWO).content(&notes).unwrap();
-    // Server 1 does not learn that its transfer has worked.
+    // Server 1 does not learn that its transfer succeeded.
     cluster.separate(&[ONE], &[THREE]);
     cluster.run(seconds(3));
     cluster.transfer_leadership(ONE, THREE);

@@ -21,7 +21,7 @@ use crate::tests::journal::{Command, Content, DiskJournal, Journal, Record};
 
 type Databases = Cluster<OnDisk<DiskJournal<1>>>;
 
-/// A value that no other part of a file has.
+/// A value that occurs nowhere else in a file.
 const BALLAST: u8 = 0xb7;
 
 fn settings() -> Settings {
@@ -162,7 +162,7 @@ fn an_error_of_apply_names_its_entry_and_blames_the_disk_only_if_that_has_failed
     assert!(cause.contains("`apply` has returned an error at entry 3: "), "{cause}");
     assert!(cause.contains("no such customer; the disk works"), "{cause}");
 
-    // The log has space for this command, but the database does not.
+    // This command fits into the log, but not into the database.
     let cause = stop_by(Command::AddBallast(vec![BALLAST; 600_000].into()), 1_000_000);
     assert!(cause.starts_with("the database has failed: no storage space"), "{cause}");
 }
@@ -227,7 +227,7 @@ fn changed_pages_cause_checkpoints_even_within_a_backlog() {
     }
     assert!(cluster.status(ONE).unwrap().snapshot > 0);
 
-    // The checkpoint that the engine asks for has to wait behind this job.
+    // The checkpoint that the engine asks for must wait behind this job.
     cluster.run(seconds(1));
     cluster.server(ONE).apply_delay = seconds(1);
     let before = cluster.committed(ONE).0;
@@ -277,7 +277,7 @@ fn a_late_report_of_corruption_makes_the_leader_check_its_database() {
     add_ballast(&mut cluster, 3_000);
     checkpoint(&mut cluster, ONE);
     corrupt_ballast(&cluster, ONE);
-    // The leader has no transfer with this id.
+    // The leader knows no transfer with this id.
     let snapshot = SnapshotId { last: LogId::default(), size: 1, nonce: Some(1) };
     let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
     cluster.observer = Some(Box::new(move |_, from, packets| {
@@ -291,7 +291,7 @@ fn a_late_report_of_corruption_makes_the_leader_check_its_database() {
 
 #[test]
 fn a_wiped_server_needs_one_transfer_despite_commands_and_a_restart() {
-    // The servers keep as many old segments as the database has bytes.
+    // The servers keep old segments up to the size of the database.
     let mut cluster = start(3, Settings { history_bytes: 1, ..settings() });
     for _ in 0..300 {
         add_ballast(&mut cluster, 3_000);

@@ -9,7 +9,7 @@ use crate::replica::ProposeError;
 /// Long enough for all servers to send their checksums.
 const DETECTION: Duration = Duration::from_secs(6);
 
-/// Returns a cluster in which some servers respond wrongly to the command with the id of their pid.
+/// Returns a cluster in which each faulty server responds wrongly to the command whose id equals its pid.
 fn with_faulty(servers: u32, faulty: &[Pid]) -> Scenario {
     let mut cluster = Scenario::new(servers);
     for &pid in faulty {
@@ -19,7 +19,7 @@ fn with_faulty(servers: u32, faulty: &[Pid]) -> Scenario {
     cluster
 }
 
-/// Returns the servers that the cluster has marked.
+/// Returns the servers that the cluster marked as diverged.
 fn marked(cluster: &Scenario) -> Vec<Pid> {
     cluster.running().filter(|pid| cluster.problem_kind(*pid) == Some(Kind::Diverged)).collect()
 }
@@ -95,7 +95,7 @@ fn a_quorum_of_the_voters_stays_unmarked() {
     assert_eq!(cluster.committed(ONE), committed, "the leader appends marks without effect");
 }
 
-/// Its responses have gained a byte.
+/// A version whose responses are one byte longer.
 #[derive(Default)]
 struct NextVersion(Recorder);
 

@@ -283,7 +283,7 @@ fn a_panic_while_the_state_is_captured_is_a_failed_snapshot() {
     cluster.write(ONE, [0]);
 }
 
-/// Returns a cluster whose snapshots have several parts.
+/// Returns a cluster whose snapshots consist of several parts.
 fn with_large_snapshots() -> Scenario {
     let large = || Recorder { ids: vec![7; 300_000], ..Recorder::default() };
     let mut cluster = Scenario::with(3, Settings::default(), large);

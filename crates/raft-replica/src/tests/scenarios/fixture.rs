@@ -28,7 +28,7 @@ pub(super) struct Scenario(pub Cluster<Recorder>);
 
 /// Each constructor but the first returns an idle cluster that server 1 leads.
 impl Scenario {
-    /// Returns servers that have just been started for the first time.
+    /// Returns servers that are starting for the first time.
     pub(super) fn starting(servers: u32, seed: u64) -> Self {
         Self(Cluster::new(servers, seed, Recorder::default))
     }
@@ -150,7 +150,7 @@ impl Scenario {
         assert_eq!(seen, Some(ids.collect()), "{self:#?}");
     }
 
-    /// Returns how many commands a server has applied.
+    /// Returns how many commands a server applied.
     pub(super) fn count(&self, server: Pid) -> usize {
         self.read_local(server, |recorder| recorder.ids.len()).unwrap()
     }
@@ -238,7 +238,7 @@ impl Scenario {
         self.separate(&[server], &self.pids());
     }
 
-    /// Lets time pass. Returns the packets that one server has got from another.
+    /// Lets time pass. Returns the packets that one server received from another.
     pub(super) fn capture(&mut self, from: Pid, to: Pid, time: Duration) -> BTreeSet<Bytes> {
         let packets = RefCell::new(BTreeSet::new());
         self.run_until(time, |it| {

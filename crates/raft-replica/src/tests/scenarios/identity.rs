@@ -41,7 +41,7 @@ fn a_removed_server_stops_and_returns_as_a_new_member_once_it_is_listed() {
     assert_eq!(cluster.exit(THREE), Some(&REMOVED));
     cluster.start(THREE);
     assert_ne!(cluster.id(THREE), former);
-    // The commands have the same sequence numbers as those of the former member.
+    // The commands reuse the sequence numbers of the former member.
     cluster.assert_unavailable(THREE, 6);
     cluster
         .assert_status(THREE, "the cluster does not list this server; add it with `reconfigure`");
@@ -106,7 +106,8 @@ fn with_long_log(servers: u32, absent: &[Pid]) -> Scenario {
     cluster
 }
 
-/// Adds a former pid with an empty disk. Returns when its log has only the membership with its former self.
+/// Adds a former pid with an empty disk. Returns while the only membership in its log is the one that lists its former
+/// self.
 fn reuse_pid(cluster: &mut Scenario, pid: Pid, at: Pid) {
     let all = cluster.pids();
     cluster.write(at, [100]);
@@ -143,7 +144,7 @@ fn a_reused_pid_does_not_vote_for_its_former_member() {
     cluster.assert_reads(ONE, 1..101);
 }
 
-/// The server has briefly run without its volume. The packets of that process arrive again much later.
+/// The server briefly ran without its volume. The packets of that process arrive again much later.
 #[test]
 fn late_join_requests_do_not_evict_a_member() {
     let mut cluster = Scenario::new(3);

@@ -1,4 +1,4 @@
-//! The log is the authority for keys. A thief has the key and the data directory of a server.
+//! The log is the authority for keys. A thief steals the key and the data directory of a server.
 
 use super::*;
 use crate::engine::Call;
@@ -100,7 +100,7 @@ fn a_cluster_takes_its_first_keys_from_the_files_and_then_requires_them() {
     cluster.until(|it| it.exit(THREE) == Some(&Exit::Stopped(Stop::KeysRequired)));
 }
 
-/// Only server 1 has the change. It cannot tell whether that is committed.
+/// Only server 1 stores the change. It cannot tell whether the change is committed.
 #[test]
 fn a_key_that_a_failed_change_drops_stays_valid() {
     for failed in ["c", "cy"] {

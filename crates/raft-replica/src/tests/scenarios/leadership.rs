@@ -28,8 +28,8 @@ fn a_stopping_leader_does_not_hand_over_to_a_diverged_server() {
     });
 }
 
-/// Lets the leader diverge, while the snapshots of server 3 fail and its log has this size. Server 2 is healthy, but it is
-/// the last to acknowledge each entry.
+/// Lets the leader diverge, while the snapshots of server 3 fail and its log reaches `log_bytes`. Server 2 is healthy,
+/// but it is the last to acknowledge each entry.
 fn assert_healthy_follower_takes_over(seed: u64, log_bytes: usize) {
     let mut cluster = Scenario(Cluster::with_settings(3, seed, small_log(), Recorder::default));
     cluster.run(seconds(1));
@@ -41,7 +41,7 @@ fn assert_healthy_follower_takes_over(seed: u64, log_bytes: usize) {
         cluster.write(TWO, [0]);
         cluster.run(millis(10));
     }
-    // The next command is in a window of checksums that all processes have seen completely.
+    // The next command is in a window of checksums that all processes saw from its start.
     cluster.run(2 * DETECTION);
     cluster.server(TWO).disk_delay = millis(10);
     cluster.write(TWO, [WRONG]);
@@ -77,7 +77,7 @@ fn a_stopping_leader_avoids_a_follower_whose_state_machine_hangs() {
     }
 }
 
-/// Returns a cluster that server 1 leads, and whose servers have just restarted with these priorities.
+/// Returns a cluster that server 1 leads, and whose servers just restarted with these priorities.
 fn with_priorities(priorities: [u8; 3]) -> Scenario {
     let mut cluster = Scenario::new(3);
     for (pid, priority) in ALL.into_iter().zip(priorities) {
@@ -95,7 +95,7 @@ fn a_preferred_leader_takes_over_after_its_restart_once_it_has_been_healthy_for_
     cluster.run(seconds(11));
     assert_eq!(cluster.leader(), Some(THREE));
 
-    // After this long, the other servers have forgotten their attempts.
+    // After this long, the other servers no longer remember their attempts.
     cluster.run(seconds(601));
     cluster.shutdown(THREE);
     cluster.run(millis(100));

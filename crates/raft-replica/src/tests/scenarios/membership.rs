@@ -33,7 +33,7 @@ fn a_leader_gets_the_result_of_its_own_removal() {
     assert!(cluster.events(TWO).contains(&Event::Members(vec![TWO])));
 }
 
-/// The leader fails while it adds a server, and the next one may never have heard of that server.
+/// The leader fails while it adds a server, and the next one may know nothing of that server.
 #[test]
 fn a_change_ends_although_leaders_fail() {
     for_seeds(100, |seed| {
@@ -108,7 +108,7 @@ fn a_new_server_gets_no_vote_before_it_has_written_the_log() {
     assert_eq!(status.target, [ONE, TWO]);
 }
 
-/// The first leader postpones the step. The next one has never waited for server 2.
+/// The first leader postpones the step. The next one never waited for server 2.
 #[test]
 fn no_leader_counts_on_a_dead_server() {
     let mut cluster = Scenario::new(3);
@@ -146,7 +146,7 @@ fn a_removed_server_stops_although_it_does_not_know_the_leader() {
     cluster.until(|it| it.exit(THREE) == Some(&REMOVED));
 }
 
-/// Server 1 rejects the other voter. It needs the vote of server 4 itself, and that learner has the newest log.
+/// Server 1 rejects the other voter. It needs the vote of server 4 itself, and that learner stores the newest log.
 #[test]
 fn a_replaced_promotion_does_not_prevent_an_election() {
     let mut cluster = Scenario::new(3);

@@ -37,7 +37,7 @@ fn check(seed: u64, servers: u32, broken: &BTreeSet<(Pid, Pid)>) {
     }
 }
 
-/// Returns the links whose bits are set in a number. Each direction has a bit.
+/// Returns the links whose bits are set in a number. There is one bit per direction.
 fn combination(servers: u32, bits: u64) -> BTreeSet<(Pid, Pid)> {
     let pids = || (1..=servers).map(Pid::new);
     let pairs = pids().flat_map(|from| pids().map(move |to| (from, to)));

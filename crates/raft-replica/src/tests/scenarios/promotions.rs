@@ -1,4 +1,4 @@
-//! A server counts as a voter only after it has shown that it can apply the log.
+//! A server counts as a voter only after it shows that it can apply the log.
 
 use super::*;
 

@@ -14,7 +14,7 @@ pub(super) const FREEING: u64 = 1 << 40;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorder {
     pub ids: Vec<u64>,
-    /// The entries of the commands that this process has applied.
+    /// The entries of the commands that this process applied.
     pub entries: Vec<Entry>,
     /// The id of a command that gets a wrong response.
     pub diverges_at: Option<u64>,

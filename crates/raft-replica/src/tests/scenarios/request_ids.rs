@@ -38,7 +38,7 @@ fn outcome(cluster: &mut Scenario, ticket: Ticket) -> Result<Bytes, NoResponse> 
     response.ok_or_else(|| cluster.outcome(ticket).unwrap().unwrap_err().clone())
 }
 
-/// Makes one attempt, and checks its response if it has one.
+/// Makes one attempt, and checks its response if there is one.
 fn attempt(
     cluster: &mut Scenario,
     server: Pid,
@@ -191,7 +191,7 @@ fn ids_from_correct_clocks_keep_working_after_the_time_has_jumped_ahead() {
     cluster.assert_reads(ONE, 0..3);
 }
 
-/// Versions of a program have responses of different sizes. Here a smaller limit has the same effect.
+/// Versions of a program can return responses of different sizes. Here a smaller limit has the same effect.
 #[test]
 fn a_server_that_has_dropped_a_response_neither_applies_its_command_again_nor_diverges() {
     let mut cluster = Scenario::new(3);

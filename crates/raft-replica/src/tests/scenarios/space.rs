@@ -120,7 +120,7 @@ fn overwrite() -> Change {
     Change::Overwrite(vec![0; COMMAND_BYTES].into())
 }
 
-/// Waits for the end of a command. Returns `false` if it has failed with `NoSpace`.
+/// Waits for the end of a command. Returns `false` if it failed with `NoSpace`.
 #[track_caller]
 fn has_passed(cluster: &mut Heaps, ticket: Ticket) -> bool {
     let response = cluster.wait(ticket);
@@ -240,7 +240,7 @@ fn a_state_that_does_not_grow_is_never_refused_on_low_disks() {
     }
 }
 
-/// The queues have several times as much as the disks.
+/// The queued commands are several times as large as the disks.
 #[test]
 fn queued_commands_fail_and_the_deletions_among_them_pass() {
     let mut cluster = cluster_with_small_disks(3, &ALL);
@@ -428,7 +428,7 @@ fn a_follower_without_reserve_names_its_own_log_as_the_problem() {
     assert_eq!(cluster.problem(THREE), None);
 }
 
-/// Returns a cluster in which only server 3 has reached its reserve.
+/// Returns a cluster in which only server 3 is down to its reserve.
 fn cluster_with_one_full_disk() -> Heaps {
     let mut cluster = cluster_with_small_disks(3, &[THREE]);
     while !cluster.status(THREE).unwrap().has(Kind::DiskAlmostFull) {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that has only half of them.
+/// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that contains only half of them.
 fn with_stray_restore(seed: u64) -> Scenario {
     let mut cluster = Scenario::with_seed(3, seed);
     let backup = cluster.write_and_back_up();

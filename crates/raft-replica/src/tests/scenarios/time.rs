@@ -38,7 +38,7 @@ fn a_wrong_clock_of_the_leader_has_no_effect() {
     }
 }
 
-/// Otherwise no lease would end before the clocks have caught up.
+/// Otherwise no lease would end before the clocks catch up.
 #[test]
 fn the_time_jumps_with_a_majority_and_keeps_advancing_after_their_correction() {
     let mut cluster = Scenario::new(3);

@@ -70,7 +70,7 @@ impl StateMachine for New {
     }
 }
 
-/// Returns a cluster with job 0, which these servers have bootstrapped with the old program.
+/// Returns a cluster with job 0, which these servers bootstrapped with the old program.
 fn cluster(old: &[Pid]) -> Cluster<New> {
     let mut cluster = Cluster::with_settings(3, 1, small_log(), New::default);
     for &pid in old {
@@ -234,7 +234,8 @@ fn a_rollback_blocks_the_rise_again() {
     assert_eq!(cluster.read_local_as(TWO, |old: &Old| old.jobs.clone()), Some(vec![0]));
 }
 
-/// Two servers have the acknowledged rise on their disks. The third one gets it from the leader. It is in an entry or in a snapshot.
+/// Two servers store the acknowledged rise of the version. The third one gets it from the leader, in an entry or in a
+/// snapshot.
 #[test]
 fn a_late_rollback_is_refused_and_undoes_nothing() {
     for is_compacted in [false, true] {
@@ -328,7 +329,7 @@ fn a_rollback_right_after_the_rise_stops_all_servers_before_they_apply_it() {
     assert_eq!(cluster.read(THREE, |new| new.cancelled), Some(1));
 }
 
-/// Server 3 has never run the new program. It loses its disk while a client keeps trying a new command.
+/// Server 3 never ran the new program. It loses its disk while a client keeps trying a new command.
 #[test]
 fn an_old_server_that_rejoins_still_blocks_the_rise() {
     let mut cluster = cluster(&[THREE]);

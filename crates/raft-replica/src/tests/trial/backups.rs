@@ -27,16 +27,16 @@ pub(super) struct Backup {
     snapshot: Index,
     /// The state after its last entry.
     model: Model,
-    /// The calls of the state machine that a restore must repeat exactly, as far as they have happened.
+    /// The calls of the state machine that a restore must repeat exactly, as far as they already happened.
     calls: BTreeMap<u64, Entry>,
 }
 
-/// The backups of all clusters of a trial, and the fencing tokens that these clusters have handed out.
+/// The backups of all clusters of a trial, and the fencing tokens that these clusters issued.
 #[derive(Default)]
 pub(super) struct Archive {
     backups: Vec<Backup>,
     greatest_token: u64,
-    /// A restore has used a clock that was ahead, so later tokens need not be above all earlier ones.
+    /// A restore used a clock that was ahead, so later tokens need not be above all earlier ones.
     was_clock_ahead: bool,
 }
 
@@ -255,7 +255,7 @@ impl Backup {
     }
 }
 
-/// An exported database has the journal up to its checkpoint, and counts the commands after that.
+/// An exported database contains the journal up to its checkpoint, and counts the commands after that.
 fn check_export(backup: &[u8], model: &Model, listed: &[(u64, SystemTime)]) {
     let file = tempfile::tempfile().unwrap();
     let info = backup::export(backup, &file).unwrap();
@@ -278,7 +278,7 @@ fn check_info(info: &BackupInfo, model: &Model) {
     assert!(is_true, "{info:?} does not describe its backup");
 }
 
-/// The backup of a stopped server must have its whole log, and must count as stale unless it comes from a member.
+/// The backup of a stopped server must contain its whole log, and must count as stale unless it comes from a member.
 fn check_directory(site: &Site, pid: Pid, info: &BackupInfo, model: &Model) {
     let checks = site.checks.borrow();
     let Some(member) = checks.members.at(pid).filter(|id| !checks.members.is_lost(*id)) else {

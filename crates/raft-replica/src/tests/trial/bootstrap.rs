@@ -14,7 +14,7 @@ pub(super) fn disturb(cluster: &mut Journals, random: &mut Rng) {
     }
 }
 
-/// Wipes the first leader while it has the only copy of the first entry. The others have heard of its cluster.
+/// Wipes the first leader while it stores the only copy of the first entry. The others already know of its cluster.
 fn abandon(cluster: &mut Journals, random: &mut Rng) {
     let first = listed_voters(&cluster.servers[&Pid::new(1)].file).next().unwrap();
     cluster.observer = Some(Box::new(|_, _, packets| packets.retain(|(_, it)| !it.is_bulk())));
@@ -28,7 +28,7 @@ fn abandon(cluster: &mut Journals, random: &mut Rng) {
     cluster.start(first);
 }
 
-/// No cluster may form while one server is missing, is join-only or has another list.
+/// No cluster may form while one server is missing, is join-only or lists different servers.
 fn misconfigure(cluster: &mut Journals, random: &mut Rng) {
     let pid = random.choice(cluster.pids()).unwrap();
     cluster.kill(pid);

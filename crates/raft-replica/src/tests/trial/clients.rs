@@ -1,4 +1,4 @@
-//! The clients of a cluster. Each seed has another mix of their operations.
+//! The clients of a cluster. Each seed picks a different mix of their operations.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::engine::Question;
 use crate::id::MachineKind;
 use crate::tests::journal::Command;
 
-/// How many bytes a command has at most, beside its id.
+/// The maximum size of a command, excluding its id.
 pub(super) const MAX_PADDING: usize = 512;
 
 /// How many rows of a database the clients rewrite. Together, they exceed the smaller reserves.

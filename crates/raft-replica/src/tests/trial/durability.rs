@@ -1,4 +1,4 @@
-//! Checks that no vote and no acknowledgement leaves a server before its disk has synced it.
+//! Checks that no vote and no acknowledgement leaves a server before it is synced to its disk.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ struct Synced {
     disk: SimulatedDisk,
     state: HardState,
     entry: LogId,
-    /// The segment that has that entry.
+    /// The segment that contains that entry.
     segment: String,
     /// The offset of the entry in its segment.
     offset: usize,

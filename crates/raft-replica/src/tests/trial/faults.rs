@@ -56,7 +56,7 @@ enum Fault {
     Divergence,
 }
 
-/// Each seed has some of these faults. They provoke elections and retransmissions.
+/// Each seed enables some of these faults. They provoke elections and retransmissions.
 const DISRUPTIONS: [Fault; 16] = [
     Fault::Kill,
     Fault::PowerCut,
@@ -76,7 +76,7 @@ const DISRUPTIONS: [Fault; 16] = [
     Fault::Hang,
 ];
 
-/// Most seeds also have some of these faults. They last longer, so that the others hit a server that is already ill.
+/// Most seeds also enable some of these faults. They last longer, so that the others hit a server that is already ill.
 const AILMENTS: [Fault; 11] = [
     Fault::FullDisk,
     Fault::SmallDisk,
@@ -105,9 +105,9 @@ impl Fault {
 pub(super) struct Faults {
     random: Rng,
     kinds: Vec<Fault>,
-    /// The share of the steps that have a fault.
+    /// The share of the steps that inject a fault.
     share: f64,
-    /// The ailments and the hangs that have not been cured.
+    /// The ailments and the hangs that are not cured yet.
     lasting: BTreeSet<(Pid, Fault)>,
 }
 
@@ -123,8 +123,7 @@ impl Faults {
         Self { kinds, share: 0.03 + 0.37 * random.f64(), lasting: BTreeSet::new(), random }
     }
 
-    /// Returns whether a server has a lasting fault. A diverging server works well until it is
-    /// marked.
+    /// Returns whether a server suffers from a lasting fault. A diverging server works well until it is marked.
     pub(super) fn impairs(&self, pid: Pid) -> bool {
         self.lasting.iter().any(|&(victim, fault)| victim == pid && fault != Fault::Divergence)
     }
@@ -377,7 +376,7 @@ impl Faults {
         }
     }
 
-    /// Ends the lasting faults of a server. A process needs a restart if it hangs, has diverged, or has lost writes.
+    /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost writes.
     fn cure(&mut self, site: &mut Site, pid: Pid) {
         let needs_restart = self.hangs(pid)
             || self.lasting.contains(&(pid, Fault::Divergence))

@@ -9,7 +9,7 @@ pub(super) struct FeedReader {
     cursor: EventId,
     /// The commands of all events up to the cursor.
     seen: Vec<u64>,
-    /// Retries may have applied the same commands again since a restore, but their events have other ids.
+    /// Retries may have applied the same commands again since a restore, but their events get new ids.
     may_be_undone: bool,
 }
 
@@ -32,7 +32,7 @@ impl FeedReader {
         Self { may_be_undone: true, ..self.clone() }
     }
 
-    /// Checks a page of a server whose feed has had an event for each of these commands.
+    /// Checks a page of a server whose feed published an event for each of these commands.
     fn check(&self, page: &Page, commands: &[u64]) {
         let unread = commands.strip_prefix(&self.seen[..]);
         match &page.events {

@@ -1,4 +1,4 @@
-//! What must hold once the faults have ended: each status is true and clean, and an idle cluster stays idle.
+//! Checks the cluster after the faults end: each status is true and clean, and an idle cluster stays idle.
 //!
 //! Each function returns the remaining problem, if any. The recovery calls it until it succeeds.
 
@@ -96,7 +96,8 @@ fn check_time(site: &mut Site, leader: Pid, membership: &Membership) -> Verdict 
     Ok(())
 }
 
-/// Lets time pass without clients. The preferred leader must lead, and the members must have nothing to say.
+/// Lets time pass without clients. The preferred leader must lead, and the members must produce no entries, requests or
+/// events.
 pub(super) fn check_idleness(site: &mut Site) -> Verdict {
     let membership = site.membership().unwrap();
     let leader = site.cluster.leader().ok_or("there is no leader")?;

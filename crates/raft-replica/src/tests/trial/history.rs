@@ -1,7 +1,7 @@
 //! Checks that commands and reads are linearizable, at the moment when each one ends.
 //!
-//! Each command returns its position in the journal, and each read sees the whole journal. The
-//! order is therefore known, and only has to be compared with the times of the operations.
+//! Each command returns its position in the journal, and each read sees the whole journal. The order is therefore
+//! known, and only needs to be compared with the times of the operations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,23 +13,23 @@ use crate::tests::journal;
 pub(super) struct History {
     /// The id of a command is its place in this list.
     commands: Vec<Command>,
-    /// The operations of each server that have not ended, the oldest first.
+    /// The pending operations of each server, oldest first.
     open_commands: BTreeMap<Pid, VecDeque<usize>>,
     open_reads: BTreeMap<Pid, VecDeque<(ReadTicket, usize)>>,
     /// The longest journal of any server.
     journal: Vec<u64>,
-    /// The greatest position that an ended operation has seen.
+    /// The greatest position that a completed operation saw.
     seen: usize,
-    /// The processes that have got a deletion, by their pids and start numbers.
+    /// The processes that received a deletion, by their pids and start numbers.
     with_deletions: BTreeSet<(Pid, u64)>,
 }
 
 #[derive(Debug)]
 struct Command {
-    /// A command with a request id has a ticket for each attempt instead.
+    /// A command with a request id gets a ticket for each attempt instead.
     ticket: Option<Ticket>,
     seen_before: usize,
-    /// The command that the same process has submitted before, unless that had ended.
+    /// The command that the same process submitted before this one, if it was still pending.
     previous: Option<usize>,
     position: Option<usize>,
     is_refused: bool,
@@ -110,7 +110,7 @@ impl History {
         self.with_deletions.insert((ticket.server, ticket.start));
     }
 
-    /// Checks the journal of a server. Returns `false` if its database has just failed.
+    /// Checks the journal of a server. Returns `false` if its database just failed.
     pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) -> bool {
         journal::read(cluster, server, |content| self.compare(&content.ids, cluster)).is_some()
     }
@@ -190,7 +190,7 @@ impl History {
         journal.len()
     }
 
-    /// Returns the last command that the same process has submitted before, apart from refused ones.
+    /// Returns the last command that the same process submitted before, apart from refused ones.
     fn accepted_before(&self, id: usize, cluster: &Journals) -> Option<usize> {
         let previous = |id: &usize| self.commands[*id].previous;
         let mut earlier = std::iter::successors(previous(&id), previous);

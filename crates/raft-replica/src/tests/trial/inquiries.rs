@@ -1,4 +1,4 @@
-//! Checks that `ready` and `cluster_status` claim nothing that a server has not shown.
+//! Checks that `ready` and `cluster_status` claim nothing without evidence from a server.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::status::Capability;
 #[derive(Default)]
 pub(super) struct Inquiries {
     open: Vec<Inquiry>,
-    /// The greatest index that any process of each server has applied.
+    /// The greatest index that any process of each server applied.
     applied: BTreeMap<Pid, Index>,
 }
 
@@ -63,7 +63,7 @@ impl Inquiries {
             let Some(answer) = process.answers.get(&inquiry.id) else {
                 return inquiry.start == cluster.servers[&pid].starts;
             };
-            // A member that has forgotten its term can confirm a deposed leader.
+            // A member that forgot its term can confirm a deposed leader.
             if !members.has_any_rollback() {
                 inquiry.check_capabilities(answer, &self.applied);
                 if inquiry.question == Question::Ready && answer.verdict.is_ok() {

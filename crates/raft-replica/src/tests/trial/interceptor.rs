@@ -145,14 +145,14 @@ pub(super) struct Loss {
     pub duration: Duration,
 }
 
-/// A trap that has sprung.
+/// A trap that was triggered.
 struct Filter {
     victim: Pid,
     loss: Loss,
     until: Duration,
 }
 
-/// A packet as it was sent. The original may have arrived or not.
+/// A packet as it was sent. The original may or may not have arrived.
 #[derive(Clone)]
 pub(super) struct Recording {
     pub key: Option<Key>,
@@ -162,7 +162,7 @@ pub(super) struct Recording {
 pub(super) struct Interceptor {
     random: Rng,
     trap: Option<Trap>,
-    /// The victim of the last trap, once that has sprung.
+    /// The victim of the last trap, once that trap is triggered.
     victim: Option<Pid>,
     filters: Vec<Filter>,
     recordings: BTreeMap<(Pid, Kind), Vec<Recording>>,

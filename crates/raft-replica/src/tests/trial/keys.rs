@@ -15,12 +15,12 @@ const MAX_KEYS: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Keys {
-    /// The processes that have once had all committed entries.
+    /// The processes that caught up with all committed entries at least once.
     caught_up: BTreeSet<SessionId>,
 }
 
 impl Keys {
-    /// Checks a process that takes part in its cluster. `committed` has the memberships by their versions.
+    /// Checks a process that takes part in its cluster. `committed` maps each version to its membership.
     pub(super) fn check(
         &mut self,
         cluster: &Journals,

@@ -19,14 +19,14 @@ const PROBATION: u32 = 20;
 #[derive(Default)]
 pub(super) struct Handovers {
     next_sample: Duration,
-    /// How many samples in a row have found an unfit leader beside a fit voter.
+    /// How many samples in a row found an unfit leader beside a fit voter.
     overdue_samples: u32,
-    /// The operator has asked for a transfer, or has set a priority.
+    /// The operator requested a transfer or set a priority.
     pub are_requested: bool,
     careers: BTreeMap<SessionId, Career>,
 }
 
-/// What a process has done so far.
+/// The history of one process.
 struct Career {
     started: Duration,
     has_led: bool,

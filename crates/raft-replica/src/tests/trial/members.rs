@@ -13,15 +13,15 @@ use crate::testing::cluster::CallTicket;
 
 #[derive(Default)]
 pub(super) struct Members {
-    /// The last member that has run as each pid.
+    /// The last member that ran as each pid.
     current: BTreeMap<Pid, MemberId>,
-    /// The members whose data the operator has wiped, corrupted or rolled back. All others are honest.
+    /// The members whose data the operator wiped, corrupted or rolled back. All others are honest.
     lost: BTreeSet<MemberId>,
     /// The latest term of each member, with its last entry of that term. This covers all its promises.
     promised: BTreeMap<MemberId, LogId>,
     /// The same for members that were rolled back, at the time of the rollback.
     forgotten: BTreeMap<MemberId, LogId>,
-    /// The member whose files each member has found in its directory.
+    /// The member whose files each member found in its directory.
     predecessors: BTreeMap<MemberId, MemberId>,
     changes: Vec<Change>,
     /// How many committed memberships were checked.
@@ -76,7 +76,7 @@ impl Members {
         })
     }
 
-    /// Returns whether the directory of a server still has the log of its previous member.
+    /// Returns whether the directory of a server still contains the log of its previous member.
     pub(super) fn has_former_files(&self, cluster: &Journals, pid: Pid) -> bool {
         let former = self.at(pid).and_then(|id| self.predecessors.get(&id));
         former.is_some_and(|former| has_log(cluster, pid, *former))
@@ -91,7 +91,7 @@ impl Members {
         named.is_some_and(|named| named != own)
     }
 
-    /// Notes that the operator has corrupted a file, which may have removed the log of a former member.
+    /// Notes that the operator corrupted a file, which may have removed the log of a former member.
     pub(super) fn handle_corruption(&mut self, cluster: &Journals, pid: Pid) {
         if let Some(member) = self.at(pid).filter(|_| !self.has_former_files(cluster, pid)) {
             self.predecessors.remove(&member);
@@ -133,12 +133,11 @@ impl Members {
         });
     }
 
-    /// Drops the packets with which a member would break a promise that a rollback has made it forget.
+    /// Drops the packets with which a member would break a promise that a rollback made it forget.
     ///
-    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders
-    /// of earlier terms cannot. Until its disk has caught up, the member therefore sends no vote,
-    /// no vote request, and no message of an earlier term. It does everything else, and all checks
-    /// still apply.
+    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders of earlier terms
+    /// cannot. Until its disk catches up, the member therefore sends no vote, no vote request, and no message of an
+    /// earlier term. It does everything else, and all checks still apply.
     pub(super) fn exclude_broken_promises(&self, raft: &Raft, packets: &mut Vec<(Pid, Packet)>) {
         let Some(&promise) = self.forgotten.get(&raft.id()) else { return };
         let index = raft.durable();
@@ -241,7 +240,7 @@ impl Members {
         }
     }
 
-    /// Returns the targets that the operator has asked for, and that the cluster may still adopt.
+    /// Returns the targets that the operator requested, and that the cluster may still adopt.
     pub(super) fn requested_targets(
         &self,
         cluster: &Journals,
@@ -325,7 +324,7 @@ impl Change {
             && (has_revoked_keys || step.removed.contains(&caller))
     }
 
-    /// Returns whether the change lists a key for a server that the cluster has given up, or that another server has.
+    /// Returns whether the change gives a server a key that the cluster retired, or that belongs to another server.
     fn reuses_key(&self, pid: Pid, step: &Membership) -> bool {
         self.servers[&pid].keys.iter().any(|key| match step.owner(key) {
             Some(owner) => owner != pid || step.leaving.contains_key(&pid),

@@ -27,7 +27,7 @@ pub(super) struct Model {
     limits: Limits,
     /// All entries so far, including those of earlier clusters.
     log: Vec<LogEntry>,
-    /// The batches in the log that have needed a later version.
+    /// The batches in the log that required a later version.
     premature_batches: BTreeSet<Index>,
     pub index: Index,
     pub time: Timestamp,
@@ -35,14 +35,14 @@ pub(super) struct Model {
     membership_index: Index,
     /// The version of the cluster.
     pub version: u32,
-    /// The entry that has last raised the version.
+    /// The entry that last raised the version.
     pub version_index: Index,
     sessions: BTreeMap<MemberId, Session>,
     request_ids: RequestIds,
     pub journal: Vec<u64>,
     pub alarm: Option<SystemTime>,
     calls: Vec<Call>,
-    /// The attempts of each process at each command of the journal, until the process has got their outcomes.
+    /// The attempts of each process at each command of the journal, until the process receives their outcomes.
     attempts: BTreeMap<(SessionId, u64), VecDeque<Attempt>>,
 }
 
@@ -51,11 +51,11 @@ pub(super) struct Session {
     pub id: SessionId,
     pub version: u32,
     pub key: Option<Key>,
-    /// All sessions of the member have used the key since this entry.
+    /// All sessions of the member used the key from this entry on.
     pub key_index: Index,
-    /// The entry that has marked the session as diverged.
+    /// The entry that marked the session as diverged.
     pub mark: Option<Index>,
-    /// How many commands the session has in the log.
+    /// How many commands of the session the log contains.
     pub commands: usize,
     batches: u64,
     acknowledged: u64,
@@ -78,7 +78,7 @@ pub(super) struct Attempt {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// This attempt or an earlier one has appended a command to the journal.
+    /// This attempt or an earlier one appended a command to the journal.
     Applied {
         command: u64,
         response: Retention,
@@ -89,7 +89,7 @@ pub(super) enum Outcome {
     WrongClock,
 }
 
-/// Whether the servers still have a response. Near the limit, that depends on the sizes of their own responses.
+/// Whether the servers still store a response. Near the limit, that depends on the sizes of their own responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retention {
     Kept,
@@ -175,7 +175,7 @@ impl Model {
         self.session_of(id.member).filter(|session| session.id == id)
     }
 
-    /// Returns whether an entry up to `index` has marked the current session of a member.
+    /// Returns whether an entry up to `index` marked the current session of a member.
     pub(super) fn is_marked_by(&self, member: MemberId, index: Index) -> bool {
         self.session_of(member).and_then(|session| session.mark).is_some_and(|mark| mark <= index)
     }
@@ -202,7 +202,7 @@ impl Model {
         self.attempts.get_mut(&(session, command))?.pop_front()
     }
 
-    /// Checks the calls that the state machines have recorded.
+    /// Checks the calls that the state machines recorded.
     pub(super) fn check_calls(&self, record: &Record) {
         let mut seeds = BTreeSet::new();
         for (&number, entry) in record.lock().iter() {
@@ -243,7 +243,7 @@ impl Model {
     fn change_members(&mut self, next: &Arc<Membership>, index: Index) {
         self.sessions.retain(|id, _| next.members.contains_key(id));
         for (id, session) in &self.sessions {
-            // The caller has seen the sessions at some time after the previous membership.
+            // The caller saw the sessions at some time after the previous membership.
             let is_known = session.key_index < self.membership_index;
             let Some(key) = session.key.as_ref().filter(|_| is_known) else { continue };
             let pid = next.members[id].pid;

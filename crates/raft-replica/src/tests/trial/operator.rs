@@ -71,7 +71,7 @@ const GROUPS: [&[Action]; 15] = {
 pub(super) struct Operator {
     random: Rng,
     actions: Vec<Action>,
-    /// The share of the steps that have an action.
+    /// The share of the steps with an action.
     share: f64,
     old_files: Vec<Servers>,
     old_directories: Vec<(Pid, MemberId, SimulatedDisk)>,
@@ -223,7 +223,7 @@ impl Operator {
         self.reconfigure(site, file);
     }
 
-    /// Restarts all servers of a cluster without keys with a file that has keys.
+    /// Gives a cluster its first keys, by restarting all servers with a file that lists them.
     fn add_first_keys(&mut self, site: &mut Site, mut file: Servers) {
         if site.cluster.servers.values().any(|server| server.key.is_some()) {
             return;
@@ -270,7 +270,8 @@ impl Operator {
         }
     }
 
-    /// Corrupts any file. Only corruption that looks unwritten may go unnoticed, until the note has it. That is a rollback.
+    /// Corrupts any file. Only corruption that looks unwritten may go unnoticed, and only until a note records the
+    /// write. It then counts as a rollback.
     fn corrupt(&mut self, site: &mut Site, pid: Pid) {
         let Some(member) = site.checks.borrow().members.at(pid) else { return };
         let process = site.cluster.server(pid).process.as_mut().filter(|_| self.random.bool());
@@ -298,7 +299,7 @@ impl Operator {
         site.checks.borrow_mut().members.handle_corruption(&site.cluster, pid);
     }
 
-    /// Compacts the database of a server, sometimes with a fault. The later checks show whether it still has its data.
+    /// Compacts the database of a server, sometimes with a fault. The later checks show whether its data survived.
     fn compact(&mut self, cluster: &mut Journals, pid: Pid) {
         use storage::Fault::{Crash, Error, Full};
         cluster.crash(pid);

@@ -1,4 +1,4 @@
-//! Checks that each outcome matches the model's prediction, and that each refusal has its cause.
+//! Checks that each outcome matches the model's prediction, and that each refusal is justified.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,9 +19,9 @@ const OUTCOME_OVERHEAD: usize = 40;
 
 #[derive(Default)]
 pub(super) struct Outcomes {
-    /// The operations of each server that have not ended, the oldest first.
+    /// The pending operations of each server, oldest first.
     open: BTreeMap<Pid, VecDeque<OpenOperation>>,
-    /// The servers that have had a limited or faulty disk, or failing snapshots.
+    /// The servers that ever ran with a limited or faulty disk, or with failing snapshots.
     pub may_lack_space: BTreeSet<Pid>,
 }
 
@@ -45,7 +45,7 @@ struct OpenOperation {
 }
 
 impl Outcomes {
-    /// Notes an operation that has just begun.
+    /// Notes an operation that just began.
     pub(super) fn watch(
         &mut self,
         cluster: &Journals,

@@ -66,7 +66,7 @@ fn expect_patience(site: &mut Site, pid: Pid) {
     });
 }
 
-/// A server whose disk or state machine hangs says so, once it has work for them.
+/// A server whose disk or state machine hangs says so, once there is work for them.
 fn expect_problem(site: &mut Site, pid: Pid) {
     let has_work = |site: &Site| {
         let Some(process) = site.cluster.process(pid) else { return false };

@@ -1,9 +1,8 @@
 //! Checks the invariants from which Raft's safety follows.
 //!
-//! A wrong decision rarely does visible harm, since that takes several more faults at the right
-//! moments. These checks therefore compare each decision of a member with the messages that the
-//! other members have really sent. [`Durability`](super::durability::Durability) in turn compares
-//! these messages with the disks.
+//! A wrong decision rarely does visible harm, since that takes several more faults at the right moments. These checks
+//! therefore compare each decision of a member with the messages that the other members really sent.
+//! [`Durability`](super::durability::Durability) in turn compares these messages with the disks.
 
 mod elections;
 mod memberships;
@@ -62,7 +61,7 @@ struct State {
     /// The last entry on the disk, unless it is compacted.
     durable: Option<LogId>,
     membership: Arc<Membership>,
-    /// The followers that this leader knows to have lost entries.
+    /// The followers that this leader knows about as rolled back, because they lost entries.
     rolled_back: Vec<MemberId>,
     begun_read: ReadNumber,
     confirmed_read: ReadNumber,
@@ -94,7 +93,7 @@ impl Step<'_> {
         (self.before.leader == Some(self.raft.id())).then_some(self.before.term)
     }
 
-    /// Returns whether the member has led the same term before and after the step.
+    /// Returns whether the member led the same term before and after the step.
     fn keeps_leading(&self) -> bool {
         self.raft.is_leader() && self.led_term() == Some(self.raft.term())
     }

@@ -48,7 +48,7 @@ fn check_service(site: &mut Site, probes: &mut Probes) -> Verdict {
     require(use_listed_keys(site, &membership.target), "a server uses an unlisted key")
 }
 
-/// A server with another key can get answers through a relay, but only until that relay has caught up.
+/// A server with another key can get answers through a relay, but only until that relay catches up.
 fn use_listed_keys(site: &Site, servers: &Servers) -> bool {
     let mut with_keys = servers.iter().filter(|(_, listed)| !listed.keys.is_empty());
     with_keys.all(|(pid, listed)| site.address(*pid).keys.is_subset(&listed.keys))
@@ -79,7 +79,7 @@ fn knows_all(site: &Site, pid: Pid, file: &Servers) -> bool {
     file.keys().filter(|peer| **peer != pid).all(|&peer| {
         let Address { url, keys, .. } = site.address(peer);
         let known = || process.file.get(&peer).into_iter().chain(in_log.address(peer));
-        // The keys of the file count only until the server has caught up once.
+        // The keys of the file count only until the server first catches up.
         let has_key = process.accepts(peer, keys.first())
             || !process.peers.contains_key(&peer)
                 && in_log.address(peer).is_some_and(|known| known.keys.is_superset(&keys));
@@ -98,7 +98,7 @@ fn restart_marked(site: &mut Site) {
     }
 }
 
-/// Wipes members that have forgotten a later term than the leader's. The trial drops their messages for good.
+/// Wipes members that forgot a later term than the leader's. The trial drops their messages for good.
 fn wipe_excluded(site: &mut Site) {
     let Some(leader) = site.cluster.leader().and_then(|pid| site.cluster.raft(pid)) else { return };
     let is_excluded = |id| site.checks.borrow().members.forgotten_term(id) > leader.term();

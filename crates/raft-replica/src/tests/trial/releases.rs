@@ -30,7 +30,7 @@ impl Releases {
             return;
         };
         let old_program = Journal::<0>::program(cluster.machine_kind(), &site.record);
-        // A machine that the operator has just set up may get an outdated program.
+        // A machine that the operator just set up may get an outdated program.
         if cluster.raft(pid).is_some_and(|raft| raft.durable() == Index(0))
             && self.random.u8(..4) == 0
         {

@@ -1,6 +1,6 @@
 //! Restores that go wrong: next to a working cluster, or with programs of both kinds.
 //!
-//! These trials have clusters of their own, since the other checks assume that only one cluster runs.
+//! These trials create clusters of their own, since the other checks assume that only one cluster runs.
 
 use std::cell::RefCell;
 use std::rc::Rc;

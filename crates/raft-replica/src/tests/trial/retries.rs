@@ -11,7 +11,7 @@ use crate::entry::Timestamp;
 use crate::request_id::RequestId;
 use crate::tests::journal::Labelled;
 
-/// The clients take turns. One of them has no name.
+/// The clients take turns. One of them is anonymous.
 const OWNERS: [Option<&str>; 3] = [None, Some("alice"), Some("bob")];
 
 #[derive(Default)]

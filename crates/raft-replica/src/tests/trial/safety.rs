@@ -13,17 +13,17 @@ use crate::membership::Membership;
 
 #[derive(Default)]
 pub(super) struct Safety {
-    /// The process that has led each term.
+    /// The process that led each term.
     leaders: BTreeMap<Term, (Pid, u64)>,
-    /// Every entry that any log has had.
+    /// Every entry that any log ever contained.
     entries: BTreeMap<LogId, Appended>,
     /// The committed entry of each index.
     committed: Vec<Committed>,
-    /// The memberships that any log has had, and the committed ones by their versions.
+    /// The memberships that any log ever contained, and the committed ones by their versions.
     proposed_memberships: Vec<Arc<Membership>>,
     memberships: Vec<Arc<Membership>>,
     checked: BTreeMap<Pid, Checked>,
-    /// The greatest offset that each wall clock has had, and that a quorum has had.
+    /// The greatest offset that each wall clock reached, and that a quorum reached.
     clock_offsets: BTreeMap<Pid, Duration>,
     quorum_offset: Duration,
     /// How many entries come from a backup. They were checked in the old cluster.
@@ -59,7 +59,7 @@ impl Safety {
         self.ballast_bytes += bytes;
     }
 
-    /// Begins with a log that has just been restored from a backup.
+    /// Begins with a log that was just restored from a backup.
     pub(super) fn restored(log: &Log) -> Self {
         let inherited = log.last().index - 1;
         let quorum_offset = log.last_time().since_epoch();
@@ -83,7 +83,7 @@ impl Safety {
         Some(&self.entries[&next.id].entry)
     }
 
-    /// Returns the entries of this cluster up to an entry, if any log has had that.
+    /// Returns the entries of this cluster up to an entry, if any log ever contained that entry.
     pub(super) fn entries_up_to(&self, last: LogId) -> Option<Vec<&LogEntry>> {
         let mut appended = self.entries.get(&last)?;
         let mut entries = vec![&appended.entry];
@@ -198,7 +198,7 @@ impl Safety {
         }
     }
 
-    /// A follower may have a full log of committed commands, and the full log of its leader behind it.
+    /// A follower may store a full log of committed commands, and the full log of its leader behind it.
     fn check_size(&self, log: &Log, settings: &Settings) {
         let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);
@@ -217,7 +217,7 @@ fn id_at(log: &Log, index: Index) -> LogId {
     LogId { term: log.term(index).unwrap(), index }
 }
 
-/// Returns whether a log has an entry, or has compacted its index.
+/// Returns whether a log contains an entry, or is compacted past its index.
 pub(super) fn contains(log: &Log, id: LogId) -> bool {
     id.index < log.start().index || log.term(id.index) == Some(id.term)
 }

@@ -32,7 +32,7 @@ pub(super) struct Site {
     pub checks: Rc<RefCell<Checks>>,
     /// Gets the packets after the checks, during a storm.
     pub interceptor: Rc<RefCell<Option<Interceptor>>>,
-    /// The calls that the state machines have got.
+    /// The calls that the state machines received.
     pub record: Record,
     /// The offset of a correct clock.
     pub epoch: Duration,
@@ -48,7 +48,7 @@ pub(super) struct Checks {
     pub history: History,
     /// The state before the first entry of this cluster. It is empty, or that of a backup.
     origin: Model,
-    /// The state after the last entry that any server has committed.
+    /// The state after the last entry that any server committed.
     pub model: Model,
     pub feed_reader: FeedReader,
     pub outcomes: Outcomes,
@@ -59,7 +59,7 @@ pub(super) struct Checks {
     keys: Keys,
     steps: Steps,
     protocol: Protocol,
-    /// How many packets have left that an idle cluster does not need.
+    /// The number of packets sent so far that an idle cluster would not need.
     pub requests_sent: usize,
     /// The server whose snapshot is corrupted on purpose.
     pub rotten: Option<Pid>,
@@ -87,7 +87,7 @@ impl Checks {
         }
     }
 
-    /// Returns the state after an entry that any log of this cluster has had, even if it was never committed.
+    /// Returns the state after an entry that any log of this cluster ever contained, even if it was never committed.
     pub(super) fn model_at(&self, last: LogId) -> Option<Model> {
         let mut model = self.origin.clone();
         for entry in self.safety.entries_up_to(last)? {
@@ -96,8 +96,7 @@ impl Checks {
         Some(model)
     }
 
-    /// A start reads only a few pages of a database, so a member can run for a while after the
-    /// operator has corrupted it.
+    /// A start reads only a few pages of a database, so a member can run for a while after the operator corrupted it.
     pub(super) fn may_have_latent_corruption(&self, cluster: &Journals, member: MemberId) -> bool {
         cluster.machine_kind() == MachineKind::OnDisk && self.members.is_lost(member)
     }
@@ -255,7 +254,7 @@ impl Site {
         })
     }
 
-    /// Returns whether the changes that have not reached a log yet would leave a majority without this server.
+    /// Returns whether the changes that are in no log yet would leave a majority without this server.
     ///
     /// The leader does not shrink a cluster onto a wiped server, but it cannot see latent corruption.
     pub(super) fn can_lose_after_requested_changes(&self, pid: Pid) -> bool {
@@ -313,7 +312,7 @@ impl Site {
         ticket
     }
 
-    /// Changes a list that the operator has read, perhaps long ago.
+    /// Changes a list that the operator read, perhaps long ago.
     pub(super) fn reconfigure_from(
         &mut self,
         server: Pid,
@@ -327,7 +326,7 @@ impl Site {
         self.checks.borrow_mut().members.handle_call(ticket, Some(base), file, until);
     }
 
-    /// Returns the url and the key that a server really has.
+    /// Returns the url and the key that a server really uses.
     pub(super) fn address(&self, pid: Pid) -> Address {
         let server = &self.cluster.servers[&pid];
         Address { keys: server.key.iter().cloned().collect(), ..server.file[&pid].clone() }
@@ -374,7 +373,7 @@ impl Site {
     }
 }
 
-/// Shows the servers if a check has failed.
+/// Shows the servers if a check failed.
 impl Drop for Site {
     fn drop(&mut self) {
         if std::thread::panicking() {

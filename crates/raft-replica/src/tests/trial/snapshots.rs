@@ -93,7 +93,7 @@ enum Corruption {
     FlippedBit,
     /// btrfs turns a flipped bit into that.
     UnreadableSector,
-    /// The disk has silently lost writes since the file had this content.
+    /// The disk silently lost writes, and the file is back to this content.
     OldBlocks(Vec<u8>),
 }
 
@@ -141,7 +141,7 @@ fn choose_written_byte(disk: &SimulatedDisk, name: &str, random: &mut Rng) -> Op
 fn flip_written_bit(disk: &SimulatedDisk, name: &str, random: &mut Rng) {
     let Some(place) = choose_written_byte(disk, name, random) else { return };
     disk.corrupt(name, |file| {
-        // The synced copy is shorter if the file has just grown.
+        // The synced copy is shorter if the file just grew.
         if let Some(byte) = file.get_mut(place) {
             *byte ^= 1;
         }

@@ -80,14 +80,14 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     }
 }
 
-/// Returns whether the operator has enlarged so many disks that the cluster has no reason to refuse a command.
+/// Returns whether the operator enlarged so many disks that the cluster has no reason to refuse a command.
 fn has_enlarged_quorum(site: &Site) -> bool {
     let Some(membership) = site.membership() else { return false };
     membership.has_quorum(|id| !site.cluster.disk(membership.members[&id].pid).has_space_limit())
 }
 
-/// Helps the followers that a deletion cannot reach. They have used up the reserve of their logs while a quorum had
-/// space, or have fallen behind and lack the space for a second database.
+/// Helps the followers that a deletion cannot reach. They used up the reserve of their logs while a quorum had space,
+/// or fell behind and lack the space for a second database.
 pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
         relieve_if_stuck(cluster, pid);
@@ -143,7 +143,7 @@ fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng)
     ticket
 }
 
-/// Returns whether the deletion has an outcome. The client tries again if the process ends.
+/// Returns whether the deletion completed. The client tries again if the process ends.
 fn drop_ballast(site: &mut Site, members: &[Pid], random: &mut Rng) -> bool {
     let server = random.choice(members).copied().unwrap();
     for _ in 0..=MAX_STOPS {

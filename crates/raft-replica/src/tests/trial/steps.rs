@@ -1,4 +1,4 @@
-//! Checks that a leader has the evidence for each step of a membership change, at the moment when it appends the step.
+//! Checks that a leader collects the evidence for each step of a membership change before it appends that step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ use crate::membership::{Membership, listed_voters};
 
 #[derive(Default)]
 pub(super) struct Steps {
-    /// The greatest index that any process of each member has applied.
+    /// The greatest index that any process of each member applied.
     applied: BTreeMap<MemberId, Index>,
-    /// The latest version of a program with which each member has asked to join.
+    /// The latest version of a program with which each member asked to join.
     versions: BTreeMap<MemberId, u32>,
-    /// The member that has made each challenge.
+    /// The member that issued each challenge.
     challenges: BTreeMap<u64, MemberId>,
-    /// Each challenger, with the members that have answered it.
+    /// Each challenger, with the members that answered it.
     answers: BTreeSet<(MemberId, MemberId)>,
     /// The state of each member after its previous turn or job.
     previous: BTreeMap<MemberId, Observation>,
@@ -28,14 +28,14 @@ pub(super) struct Steps {
 
 #[derive(Default)]
 struct Observation {
-    /// The latest membership entry that the member has appended as a leader.
+    /// The latest membership entry that the member appended as a leader.
     change: LogId,
     commit: Index,
-    /// The followers that have just responded, and have the whole log.
+    /// The followers that just responded and store the whole log.
     current_followers: Vec<MemberId>,
 }
 
-/// A membership that a leader has just appended.
+/// A membership that a leader just appended.
 struct Step<'a> {
     raft: &'a Raft,
     model: &'a Model,
@@ -109,7 +109,7 @@ impl Steps {
         }
     }
 
-    /// `working` has members that the leader certainly does not count as unfit.
+    /// `working` lists members that the leader certainly does not count as unfit.
     fn check_step(&self, step: &Step, working: &[MemberId]) {
         let Step { raft, before, after, .. } = *step;
         let others = after.members.keys().filter(|id| **id != raft.id());
@@ -144,7 +144,7 @@ impl Steps {
         }
     }
 
-    /// Returns whether a member has applied a canary, and has not diverged.
+    /// Returns whether a member applied a canary without diverging.
     fn has_state(&self, id: MemberId, step: &Step) -> bool {
         let applied = self.applied.get(&id).copied().unwrap_or(Index::ZERO);
         step.may_be_canary(applied) && !step.model.is_marked_by(id, step.raft.commit())
@@ -163,7 +163,7 @@ impl Step<'_> {
     /// Returns whether an entry is of this leader's term, and not before the previous membership.
     fn may_be_canary(&self, index: Index) -> bool {
         let log = self.raft.log();
-        // The leader cannot tell anything about entries that it has compacted.
+        // The leader cannot tell anything about entries that it already compacted.
         let Some(term) = log.term(index) else { return index > Index::ZERO };
         let membership = log.membership_at(index.min(self.index - 1));
         term == self.raft.term() && membership.version == self.before.version

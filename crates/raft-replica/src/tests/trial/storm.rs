@@ -138,7 +138,7 @@ impl Storm {
         site.cluster.settings.election_timeouts(2)
     }
 
-    /// Lets the others elect a new leader, while the old one has entries that they lack.
+    /// Lets the others elect a new leader, while the old one stores entries that they lack.
     fn depose_leader(&mut self, site: &mut Site) {
         let Some(leader) = site.cluster.leader() else { return };
         let duration = site.cluster.settings.election_timeouts(self.random.u32(2..5));

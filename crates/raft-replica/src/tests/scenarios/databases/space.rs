@@ -62,7 +62,7 @@ fn a_batch_may_change_more_than_the_free_space_also_at_a_follower_that_catches_u
     assert_eq!(count_events(&cluster, THREE, is_transfer), 0);
 }
 
-/// Returns a single server that has lost power with a checkpoint inside its last batch.
+/// Returns a single server that lost power with a checkpoint inside its last batch.
 fn crashed_inside_batch() -> Databases {
     let mut undisturbed = crowded(1, 600_000);
     let before = undisturbed.disk(ONE).changes();
@@ -105,10 +105,10 @@ fn a_server_that_starts_on_a_full_disk_returns_its_free_pages_before_it_replays_
 
 #[test]
 fn deleted_rows_return_their_space_without_an_operator() {
-    // The first disk has the warning, and the second one has ample space.
+    // The first disk is full enough for the warning, while the second one is mostly empty.
     for (free_bytes, wait) in [(270_000, seconds(15)), (5_000_000, seconds(1_250))] {
         let mut cluster = crowded(1, free_bytes);
-        // A low disk first gets the pages back that have been free all along.
+        // A disk that is low on space first reclaims the pages that were free all along.
         cluster.run(seconds(6));
         let before = cluster.disk(ONE).used_space();
         cluster.disk(ONE).limit_space(Some(before + free_bytes));
@@ -137,13 +137,13 @@ fn a_server_that_is_low_on_space_returns_free_pages_while_it_applies_commands() 
     }
     cluster.run(millis(100));
     assert!(cluster.disk(THREE).used_space() < before - 300_000, "{cluster:#?}");
-    // The view has ended before any write could fail on a full disk.
+    // The view ended before any write could fail on a full disk.
     let error = old_view.check().unwrap_err();
     assert!(error.to_string().contains("needs its disk space"), "{error}");
     assert!(!BackupError::Directory(error).suggests_corruption());
 }
 
-/// An ample disk has had its first trim after this time.
+/// The time after which a disk with plenty of free space is done with its first trim.
 const FIRST_TRIM: Duration = Duration::from_secs(610);
 
 fn reports_failed_snapshot(cluster: &Databases) -> bool {

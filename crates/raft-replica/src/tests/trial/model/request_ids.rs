@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub(super) struct RequestIds {
     limits: RequestLimits,
     known: BTreeMap<RequestId, FirstAttempt>,
-    /// The greatest id that the table has forgotten.
+    /// The greatest id that the table evicted.
     floor: Option<RequestId>,
     /// How many ids were ever recorded.
     recorded: usize,

@@ -8,27 +8,27 @@ use crate::consensus::{Body, Raft, VoteKind};
 use crate::id::{Index, LogId, MemberId, Term};
 use crate::tests::trial::safety::contains;
 
-/// After how many election timeouts without a quorum a leader must have stepped down.
+/// The number of election timeouts without a quorum within which a leader must step down.
 const MAX_SILENCE: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Elections {
     leaders: BTreeMap<Term, MemberId>,
-    /// The candidate that each member has voted for, by term.
+    /// The candidate that each member voted for, by term.
     votes: BTreeMap<(Term, MemberId), MemberId>,
     campaigns: BTreeMap<(Term, ProcessId), Campaign>,
-    /// The best log with which each process has asked for a `PreVote`, by term.
+    /// The best log with which each process asked for a `PreVote`, by term.
     pre_vote_logs: BTreeMap<(Term, ProcessId), LogId>,
-    /// The members that have granted a `PreVote` to a process, by the term of the request.
+    /// The members that granted a `PreVote` to a process, by the term of the request.
     pre_votes: BTreeSet<(Term, ProcessId, MemberId)>,
     /// The members that were sent a `TimeoutNow`, by its term.
     successors: BTreeSet<(Term, MemberId)>,
-    /// When each process has last answered a heartbeat.
+    /// When each process last answered a heartbeat.
     heartbeats: BTreeMap<ProcessId, Duration>,
 }
 
 struct Campaign {
-    /// The last entry that the candidate has claimed to have.
+    /// The last entry that the candidate claimed in its request.
     last: LogId,
     voters: BTreeSet<MemberId>,
 }
@@ -91,7 +91,7 @@ impl Elections {
         }
     }
 
-    /// A member begins a term only if a quorum or the leader has agreed (Ongaro's thesis, §9.6 and §3.10).
+    /// A member begins a term only if a quorum or the leader agreed (Ongaro's thesis, §9.6 and §3.10).
     fn check_campaign(&mut self, step: &Step, term: Term, kind: VoteKind, last: LogId) {
         let candidate = step.raft.id();
         if kind == VoteKind::Transfer {
@@ -136,7 +136,7 @@ impl Elections {
 
     /// A voter's log is not ahead of its candidate's (Ongaro's thesis, §3.6.1).
     fn check_election_restriction(&mut self, step: &Step, term: Term, candidate: ProcessId) {
-        // The candidate of an abandoned bootstrap has campaigned before the checks began.
+        // The candidate of an abandoned bootstrap campaigned before the checks began.
         let Some(campaign) = self.campaigns.get_mut(&(term, candidate)) else { return };
         let voter = step.raft.id();
         campaign.voters.insert(voter);
@@ -148,7 +148,7 @@ impl Elections {
         }
     }
 
-    /// A quorum has voted for this process, in this term, and for this log.
+    /// A quorum voted for this process, in this term, and for this log.
     fn check_victory(&mut self, step: &Step) {
         let leader = step.raft.id();
         let term = step.raft.term();

@@ -11,7 +11,7 @@ use crate::id::{Index, MemberId, Term};
 pub(super) struct Reads {
     /// The reads of each process, by their numbers.
     reads: BTreeMap<(ProcessId, ReadNumber), Read>,
-    /// When each member has sent its last message of a term.
+    /// When each member sent its last message of a term.
     last_messages: BTreeMap<(Term, MemberId), Duration>,
 }
 
@@ -19,7 +19,7 @@ struct Read {
     began_at: Duration,
     /// The greatest commit index of any member at that time.
     committed: Index,
-    /// A leader has sent a response.
+    /// A leader sent a response.
     is_answered: bool,
 }
 

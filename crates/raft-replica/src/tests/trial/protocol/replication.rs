@@ -9,15 +9,15 @@ use crate::tests::trial::safety::contains;
 
 #[derive(Default)]
 pub(super) struct Replication {
-    /// The entries that each member has reported as durable, by the term of the message.
+    /// The entries that each member reported as durable, by the term of the message.
     acknowledged: BTreeMap<(Term, MemberId), Vec<LogId>>,
-    /// The last entry that each process has accepted from a leader, with the term of that leader.
+    /// The last entry that each process accepted from a leader, with the term of that leader.
     accepted: BTreeMap<ProcessId, (Term, LogId)>,
     committed: Index,
 }
 
 impl Replication {
-    /// Returns the greatest commit index that any member has had.
+    /// Returns the greatest commit index that any member reached.
     pub(super) fn committed(&self) -> Index {
         self.committed
     }
@@ -52,7 +52,7 @@ impl Replication {
         }
     }
 
-    /// Only the leader of a later term can remove an entry that a follower has acknowledged.
+    /// Only the leader of a later term can remove an entry that a follower acknowledged.
     fn check_follower(&self, step: &Step) {
         let raft = step.raft;
         let Some(&(term, entry)) = self.accepted.get(&step.process) else { return };
@@ -60,8 +60,8 @@ impl Replication {
         assert!(is_kept, "{} has dropped {entry:?} within term {term}", raft.id());
     }
 
-    /// A follower has had the leader's log up to `matched`, *in the leader's term*. Entries that it
-    /// had in an earlier term may have been replaced since.
+    /// A follower's log matched the leader's up to `matched`, *in the leader's term*. Entries that it had in an earlier
+    /// term may have been replaced since.
     fn check_progress(&self, step: &Step) {
         let term = step.raft.term();
         for (follower, progress) in step.raft.progress() {
@@ -73,7 +73,7 @@ impl Replication {
         }
     }
 
-    /// An entry is committed by the leader that has created it, once a quorum has it on disk (Ongaro's thesis, §3.6.2).
+    /// An entry is committed by the leader that created it, once it is durable on a quorum (Ongaro's thesis, §3.6.2).
     fn check_commit(&self, step: &Step) {
         let raft = step.raft;
         let index = raft.commit();
@@ -90,7 +90,7 @@ impl Replication {
         assert!(step.has_quorum(has_entry), "{} commits {entry:?} without a quorum", raft.id());
     }
 
-    /// Returns the entries that a member has acknowledged in a term, the latest first.
+    /// Returns the entries that a member acknowledged in a term, the latest first.
     fn acknowledgements(&self, term: Term, member: MemberId) -> impl Iterator<Item = LogId> {
         self.acknowledged.get(&(term, member)).into_iter().flatten().rev().copied()
     }
