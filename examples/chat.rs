@@ -23,8 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 fn main() -> Result<(), Box<dyn Error>> {
     let pid: Pid = env::args().nth(1).ok_or("which server: 1 or 2?")?.parse()?;
     let config = Config::load("config.json")?;
-    // By default, a server that has dropped its outbox ends after two seconds without a message.
-    // People pause for longer than that. A server that starts later receives all earlier lines.
+    // By default, a server that dropped its outbox ends after two seconds without a message. People pause for longer
+    // than that. A server that starts later receives all earlier lines.
     let (mailbox, server) =
         Server::builder(&config, pid).idle_timeout(None).linger(PATIENCE).start()?;
     eprintln!("server {} listens on {}", server.pid(), server.url());
@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let typing = read_lines(mailbox.outbox);
     listen(&mailbox.inbox, server.events().clone(), typing);
 
-    // Waits until the peers have acknowledged all lines, at most for the linger time.
+    // Waits until the peers acknowledge all lines, at most for the linger time.
     let report = server.shutdown();
     for peer in report.peers.iter().filter(|peer| !peer.undelivered.is_empty()) {
         eprintln!("{} lines were not delivered to server {}", peer.undelivered.len(), peer.pid);
@@ -57,8 +57,8 @@ fn read_lines(outbox: Sender<Envelope>) -> Receiver<()> {
     typing
 }
 
-/// Prints received lines until the inbox ends, which happens when this server and all its peers
-/// have left. Returns at the latest `PATIENCE` after the end of the input.
+/// Prints received lines until the inbox ends, which happens after this server and all its peers leave. Returns at the
+/// latest `PATIENCE` after the end of the input.
 fn listen(inbox: &Receiver<Envelope>, mut events: Receiver<Event>, mut typing: Receiver<()>) {
     let mut leaving = never();
     loop {
@@ -69,7 +69,7 @@ fn listen(inbox: &Receiver<Envelope>, mut events: Receiver<Event>, mut typing: R
                 }
                 Err(_) => return,
             },
-            // Events have their own channel, so their order relative to the messages is not exact.
+            // Events arrive on a separate channel, so their order relative to the messages is not exact.
             recv(events) -> event => match event {
                 Ok(event) => eprintln!("{event}"),
                 Err(_) => events = never(),

@@ -1,8 +1,8 @@
 //! Distributes jobs to worker threads: `cargo run --example worker_pool`.
 //!
-//! Server 1 sends jobs to servers 2 and 3, and collects the results. Each worker has several
-//! threads, which share its inbox. The example also shows how to limit the jobs in flight, and how
-//! to end the workers. In production, each server is a process of its own.
+//! Server 1 sends jobs to servers 2 and 3, and collects the results. Each worker runs several threads, which share its
+//! inbox. The example also shows how to limit the jobs in flight, and how to end the workers. In production, each
+//! server is a process of its own.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -13,7 +13,7 @@ use raft_cluster::{Config, Envelope, Event, Mailbox, Pid, Sender, Server};
 const BOSS: Pid = Pid::new(1);
 const THREADS: usize = 3;
 
-/// How many jobs a worker has at a time: one for each thread, and as many in its inbox.
+/// How many jobs are in flight per worker: one for each thread, and as many again in its inbox.
 const AHEAD: usize = 2 * THREADS;
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
@@ -31,7 +31,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         for (id, primes) in results.iter().filter(|(id, _)| *id % 10 == 0) {
             println!("job {id}: {primes} primes");
         }
-        // The boss has all results. It is dropped here, and the workers end when they notice that.
+        // The boss received all results. It is dropped here, and the workers end when they notice that.
         Ok(())
     })
 }
@@ -53,7 +53,7 @@ fn hand_out(
     let mut results = BTreeMap::new();
     while results.len() < jobs.len() {
         for (worker, (id, job)) in free.drain(..).zip(jobs_left.by_ref()) {
-            // The `msg_id` is the number of the job. The result has the same one.
+            // The `msg_id` is the number of the job. The result carries the same id.
             mailbox.outbox.send(Envelope::json(worker, job)?.with_id(id))?;
         }
         // Results arrive in any order. The map sorts them by job.
@@ -64,7 +64,7 @@ fn hand_out(
     Ok(results)
 }
 
-/// Runs a worker until the boss has left. Its threads share one inbox.
+/// Runs a worker until the boss leaves. Its threads share one inbox.
 fn work(mailbox: &Mailbox, server: Server) {
     let pid = server.pid();
     thread::scope(|scope| {
@@ -74,8 +74,8 @@ fn work(mailbox: &Mailbox, server: Server) {
             let mailbox = mailbox.clone();
             threads.push(scope.spawn(move || serve_all(&mailbox)));
         }
-        // The threads keep their outboxes, so this server does not leave by itself. Once the boss
-        // has left, `shutdown` ends the inbox, and the threads with it.
+        // The threads keep their outboxes, so this server does not leave by itself. After the boss leaves, `shutdown`
+        // ends the inbox, and the threads with it.
         let over = |event: &Event| matches!(event, Event::Left(BOSS) | Event::Down(BOSS));
         let _ = server.events().iter().find(over);
         server.shutdown();
@@ -87,7 +87,7 @@ fn work(mailbox: &Mailbox, server: Server) {
     });
 }
 
-/// Takes jobs until the inbox ends. Returns how many it has done.
+/// Takes jobs until the inbox ends. Returns how many it completed.
 fn serve_all(mailbox: &Mailbox) -> usize {
     let mut done = 0;
     for job in &mailbox.inbox {

@@ -64,12 +64,11 @@ pub use place::ConfigPlace;
 /// | `voter` | optional: `false` makes the server a [permanent learner](Self::is_voter) |
 /// | `info` | optional: any JSON of the application |
 ///
-/// Either all servers have a `public_key`, or none has. A server has two keys only while one
-/// replaces the other.
+/// Either every server lists a `public_key`, or none does. A server lists two keys only during a key rotation.
 ///
-/// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it
-/// cannot have a wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:34465`. Host names are
-/// not looked up here, so `localhost` and `127.0.0.1` count as two addresses.
+/// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it cannot contain a
+/// wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:34465`. Host names are not looked up here, so
+/// `localhost` and `127.0.0.1` count as two addresses.
 ///
 /// A server with the url `ipc:///path` also creates and locks the file `/path.lock`. No other
 /// server can use that path.
@@ -81,7 +80,7 @@ pub struct Config {
     warnings: Vec<ConfigWarning>,
 }
 
-/// What the configuration contains for one server.
+/// The configuration of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
     url: String,
@@ -115,13 +114,13 @@ impl Config {
         Self::parse(text, &ConfigPlace::file_at(path))
     }
 
-    /// Creates a configuration for tests and demonstrations. It has the servers 1 to `servers`, on
-    /// free ports of `127.0.0.1`.
+    /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`, on free ports of
+    /// `127.0.0.1`.
     ///
     /// There is at least one server, and at most one for each port.
     ///
-    /// The ports are not reserved. If another program takes one before the server starts, the start
-    /// fails. This cannot happen on the network of the feature `testing`, which has no ports.
+    /// The ports are not reserved. If another program takes one before the server starts, the start fails. This cannot
+    /// happen on the network of the feature `testing`, which uses no ports.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid, Server};
@@ -155,21 +154,20 @@ impl Config {
 
     /// Returns the url of a server, or `None` if the pid is not listed.
     ///
-    /// The url is normalized: it begins with `tcp://` or `ipc://`, and the same address always has
-    /// the same url. A port above 65535 is replaced by its remainder modulo 65536.
+    /// The url is normalized: it begins with `tcp://` or `ipc://`, and the same address always yields the same url. A
+    /// port above 65535 is replaced by its remainder modulo 65536.
     pub fn url(&self, pid: Pid) -> Option<&str> {
         self.members.get(&pid).map(|member| member.url.as_str())
     }
 
-    /// Returns the field `listen` of a server, if it has one. This is where the server listens.
+    /// Returns the field `listen` of a server, if it is set. This is where the server listens.
     ///
-    /// Without this field, the url decides. If the url has an address or a path, the server listens
-    /// there. If the url has a host name, the server listens on all addresses of its machine. Only
-    /// `localhost` stands for `127.0.0.1`.
+    /// Without this field, the url decides. If the url contains an address or a path, the server listens there. If the
+    /// url contains a host name, the server listens on all addresses of its machine. Only `localhost` stands for
+    /// `127.0.0.1`.
     ///
-    /// A container or a machine behind NAT needs the field if its url has an address that only its
-    /// router has. `0.0.0.0` stands for all IPv4 addresses, and `[::]` for all addresses. Several
-    /// servers may have the same value.
+    /// A container or a machine behind NAT needs the field if the address in its url belongs to its router. `0.0.0.0`
+    /// stands for all IPv4 addresses, and `[::]` for all addresses. Several servers may use the same value.
     pub fn listen(&self, pid: Pid) -> Option<SocketAddr> {
         self.members.get(&pid)?.listen
     }
@@ -198,7 +196,7 @@ impl Config {
         self.members.get(&pid).map_or(&[], |member| &member.public_keys)
     }
 
-    /// Returns whether a server is listed, and does not have `"voter": false`.
+    /// Returns whether a server is listed, and is not marked `"voter": false`.
     ///
     /// In `raft-replica`, a server with that field is a permanent learner. It reads and proposes, and
     /// counts for no majority. This library treats all servers alike.
@@ -206,13 +204,13 @@ impl Config {
         self.members.get(&pid).is_some_and(|member| member.is_voter)
     }
 
-    /// Returns the field `info` of a server, if it has one. It can be any JSON of the application,
-    /// such as the address for clients. The library does not use it.
+    /// Returns the field `info` of a server, if it is set. It can be any JSON of the application, such as the address
+    /// for clients. The library does not use it.
     pub fn info(&self, pid: Pid) -> Option<&Value> {
         self.members.get(&pid)?.info.as_ref()
     }
 
-    /// Returns the name of the cluster, if it has one.
+    /// Returns the name of the cluster, if one is set.
     pub fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
@@ -358,8 +356,8 @@ fn read_json<'a>(text: &'a str, place: &ConfigPlace) -> Result<&'a RawValue, Con
     if text.trim().is_empty() {
         return Err(ConfigError::Empty { place: place.clone() });
     }
-    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair.
-    // The whole text is therefore decoded first. After that, a field can only have the wrong type.
+    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair. The whole text is
+    // therefore decoded first. After that, the only possible error in a field is a wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
         .map_err(|source| ConfigError::NotJson { place: place.clone(), source })

@@ -77,7 +77,7 @@ pub(crate) fn pack(envelopes: &[Envelope]) -> Payload {
     batch.take()
 }
 
-/// Returns a batch of two envelopes, which has 100 bytes.
+/// Returns a batch of two envelopes, 100 bytes in total.
 pub(crate) fn pair() -> Payload {
     pack(&vec![Envelope::broadcast(vec![0; 46]); 2])
 }

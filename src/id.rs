@@ -67,12 +67,11 @@ pub(crate) fn list(pids: &[Pid]) -> String {
     pids.iter().map(Pid::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Identifies one process of a server. After a restart, the server has the same [`Pid`] and another
-/// incarnation.
+/// Identifies one process of a server. After a restart, the server keeps its [`Pid`] and gets a new incarnation.
 ///
 /// [`Server::incarnation`](crate::Server::incarnation) returns the incarnation of this process.
-/// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations have
-/// no order, and the number that `Display` shows has no meaning.
+/// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are unordered, and the
+/// number that `Display` shows is opaque.
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -105,14 +104,14 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The number of an [`Incarnation`], as frames carry it. It is never 0, and it has an order: a later
-/// process of the same server has a greater number, unless the clock of its machine was set back.
+/// The number of an [`Incarnation`], as frames carry it. It is never 0, and it is ordered: a later process of the same
+/// server gets a greater number, unless the clock of its machine was set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct IncarnationNumber(NonZeroU64);
 
 impl IncarnationNumber {
-    /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this
-    /// process has drawn before.
+    /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this process drew
+    /// before.
     #[expect(
         clippy::disallowed_methods,
         reason = "read once per server, and the order is only a hint"

@@ -44,7 +44,7 @@ impl Frame {
 ///
 /// # Errors
 ///
-/// Fails at the first body that has more than `max_body` bytes.
+/// Fails at the first body that exceeds `max_body` bytes.
 pub fn deframe(
     pieces: &[&[u8]],
     max_body: usize,

@@ -183,7 +183,7 @@ pub(crate) struct Keyring {
 
 #[cfg(feature = "tls")]
 impl Keyring {
-    /// Returns the peer that has this key.
+    /// Returns the peer that owns this key.
     pub(crate) fn owner(&self, key: PublicKey) -> Option<Pid> {
         self.peers.iter().find(|(_, keys)| keys.contains(&key)).map(|(pid, _)| *pid)
     }
@@ -200,7 +200,7 @@ fn check_permissions(file: &File, path: &Path) -> Result<(), KeyFileError> {
     Ok(())
 }
 
-/// Returns the permissions that a file with this owner must not have if this user reads it.
+/// Returns the permission bits that are forbidden on a file with this owner when this user reads it.
 ///
 /// Kubernetes mounts secrets as files of root. Another user can read them only as a member of their
 /// group.

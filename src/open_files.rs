@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// Returns how many file descriptors the process may have.
+/// Returns how many file descriptors the process may open.
 ///
 /// Unauthenticated connections get a small part of them. Otherwise they could keep the application
 /// from opening its files.

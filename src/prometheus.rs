@@ -21,10 +21,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The names of all metrics begin with `raft_cluster_`. The metrics of a peer have the label `peer`, its
-//! pid, and disappear when the peer is removed from the configuration. A time that is not known yet
-//! (`last_heard`, `rtt`) has no series. `docs/messaging/monitoring.md` in the repository lists the
-//! metrics, and has rules for alerts.
+//! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label `peer`, its pid, and
+//! disappear when the peer is removed from the configuration. The series of a time (`last_heard`, `rtt`) is absent
+//! until that time is known. `docs/messaging/monitoring.md` in the repository lists the metrics, along with alert
+//! rules.
 
 // The Prometheus project maintains this crate itself. Its collectors read numbers that are counted
 // elsewhere, and it needs no global registry.
@@ -55,7 +55,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector for the server of this monitor. It keeps working after the server has ended.
+    /// Creates a collector for the server of this monitor. It keeps working after the server ends.
     pub fn new(monitor: Monitor) -> Self {
         Self { monitor }
     }

@@ -9,8 +9,8 @@
 //! - Applications stop reading, flood their outboxes, drop their inboxes and shut down. Some ask
 //!   each other questions.
 //!
-//! The [`audit`] tracks every envelope and every question, and checks each step. After the last
-//! fault, the servers have to settle within a bounded time and a bounded number of frames.
+//! The [`audit`] tracks every envelope and every question, and checks each step. After the last fault, the servers must
+//! settle within a bounded time and a bounded number of frames.
 //!
 //! Each run depends only on its seed. The tests print the seeds that fail. `SIMULATION_SEED=<seed>`
 //! runs a single seed and prints all its frames.

@@ -6,8 +6,7 @@ use std::time::Duration;
 use crate::event::Rejection;
 use crate::id::{Incarnation, Pid};
 
-/// What a server has counted since its start. [`Server::stats`](crate::Server::stats) returns a
-/// snapshot.
+/// The counters of a server since its start. [`Server::stats`](crate::Server::stats) returns a snapshot.
 ///
 /// A broadcast to four peers counts as four messages. The totals include peers that were removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,13 +31,11 @@ pub struct Stats {
     /// Events that were dropped because the application did not read them: see
     /// [`Event`](crate::Event#unread-events).
     pub events_missed: u64,
-    /// Messages that wait in the inbox. If the number grows, the application reads too slowly. It is
-    /// updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 once the
-    /// inbox has ended.
+    /// Messages that wait in the inbox. If the number grows, the application reads too slowly. It is updated at least
+    /// once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 after the inbox ends.
     pub inbox_messages: u64,
-    /// The total time that received messages have waited because the inbox was full. If it grows,
-    /// the application reads its inbox too slowly. The senders have to wait too, once their
-    /// [windows](crate::Builder::window) are full.
+    /// The total time that received messages spent waiting because the inbox was full. If it grows, the application
+    /// reads its inbox too slowly. The senders must wait too, once their [windows](crate::Builder::window) are full.
     pub inbox_blocked: Duration,
     /// The total time that the input thread was ready but did not run, not counting delays below 50
     /// ms. Typical causes are a stopped process, a suspended or overloaded machine, and an
@@ -55,7 +52,7 @@ impl Stats {
     }
 }
 
-/// What a server has counted for one peer. Counts are in messages, unless the field says bytes.
+/// A server's counters for one peer. Counts are in messages, unless the field says bytes.
 ///
 /// In every snapshot, `accepted == acknowledged + dropped.total() + queued + in_flight`, so every
 /// message is accounted for.
@@ -74,8 +71,7 @@ pub struct PeerStats {
     /// The smoothed round-trip time: from sending a frame until its acknowledgement arrives. Each
     /// sample has a weight of 1/8, as in TCP (RFC 6298). Resent frames are not measured.
     ///
-    /// The peer acknowledges messages when they have entered its inbox, so this time also grows if
-    /// that inbox is full.
+    /// The peer acknowledges messages when they enter its inbox, so this time also grows if that inbox is full.
     ///
     /// There is at least one sample per [heartbeat](crate::Builder::heartbeat) interval while
     /// messages are sent. Without messages, the value stays the same. It is `None` before the first
@@ -101,7 +97,7 @@ pub struct PeerStats {
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
-    /// Messages that have entered the peer's inbox.
+    /// Messages that entered the peer's inbox.
     pub acknowledged: u64,
     /// The bytes of the accepted messages, plus up to 12 for each message in a batch.
     pub accepted_bytes: u64,
@@ -121,7 +117,7 @@ pub struct PeerStats {
     pub received: u64,
     /// Messages to this server that the peer dropped.
     pub missed: u64,
-    /// The total time that the peer has blocked an outbox of this server.
+    /// The total time that the peer blocked an outbox of this server.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,
@@ -181,7 +177,7 @@ pub struct Rejections {
     pub impostor: u64,
     /// Connections on which only one of the two servers uses keys.
     pub other_security: u64,
-    /// Connections to a peer that has proved its identity, and then rejected the key of this server.
+    /// Connections to a peer that proved its identity, and then rejected the key of this server.
     pub wrong_server_key: u64,
     /// Connections that failed the handshake of TLS or libzmq, or found no place for one.
     pub handshake: u64,
@@ -225,15 +221,15 @@ impl Rejections {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ConnectionFailures {
-    /// The peer's host name has no address, or the lookup failed.
+    /// The peer's host name resolved to no address, or the lookup failed.
     pub name: u64,
     /// No process listens at the peer's address, or a firewall refuses the connection.
     pub refused: u64,
     /// There was no answer. The peer's machine is off or unreachable, or a process accepted the
     /// connection and sent nothing.
     pub unanswered: u64,
-    /// The system reported another error. There may be no route to the peer, a firewall may forbid
-    /// the connection, or this process may have no file descriptors left. The log names the error.
+    /// The system reported another error. There may be no route to the peer, a firewall may forbid the connection, or
+    /// this process may be out of file descriptors. The log names the error.
     pub unreachable: u64,
     /// The other side closed the connection during the handshake. It is another program, or a
     /// server that does not accept the key of this server.
@@ -306,7 +302,7 @@ pub(crate) enum ConnectionFailure {
     Unanswered,
     Unreachable,
     Handshake,
-    /// The peer has proved its identity, and then rejected the key of this server.
+    /// The peer proved its identity, and then rejected the key of this server.
     OwnKeyRejected,
     Silent,
 }

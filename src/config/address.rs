@@ -4,11 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// The longest path of a Unix socket on Linux, in bytes. `sun_path` has space for one more, the
-/// final NUL.
+/// The longest path of a Unix socket on Linux, in bytes. `sun_path` holds one more byte, the final NUL.
 const MAX_PATH_BYTES: usize = 107;
 
-/// The address of a server. Two spellings of the same address have the same `url`.
+/// The address of a server. Two spellings of the same address yield the same `url`.
 pub(super) struct Address {
     pub(super) url: String,
     /// The port, if it is above 65535 in the file.
@@ -81,7 +80,7 @@ pub enum UrlError {
          `[fe80::1%eth0]:34465`; its name must be the same on all machines"
     )]
     NoInterface,
-    /// An IPv6 address has no brackets, so its port cannot be recognized.
+    /// An IPv6 address lacks its brackets, so its port cannot be recognized.
     #[error("an IPv6 address must stand in brackets; write it like `[::1]:34465`")]
     NoBrackets,
     /// The port is missing.
@@ -119,7 +118,7 @@ pub enum UrlError {
     },
 }
 
-/// Returns whether one url has the path of the other's lock file.
+/// Returns whether one url names the path of the other's lock file.
 pub(super) fn is_lock_of_other(one: &str, other: &str) -> bool {
     /// The transport appends this to the path of a socket.
     const SUFFIX: &str = ".lock";

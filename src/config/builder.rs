@@ -103,7 +103,7 @@ impl ServerEntry {
 }
 
 impl ConfigBuilder {
-    /// Sets the name of the cluster. By default it has none.
+    /// Sets the name of the cluster. By default, a cluster is unnamed.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.cluster = Some(name.into());
         self

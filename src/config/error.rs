@@ -61,7 +61,7 @@ pub enum ConfigError {
         /// The value in the file.
         found: String,
     },
-    /// An object has an unknown field.
+    /// An object contains an unknown field.
     #[error("{place}: unknown field {field:?}; known here: {}", names(known))]
     UnknownField {
         /// The place in the configuration.
@@ -71,7 +71,7 @@ pub enum ConfigError {
         /// The known fields.
         known: &'static [&'static str],
     },
-    /// An object has the same field twice. Upper and lower case do not matter.
+    /// An object contains the same field twice. Upper and lower case do not matter.
     #[error("{place}: field `{field}` appears twice; remove one of them")]
     RepeatedField {
         /// The place in the configuration.
@@ -184,7 +184,7 @@ pub enum ConfigError {
         /// The url of the earlier server.
         first_url: String,
     },
-    /// A server has an empty list of keys, or more than two.
+    /// A server's list of keys is empty, or contains more than two.
     #[error(
         "{place}: field `public_key` lists {found} keys; it must list one, or the old one and the \
          new"
@@ -215,7 +215,7 @@ pub enum ConfigError {
         /// Why the key is invalid. This is part of the message, so it is not the source.
         reason: KeyError,
     },
-    /// A server has the same key twice, instead of an old one and a new one.
+    /// A server lists the same key twice, instead of an old one and a new one.
     #[error(
         "{place}: field `public_key` lists the same key twice; list the old one and the new, or \
          the one alone"
@@ -224,7 +224,7 @@ pub enum ConfigError {
         /// The server.
         place: ConfigPlace,
     },
-    /// Two servers have the same public key, so either could pretend to be the other.
+    /// Two servers share a public key, so either could pretend to be the other.
     #[error("{place}: {} is the key of pid {first}; each must have its own", key_field(*.entry))]
     RepeatedKey {
         /// The later server.
@@ -235,7 +235,7 @@ pub enum ConfigError {
         /// The earlier server.
         first: Pid,
     },
-    /// Some servers have public keys, and others have none.
+    /// Only some of the servers list a public key.
     #[error(
         "{place}: only some servers have a `public_key`, and these have none: {}; give a key to \
          all servers or to none",

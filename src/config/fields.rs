@@ -107,7 +107,7 @@ impl<'de> Deserialize<'de> for Entries<'de> {
     }
 }
 
-/// Returns the pid in the entry of a server, if it has a valid one.
+/// Returns the pid in the entry of a server, if it is present and valid.
 pub(super) fn pid_of(entry: &RawValue) -> Option<Pid> {
     let Entries(entries) = serde_json::from_str(entry.get()).ok()?;
     let (_, pid) = entries.into_iter().find(|(name, _)| name.eq_ignore_ascii_case("mypid"))?;

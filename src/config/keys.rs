@@ -7,14 +7,14 @@ use super::fields::{Field, describe};
 use super::place::ConfigPlace;
 use crate::key::PublicKey;
 
-/// How many keys a server may have: an old one and a new one.
+/// How many keys a server may list: an old one and a new one.
 const MAX_KEYS: usize = 2;
 
 /// The expected value of the field, for error messages.
 const WANTED: &str =
     "a string, the server's public key, or a list of two, the old key and the new one";
 
-/// Returns the keys in the field, in their order. Returns none if the server has no such field.
+/// Returns the keys in the field, in their order. The result is empty if the field is absent.
 pub(super) fn from_field(
     field: Field<'_>,
     place: &ConfigPlace,

@@ -6,7 +6,7 @@ use super::error::{ConfigError, LISTEN_WANTED};
 use super::fields::Field;
 use super::place::ConfigPlace;
 
-/// Returns the address in the field, if the server has one.
+/// Returns the address in the field, if the field is present.
 pub(super) fn from_field(
     field: Field<'_>,
     place: &ConfigPlace,
@@ -26,9 +26,9 @@ pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
 
 /// Returns where a server with this url listens.
 ///
-/// A host name does not say which addresses the machine has. It may stand for 127.0.1.1 on the
-/// machine itself (Debian), for the address of a router, or for an address that changes. The server
-/// therefore listens on all addresses, except that `localhost` is for this machine only.
+/// A host name does not say which addresses belong to the machine. It may stand for 127.0.1.1 on the machine itself
+/// (Debian), for the address of a router, or for an address that changes. The server therefore listens on all
+/// addresses, except that `localhost` is for this machine only.
 pub(super) fn of_url(url: &str) -> String {
     let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
     match authority {

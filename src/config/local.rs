@@ -9,8 +9,8 @@ const FIRST: u16 = 1_024;
 
 /// Returns this many different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
-/// Keeps each port open until all are found, so that the system does not name a port twice. If the
-/// process has no sockets left, it closes them and continues.
+/// Keeps each port open until all are found, so that the system does not name a port twice. If the process runs out of
+/// sockets, it closes them and continues.
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();

@@ -6,7 +6,7 @@ use thiserror::Error;
 #[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The text does not have the 64 characters of a public key.
+    /// The text is not 64 characters long, as a public key must be.
     #[error("a key has 64 characters, not {found}")]
     WrongLength {
         /// The number of characters.

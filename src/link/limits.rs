@@ -20,8 +20,8 @@ pub(crate) struct Limits {
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,
-    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so
-    /// that the peer never has to hold two. Both servers must use the same value.
+    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so that the peer never
+    /// needs to hold two. Both servers must use the same value.
     pub(crate) large_message: usize,
     /// How long a link may be quiet before a heartbeat is sent.
     pub(crate) heartbeat: Duration,

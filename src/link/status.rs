@@ -1,4 +1,4 @@
-//! What the receiving half of a link reports to the sending half.
+//! The report from the receiving half of a link to the sending half.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ pub(crate) struct PeerStatus {
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
     pub(crate) max_message: u32,
-    /// Whether this server has acknowledged everything from the peer, including its goodbye.
+    /// Whether this server acknowledged everything from the peer, including its goodbye.
     pub(crate) settled: bool,
 }
 
 impl PeerStatus {
-    /// The status before any frame from the peer has arrived.
+    /// The status before the first frame from the peer arrives.
     pub(crate) fn awaited(now: Duration) -> Self {
         Self {
             incarnation: None,
@@ -49,7 +49,7 @@ pub(crate) enum Presence {
     Up,
     Down,
     Left,
-    /// The peer has left and is no longer heard. The application only learns that it has left.
+    /// The peer left and is no longer heard. The application only learns that it left.
     Gone,
 }
 

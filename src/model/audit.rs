@@ -9,9 +9,9 @@ use crate::model::threads::Effects;
 pub(super) struct Audit {
     /// The current process of the sender: 0, or 1 after its restart.
     sender: usize,
-    /// How many envelopes this process has accepted.
+    /// How many envelopes this process accepted.
     pub(super) pushed: u64,
-    /// How many of them have entered the inbox of any process of the receiver.
+    /// How many of them entered the inbox of any process of the receiver.
     delivered: u64,
     /// How many of them are acknowledged.
     pub(super) acknowledged: u64,

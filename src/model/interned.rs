@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
-/// All values of a type that a search has seen.
+/// All values of a type that a search found so far.
 pub(super) struct Pool<T>(Mutex<HashSet<Arc<T>>>);
 
 impl<T> Default for Pool<T> {

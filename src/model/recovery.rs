@@ -48,13 +48,13 @@ struct Recovery {
     servers: [Threads; 2],
     incarnations: [IncarnationNumber; 2],
     audit: Audit,
-    /// Whether each application knows that its peer has left.
+    /// Whether each application knows that its peer left.
     saw_goodbye: [bool; 2],
     turns: usize,
 }
 
 impl Recovery {
-    /// The output threads that have not ended.
+    /// The output threads that are still running.
     fn running(&self) -> impl Iterator<Item = &Output> {
         self.servers.iter().flat_map(|server| &server.output)
     }
@@ -64,13 +64,13 @@ impl Recovery {
         self.servers[side].listener() == Some(self.incarnations[side.other()])
     }
 
-    /// Whether both servers hear each other, or one has ended.
+    /// Whether both servers hear each other, or one of them ended.
     fn is_connected(&self) -> bool {
         self.running().count() < 2 || Side::BOTH.into_iter().all(|side| self.hears_peer(side))
     }
 
-    /// Whether two running servers end soon after their applications drop their outboxes. Each
-    /// application must learn that its peer has left, unless a linger time had run out before.
+    /// Whether two running servers end soon after their applications drop their outboxes. Each application must learn
+    /// that its peer left, unless a linger time ran out first.
     fn shuts_down(&mut self) -> bool {
         if self.running().count() < 2 {
             return true;

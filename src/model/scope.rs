@@ -37,7 +37,7 @@ pub(super) struct Scope {
 pub(super) enum Faults {
     /// Each server restarts at most once.
     Restarts,
-    /// Each server hears nothing for the peer timeout or has its connection replaced, at most once.
+    /// Each server suffers at most one fault: it hears nothing for the peer timeout, or its connection is replaced.
     Partitions,
     /// The sender leaves or is shut down. The receiver restarts at most once.
     Leaving,

@@ -20,7 +20,7 @@ use crate::threads::output;
 pub(super) struct Server {
     side: Side,
     pub(super) incarnation: IncarnationNumber,
-    /// `None` once the thread has ended. The same applies to `input`.
+    /// `None` after the thread ends. The same applies to `input`.
     pub(super) output: Option<output::Snapshot>,
     pub(super) input: Option<input::Snapshot>,
     pub(super) outbox: Vec<i64>,
@@ -28,9 +28,9 @@ pub(super) struct Server {
     pub(super) inbox: Vec<i64>,
     pub(super) feedback: Vec<PeerStatus>,
     control: Vec<Stage>,
-    /// Whether the application has dropped its outbox.
+    /// Whether the application dropped its outbox.
     pub(super) leaving: bool,
-    /// Whether the application has shut the server down.
+    /// Whether the application shut the server down.
     pub(super) stopping: bool,
 }
 
@@ -70,7 +70,7 @@ impl Server {
         self.output.as_ref()?.link.listener()
     }
 
-    /// Whether the output thread will never get the status that the input thread has.
+    /// Whether the output thread will never get the input thread's current status.
     pub(super) fn has_lost_status(&self) -> bool {
         let Some(output) = &self.output else { return false };
         let Some(input) = &self.input else { return false };

@@ -17,7 +17,7 @@ pub(super) struct State {
     pub(super) servers: [Interned<Server>; 2],
     /// The frames of each server that the network may deliver, oldest first.
     pub(super) in_flight: [VecDeque<Interned<Frame>>; 2],
-    /// Whether the only fault of each server has happened.
+    /// For each server, whether its one fault already happened.
     pub(super) faulted: [bool; 2],
     pub(super) audit: Audit,
 }

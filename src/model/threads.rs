@@ -20,7 +20,7 @@ use crate::transport::memory::{Arrivals, Departures, Sent};
 
 /// The threads of a server, and the channel ends that the application and the network hold.
 pub(super) struct Threads {
-    /// `None` once the thread has ended. The same applies to `input`.
+    /// `None` after the thread ends. The same applies to `input`.
     pub(super) output: Option<Output>,
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
@@ -47,7 +47,7 @@ pub(super) struct Effects {
     pub(super) unacknowledged: Option<u64>,
     /// The process of the peer that the output thread sends payloads to after its turn.
     pub(super) listener: Option<IncarnationNumber>,
-    /// How many envelopes the server reported as undelivered, if it has ended.
+    /// How many envelopes the server reported as undelivered, if it ended.
     pub(super) undelivered: Option<u64>,
 }
 
@@ -104,7 +104,7 @@ impl Threads {
         [output_due, self.input_due].into_iter().flatten().min()
     }
 
-    /// Whether the wait of the output thread has timed out, or one of its channels is ready.
+    /// Whether the wait of the output thread timed out, or one of its channels is ready.
     pub(super) fn is_output_due(&self, now: Duration) -> bool {
         let Some(stage) = self.output.as_ref().map(Output::stage) else { return false };
         let outbox = self.outbox.as_ref().map_or(stage == Stage::Open, |it| !it.is_empty());

@@ -43,14 +43,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Serves the statistics of a server to Prometheus, at `http://ADDRESS/metrics`, until the returned
 /// [`Endpoint`] is dropped.
 ///
-/// A thread of its own answers the requests, also after the server has ended. With port 0 the system
-/// picks a free port, which [`Endpoint::address`] returns.
+/// A dedicated thread answers the requests, even after the server ends. With port 0 the system picks a free port, which
+/// [`Endpoint::address`] returns.
 ///
 /// The path `/live` is for liveness probes. It responds with 200 at once, without collecting any metrics.
 ///
-/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A connection
-/// lasts ten seconds at most. If more than 64 are open, the endpoint closes the oldest one of the address
-/// that has the most.
+/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A connection lasts ten
+/// seconds at most. If more than 64 are open, the endpoint closes the oldest one of the address with the most
+/// connections.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
@@ -73,14 +73,14 @@ pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoi
     serve_registry(address, registry)
 }
 
-/// Serves all metrics of a registry, like [`serve`]. Use this if the application has metrics of its own.
+/// Serves all metrics of a registry, like [`serve`]. Use this if the application exports metrics of its own.
 ///
 /// # Errors
 ///
 /// If the address is invalid or in use, or if a thread cannot be started.
 pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Result<Endpoint> {
     let listener = TcpListener::bind(address)?;
-    // A client may have gone between `poll` and `accept`, which must not block then.
+    // A client may disconnect between `poll` and `accept`, and `accept` must not block in that case.
     listener.set_nonblocking(true)?;
     SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     let address = listener.local_addr()?;
@@ -115,7 +115,7 @@ impl Drop for Endpoint {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take() {
-            // The panic hook has reported a panic already.
+            // The panic hook already reported any panic.
             let _ = thread.join();
         }
     }
@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn a_client_that_does_not_read_delays_no_other() {
         let mut registry = Registry::default();
-        // The buffers of a socket have no space for this response.
+        // This response does not fit into the buffers of a socket.
         let help = "x".repeat(12 << 20);
         registry.register("large", help, Counter::<u64>::default());
         let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();
@@ -396,7 +396,7 @@ mod tests {
         let endpoint = endpoint();
         let address = endpoint.address();
         drop(endpoint);
-        // A child process of another test has the socket until it calls `exec`.
+        // A child process of another test holds the socket until it calls `exec`.
         let began = Instant::now();
         while TcpStream::connect(address).is_ok() {
             assert!(began.elapsed() < Duration::from_secs(60), "the port stays open");

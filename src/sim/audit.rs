@@ -43,9 +43,9 @@ struct Entry {
     outcome: Outcome,
     /// The process that must never receive it, since it was returned.
     forbidden: Option<ProcessId>,
-    /// The processes whose applications have read it.
+    /// The processes whose applications read it.
     delivered_to: Vec<ProcessId>,
-    /// Whether a process has learned that it missed this envelope.
+    /// Whether a process learned that it missed this envelope.
     reported: bool,
 }
 
@@ -56,20 +56,20 @@ enum Outcome {
     Acknowledged {
         by: ProcessId,
     },
-    /// Dropped. The recipient has to learn that it missed the envelope.
+    /// Dropped. The recipient must learn that it missed the envelope.
     Missed,
-    /// Returned to the sender. The recipient does not have to know.
+    /// Returned to the sender. The recipient need not be told.
     Returned,
 }
 
-/// The deliveries and the gaps that one receiving process has seen.
+/// The deliveries and the gaps that one receiving process observed.
 #[derive(Clone, Default)]
 struct Receiver {
     /// The last entry that it received through each outbox.
     last: BTreeMap<u32, usize>,
-    /// The counts of its `Missed` events that the audit has not matched with gaps yet.
+    /// The counts of its `Missed` events that are not matched with gaps yet.
     missed: VecDeque<u64>,
-    /// How many missed envelopes may be reported to it, but do not have to be.
+    /// How many missed envelopes may be reported to it, although that is not required.
     optional: u64,
     /// How many missed envelopes were reported to it earlier than expected.
     ahead: u64,
@@ -85,8 +85,8 @@ impl Audit {
         self.links.get(&(from, to)).map_or(0, |link| link.pending.len())
     }
 
-    /// Checks that a process has received everything that it acknowledged. This holds once it has
-    /// read its whole inbox, or has died.
+    /// Checks that a process received everything that it acknowledged. This holds after it reads its whole inbox, or
+    /// dies.
     pub(super) fn check_acknowledged(&self, by: ProcessId) {
         let entries = self.links.values().flat_map(|link| &link.entries);
         for entry in entries.filter(|entry| entry.outcome == Outcome::Acknowledged { by }) {
@@ -164,13 +164,13 @@ impl Link {
         &mut self.entries[index]
     }
 
-    /// Records that the sender has learned that the peer no longer accepts envelopes.
+    /// Records that the sender learned that the peer no longer accepts envelopes.
     pub(super) fn close(&mut self) {
         self.closed_at = self.entries.len();
     }
 
-    /// Records that the sender has removed the peer. Unacknowledged envelopes return, and the peer
-    /// may never learn of earlier gaps.
+    /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may never learn of
+    /// earlier gaps.
     pub(super) fn remove_peer(&mut self) {
         for index in std::mem::take(&mut self.pending) {
             self.entries[index].outcome = Outcome::Returned;
@@ -186,7 +186,7 @@ impl Link {
         self.first = self.entries.len();
     }
 
-    /// Records that the application of this process has received an envelope.
+    /// Records that the application of this process received an envelope.
     pub(super) fn deliver(&mut self, record: Record, at: ProcessId) {
         let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
         let Entry { outbox, mode, forbidden, .. } = self.entries[index];

@@ -1,4 +1,4 @@
-//! What a process sees of the world.
+//! A process's view of the world.
 
 use std::time::Duration;
 

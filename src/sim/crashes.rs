@@ -47,7 +47,7 @@ fn kill_and_expect_down_after_the_grace_period(world: &mut World) {
 #[test]
 fn killed_process_is_down_after_the_grace_period() {
     with_connected_servers(kill_and_expect_down_after_the_grace_period);
-    // The process may have had no time to confirm a new connection.
+    // The process may die before it can confirm a new connection.
     with_connected_servers(|world| {
         world.reset(ONE, TWO, 0.5);
         let soon = up_to(&mut world.rng, HEARTBEAT / 10);
@@ -111,7 +111,7 @@ fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
     });
 }
 
-/// Whether its goodbye has arrived or not, the refused connections show that it is gone.
+/// Whether its goodbye arrived or not, the refused connections show that it is gone.
 #[test]
 fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
     with_two_servers(|world| {
@@ -126,7 +126,7 @@ fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
     });
 }
 
-/// The output thread has no heartbeats to send here, because its attempts to connect get no answer.
+/// The output thread sends no heartbeats here, because its attempts to connect get no answer.
 #[test]
 fn pause_without_a_connection_does_not_use_up_the_linger_time() {
     with_two_servers(|world| {

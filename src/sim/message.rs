@@ -7,7 +7,7 @@ use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Recipient, Role};
 use crate::sim::plan::Plan;
 
-/// A pid that no server has.
+/// A pid that belongs to no server.
 pub(super) const UNKNOWN_PID: Pid = Pid::new(99);
 
 /// Identifies an envelope by the process that wrote it, and by its number among all envelopes of
@@ -107,8 +107,7 @@ impl Mode {
     }
 }
 
-/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are
-/// for a pid that no server has.
+/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are for an unknown pid.
 pub(super) fn draw(
     rng: &mut Rng,
     record: Record,

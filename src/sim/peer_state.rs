@@ -13,7 +13,7 @@ use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
 pub(super) struct PeerStates {
     peers: BTreeMap<Pid, Peer>,
     idle_timeout: Option<Duration>,
-    /// How long the process has been awake since an envelope last entered the inbox.
+    /// How long the process was awake since an envelope last entered the inbox.
     idle: Duration,
     /// When the input thread last ran.
     ran_at: Duration,
@@ -29,12 +29,11 @@ struct Peer {
     /// All processes whose frames were ever accepted.
     accepted: BTreeSet<ProcessId>,
     up: bool,
-    /// Whether the peer was removed for a while, so that one of its processes may have been heard
-    /// before.
+    /// Whether the peer was removed for a while, in which case one of its processes may be known from before.
     was_removed: bool,
     /// Whether the application knows that the peer blocks an outbox.
     stalled: bool,
-    /// How long the input thread has been awake without hearing the peer.
+    /// How long the input thread was awake without hearing the peer.
     silence: Duration,
     /// How many times a process of the peer was gone.
     departures: u64,
@@ -53,7 +52,7 @@ struct Peer {
 enum State {
     #[default]
     Unknown,
-    /// The peer has restarted, and is not up yet.
+    /// The peer restarted, and is not up yet.
     Restarted,
     Up,
     OneWay,
@@ -139,8 +138,8 @@ impl PeerStates {
         assert!(self.peers[&pid].accepted.contains(&writer), "{writer} was never accepted");
     }
 
-    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether
-    /// no server has listened at the address of a peer for the grace period.
+    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether the address of a peer
+    /// was without a listener for the grace period.
     pub(super) fn check_event(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
         let (pid, next) = match *event {
             Event::Up(pid) => (pid, State::Up),
@@ -201,13 +200,12 @@ impl PeerStates {
         }
     }
 
-    /// Records that an envelope has entered the inbox, or that the server still has an outbox.
+    /// Records that an envelope entered the inbox, or that an outbox is still open.
     pub(super) fn note_activity(&mut self) {
         self.idle = Duration::ZERO;
     }
 
-    /// Checks the reason why the inbox of a leaving server has ended: all peers are gone, or it was
-    /// idle.
+    /// Checks why the inbox of a leaving server ended: either all peers are gone, or it was idle.
     pub(super) fn check_end_of_inbox(&self, id: ProcessId) {
         const SLACK: Duration = Duration::from_millis(100);
         let idle = self.idle_timeout.is_some_and(|timeout| self.idle + SLACK > timeout);

@@ -40,8 +40,7 @@ pub(super) struct Plan {
     pub(super) fault_period: Duration,
     /// The longest time from one fault to the next.
     pub(super) fault_interval: Duration,
-    /// The faults that can happen. Each seed has only some of them, so that each also occurs
-    /// without the others.
+    /// The faults that can happen. Each seed enables only some of them, so that each also occurs without the others.
     pub(super) faults: Vec<Fault>,
     /// Whether the wall clock can be set back, which gives a new process a smaller incarnation.
     pub(super) clock_jumps: bool,
@@ -55,8 +54,8 @@ pub(super) struct Plan {
     pub(super) delay: Duration,
     /// The longest that an application ignores its channels.
     pub(super) think_time: Duration,
-    /// The window of all servers, in bytes. Without it, each server has its own, and a sender that
-    /// exceeds the window of its peer has to resend.
+    /// The window of all servers, in bytes. Without it, each server draws its own, and a sender that exceeds the window
+    /// of its peer must resend.
     pub(super) window: Option<usize>,
     /// The capacity of an outbox, in envelopes.
     pub(super) outbox: usize,
@@ -70,7 +69,7 @@ pub(super) struct Plan {
     pub(super) largest: u32,
     /// The capacity of each link in bytes per second, if it is limited.
     pub(super) rate: Option<u64>,
-    /// If set, half of the messages have this length in bytes, like the chunks of a file.
+    /// If set, half of the messages are this many bytes long, like the chunks of a file.
     pub(super) chunk: Option<usize>,
     /// Whether the applications open additional outboxes, each for one peer.
     pub(super) extra_outboxes: bool,

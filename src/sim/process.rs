@@ -104,7 +104,7 @@ impl Process {
         self.input.due.min(self.output.due).max(self.paused_until)
     }
 
-    /// Records that a frame has reached the process.
+    /// Records that a frame reached the process.
     pub(super) fn note_arrival(&mut self, header: &Header) {
         if self.input.logic.is_some() {
             self.unread.push_back((header.from, header.incarnation.to_wire()));

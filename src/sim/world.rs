@@ -35,18 +35,18 @@ pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) network: SimNetwork,
     pub(super) audit: Audit,
-    /// All running processes. Of several with the same pid, the last one has the address.
+    /// All running processes. Of several with the same pid, the last one owns the address.
     pub(super) processes: Vec<Process>,
-    /// When to start a process for the servers that have none.
+    /// When to start each server that is not running.
     starts: Vec<(Pid, Duration)>,
-    /// The servers that have ever started.
+    /// The servers that started at least once.
     started: BTreeSet<Pid>,
     /// The smallest incarnation so far.
     smallest_id: ProcessId,
     /// The largest incarnation so far.
     largest_id: ProcessId,
     pub(super) next_fault: Duration,
-    /// Whether the faults have ended. From then on, the applications only read.
+    /// Whether the faults are over. From then on, the applications only read.
     healed: bool,
 }
 
@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    /// Returns the index of the newest process of a server, which has its address.
+    /// Returns the index of the newest process of a server, which owns its address.
     pub(super) fn newest(&self, pid: Pid) -> Option<usize> {
         self.processes.iter().rposition(|process| process.pid == pid)
     }
@@ -218,7 +218,7 @@ impl World {
         self.processes.retain(|process| !is_gone(process));
     }
 
-    /// Ends all processes of a server. It starts again at `start`, unless the faults have ended.
+    /// Ends all processes of a server. It starts again at `start`, unless the faults are over.
     pub(super) fn kill(&mut self, pid: Pid, start: Duration) {
         for process in self.processes.iter_mut().filter(|process| process.pid == pid) {
             process.kill(&mut self.audit);
@@ -287,7 +287,7 @@ impl World {
         links.map(|(from, to)| self.audit.pending(from, to)).sum()
     }
 
-    /// How many envelopes the servers have not taken from their applications yet.
+    /// How many of the applications' envelopes are still waiting for their servers to take them.
     fn unsent(&self) -> usize {
         self.processes.iter().map(Process::unsent).sum()
     }

@@ -18,10 +18,10 @@ pub(crate) struct Change {
     pub(crate) senders: Vec<PeerSender>,
     /// The receiving halves from new peers.
     pub(crate) receivers: Vec<PeerReceiver>,
-    /// New connections to peers whose url has changed.
+    /// New connections to peers whose url changed.
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,
-    /// The new keys, if they have changed.
+    /// The new keys, if they changed.
     pub(crate) keys: Option<Arc<Keyring>>,
-    /// Receives a signal when both threads have applied the change.
+    /// Receives a signal after both threads apply the change.
     pub(crate) done: Sender<()>,
 }

@@ -9,7 +9,7 @@ use crate::link::PeerStatus;
 
 /// How many messages the channel holds for each peer.
 const CAPACITY_PER_PEER: usize = 16;
-/// The channel has space for at least this many peers, since peers may be added later.
+/// The channel is sized for at least this many peers, since peers may be added later.
 const MIN_PEERS: usize = 8;
 
 /// The status of the link from a peer, from the input thread to the output thread.

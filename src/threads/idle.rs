@@ -1,4 +1,4 @@
-//! What a thread does when it has little or no work, or competes with another thread.
+//! How a thread behaves when it is idle or nearly idle, or competes with another thread.
 
 mod back_off;
 mod moderation;
@@ -31,7 +31,7 @@ const POLL_TIME: Duration = Duration::from_micros(150);
 /// If a yield takes longer than this, the machine is busy, and polling would only waste CPU time.
 const SLOW_YIELD: Duration = Duration::from_micros(150);
 
-/// How long a thread does not poll after it has found the machine busy.
+/// How long a thread does not poll after it found the machine busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
 /// The average time between frequent turns, for [`Idle::Adaptive`].
@@ -45,7 +45,7 @@ const LONG_GAP: Duration = Duration::from_micros(200);
 pub(crate) struct IdleStrategy {
     idle: Idle,
     moderation: Moderation,
-    /// Since when the thread has had no work.
+    /// When the thread ran out of work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
     /// Whether the last work arrived soon enough to make polling worthwhile.

@@ -23,9 +23,8 @@ pub(crate) struct PauseDetector {
     run_delay: Option<RunDelay>,
 }
 
-/// Only longer delays count as lost time. A thread on a busy machine gets a processor sooner than
-/// this. A process that has used up its CPU quota waits longer: Linux renews the quota ten
-/// times per second.
+/// Only longer delays count as lost time. A thread on a busy machine gets a processor sooner than this. A process that
+/// used up its CPU quota waits longer: Linux renews the quota ten times per second.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {

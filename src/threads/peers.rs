@@ -23,9 +23,8 @@ pub(crate) trait Peer {
 
 /// All peers, in the order they were added.
 ///
-/// In each turn, a thread serves only the peers that are due. A peer is due as soon as the thread
-/// has changed anything about it, or at the time that it asked for. This keeps a turn cheap,
-/// however many other peers there are.
+/// In each turn, a thread serves only the peers that are due. A peer is due as soon as the thread changes anything
+/// about it, or at the time that it asked for. This keeps a turn cheap, however many other peers there are.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
     /// When each peer is due. These times are in one place, since each turn looks at all of them.

@@ -19,9 +19,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(64);
 /// How many different rejections are tracked at a time. An attacker can cause any number of them.
 const MAX_RECENT: usize = 16;
 
-/// Counts rejections, and reports them to the application. The first rejection for a reason is
-/// reported at once. The later ones are counted, and reported at intervals that double each time.
-/// Each thread has its own counts.
+/// Counts rejections, and reports them to the application. The first rejection for a reason is reported at once. The
+/// later ones are counted, and reported at intervals that double each time. Each thread keeps its own counts.
 #[derive(Debug)]
 pub(crate) struct RejectionReporter {
     events: EventSink,

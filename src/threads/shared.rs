@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     pub(crate) plan: Plan,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
-    /// The reference is weak, so that the channel closes when both threads have ended.
+    /// The reference is weak, so that the channel closes after both threads end.
     pub(crate) events: Weak<EventChannel>,
 }
 
@@ -45,7 +45,7 @@ impl Shared {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
-    /// Creates a sink for events. If both threads have ended, its channel is closed.
+    /// Creates a sink for events. If both threads already ended, its channel is closed.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
         if let Some(channel) = self.events.upgrade() {
             return channel.sink(quota);

@@ -103,7 +103,7 @@ fn a_restarted_peer_receives_unacknowledged_messages() {
     const MESSAGES: i64 = 10;
     let cluster = Cluster::new(2);
     let (one, server_one) = cluster.start(ONE);
-    // The inbox has space for one message, so server 2 does not acknowledge the others.
+    // The inbox holds only one message, so server 2 does not acknowledge the others.
     let (two, server_two) = start(cluster.builder(TWO).inbox_capacity(1));
     two.outbox.send(Envelope::to(ONE, "who leads?")).unwrap();
     let question = receive(&one);
@@ -199,7 +199,7 @@ fn a_late_server_receives_earlier_messages() {
     let cluster = Cluster::new(2);
     let (one, server_one) = cluster.start(ONE);
     for id in 0..MESSAGES {
-        // Some messages are so large that each has a frame of its own.
+        // Some messages are so large that each gets a frame of its own.
         let size = if id % 100 == 0 { 300_000 } else { 10 };
         one.outbox.send(Envelope::broadcast(vec![id as u8; size]).with_id(id)).unwrap();
     }

@@ -34,7 +34,7 @@ fn a_connection_that_does_not_speak_zmtp_is_closed() {
     for garbage in [b"GET / HTTP/1.1\r\n\r\n", &noise[..], &noise[..1], &[0xff; 1_000]] {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(BOUND)).unwrap();
-        // The server may close the connection before it has read everything.
+        // The server may close the connection before it reads everything.
         let _ = stream.write_all(garbage).and_then(|()| stream.shutdown(Shutdown::Write));
         let end = stream.read_to_end(&mut Vec::new());
         let is_open = end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);

@@ -31,7 +31,7 @@ fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
 #[test]
 fn the_option_replaces_the_address_in_the_configuration() {
     let listen = free_url();
-    // This address is reserved for documentation, so no machine has it.
+    // This address is reserved for documentation, so no machine uses it.
     let config = Config::builder().server(ONE, "192.0.2.1:34465").build().unwrap();
     let error = Server::start(&config, ONE).unwrap_err();
     assert!(error.to_string().contains("`listen`"), "{error}");

@@ -17,7 +17,7 @@ struct Log(Sender<Vec<u8>>);
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // The test may have ended.
+        // The test may be over.
         let _ = self.0.send(bytes.to_vec());
         Ok(bytes.len())
     }

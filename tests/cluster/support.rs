@@ -95,7 +95,7 @@ impl Cluster {
         self.builder_with(&self.config, pid)
     }
 
-    /// Returns the builder of a server that has another configuration than the others.
+    /// Returns the builder of a server whose configuration differs from that of the others.
     pub fn builder_with<'a>(&self, config: &'a Config, pid: Pid) -> Builder<'a> {
         match (&self.network, self.keys.get(&pid)) {
             (Some(network), _) => builder(config, pid).network(network),
@@ -156,8 +156,8 @@ pub fn free_url() -> String {
     format!("tcp://{}", free_address())
 }
 
-/// Logs to the output of the test, which is shown if the test fails. This applies to all servers
-/// that this thread starts. Returns `None` if the test has set its own subscriber.
+/// Logs to the output of the test, which is shown if the test fails. This applies to all servers that this thread
+/// starts. Returns `None` if the test installed its own subscriber.
 fn log_to_test() -> Option<DefaultGuard> {
     if !tracing::dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
         return None;
@@ -216,7 +216,7 @@ pub fn await_stats(server: &Server, peer: Pid, is_wanted: impl Fn(&PeerStats) ->
     poll("the statistics of a peer", || server.stats_of(peer), is_wanted);
 }
 
-/// Waits until server 1 has a connection to server 2, which shows it when server 2 crashes.
+/// Waits until server 1 is connected to server 2, so that it will notice when server 2 crashes.
 pub fn await_connection(server: &Server, (one, two): (&Mailbox, &Mailbox)) {
     one.outbox.send(Envelope::to(TWO, "do you hear me?")).unwrap();
     assert_eq!(receive(two).msg, "do you hear me?");

@@ -1,4 +1,4 @@
-//! The public keys in the configuration. Each server has one key, or an old and a new one.
+//! The public keys in the configuration. Each server lists one key, or an old and a new one.
 
 use raft_cluster::{Config, ConfigError, Pid, PublicKey};
 use serde_json::{Value, json};

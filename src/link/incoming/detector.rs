@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::link::{Limits, Presence};
 
-/// Follows the [`Presence`] of one peer, and keeps the events that the application has to learn of.
+/// Tracks the [`Presence`] of one peer, and queues the events for the application.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FailureDetector {
     heartbeat: Duration,
@@ -24,14 +24,14 @@ pub(super) struct FailureDetector {
     events: VecDeque<PeerEvent>,
 }
 
-/// A change of the [`Presence`] that the sending half has to learn of.
+/// A change of the [`Presence`] that the sending half must be told about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Transition {
     None,
-    /// The peer has come up.
+    /// The peer came up.
     Up,
-    /// The peer is no longer heard, or is heard again after it has left.
+    /// The peer is no longer heard, or is heard again after it left.
     Other,
 }
 
@@ -99,7 +99,7 @@ impl FailureDetector {
         self.absent && self.presence == Presence::Awaited
     }
 
-    /// Notes that a frame of the current process has arrived.
+    /// Records the arrival of a frame from the current process.
     pub(super) fn handle_frame(&mut self, now: Duration) -> Transition {
         self.heard_at = now;
         match self.presence {
@@ -120,13 +120,13 @@ impl FailureDetector {
         Transition::Up
     }
 
-    /// Notes that another process has replaced the current one. It comes up with its first frame.
+    /// Notes that another process replaced the current one. It comes up with its first frame.
     pub(super) fn handle_restart(&mut self) {
         self.presence = Presence::Awaited;
         self.events.push_back(PeerEvent::Restarted);
     }
 
-    /// Notes that everything before the peer's goodbye has entered the inbox.
+    /// Notes that everything before the peer's goodbye entered the inbox.
     pub(super) fn handle_goodbye(&mut self) {
         if self.presence != Presence::Left {
             self.presence = Presence::Left;
@@ -165,9 +165,8 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it has refused connections for the grace period, and was not heard
-    /// meanwhile. Frames that arrived in the first half of the grace period do not count, since
-    /// they may have been in flight.
+    /// Marks the peer as down if it refused connections for the grace period, and was not heard meanwhile. Frames that
+    /// arrived in the first half of the grace period do not count, since they may have been in flight.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);

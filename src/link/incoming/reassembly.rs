@@ -3,7 +3,7 @@
 use crate::link::frame::{Kind, Payload};
 use crate::link::wire;
 
-/// The fragments of one payload that have arrived, in order.
+/// The fragments of one payload that were received so far, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Reassembly {
     kind: Kind,
@@ -32,8 +32,7 @@ impl Reassembly {
         u32::try_from(self.body.len()).unwrap_or(u32::MAX)
     }
 
-    /// Appends a fragment, whose beginning may have arrived before. Returns the number of bytes so
-    /// far.
+    /// Appends a fragment, which may overlap the bytes received so far. Returns the new length.
     pub(super) fn append(&mut self, offset: u32, fragment: &[u8]) -> u32 {
         let known = self.body.len().saturating_sub(offset as usize);
         let fresh = fragment.get(known..).unwrap_or_default();
@@ -42,7 +41,7 @@ impl Reassembly {
         self.len()
     }
 
-    /// Allocates in proportion to the bytes that have arrived, not to the claimed length.
+    /// Allocates in proportion to the bytes received, not to the claimed length.
     fn reserve(&mut self, bytes: usize) {
         if self.body.capacity() - self.body.len() < bytes {
             let left = self.whole_len as usize - self.body.len();

@@ -50,7 +50,7 @@ impl StatusSchedule {
         self.pending = self.pending.max(Some(ack_timing));
     }
 
-    /// Makes a status due that announces a process which has come up.
+    /// Schedules a status to announce that a process came up.
     pub(super) fn announce(&mut self) {
         self.announced = false;
         self.request(AckTiming::Immediate);
@@ -62,8 +62,8 @@ impl StatusSchedule {
         self.acknowledge_at = Some(self.acknowledge_at.map_or(due, |earlier| earlier.min(due)));
     }
 
-    /// Notes that a payload of `bytes` has entered the inbox. Returns how many bytes have entered
-    /// since the last acknowledgement.
+    /// Notes that a payload of `bytes` entered the inbox. Returns how many bytes entered since the last
+    /// acknowledgement.
     pub(super) fn count_delivered(&mut self, bytes: usize) -> usize {
         self.unacknowledged += bytes;
         self.unacknowledged

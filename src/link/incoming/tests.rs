@@ -262,7 +262,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     incoming.receive(with_silence(None, 1), 1_000);
     incoming.receive(with_silence(Some(100), 1), 2_000);
     assert_eq!(events(&mut incoming), [PeerEvent::Up]);
-    // The peer still sends, but has heard nothing since.
+    // The peer still sends, but no longer hears this server.
     for second in 3..=6 {
         incoming.receive(with_silence(Some(second * 1_000 - 1_900), 1), second * 1_000);
     }

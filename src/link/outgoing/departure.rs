@@ -1,12 +1,11 @@
-//! How far this server has left a link.
+//! This server's progress in leaving a link.
 
 /// The progress of the goodbye, which is the last payload of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Departure {
     /// This server has not left.
     Staying,
-    /// This server had removed the peer, and has added it again. The link continues after its
-    /// goodbye.
+    /// This server removed the peer, and then added it again. The link continues after its goodbye.
     Resumed,
     /// Nothing more will be pushed. The goodbye follows once all streams are empty.
     GoodbyeDue,

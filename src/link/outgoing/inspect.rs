@@ -31,8 +31,7 @@ impl Outgoing {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }
 
-    /// Whether the sending half has received this status. The acknowledgement from the peer is not
-    /// compared.
+    /// Whether the sending half received this status. The acknowledgement from the peer is not compared.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
             let PeerStatus { incarnation, presence, max_message, settled, ack_to_send, .. } =

@@ -11,8 +11,8 @@ use crate::link::{FRAME_OVERHEAD, Limits};
 /// How long the connection counts as shared after a payload on a stream with little traffic.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
-/// Takes payloads from the streams while the congestion window has space, and decides which frames
-/// request an acknowledgement.
+/// Takes payloads from the streams as long as the congestion window allows, and decides which frames request an
+/// acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
@@ -48,8 +48,8 @@ impl Pacer {
         &self.congestion
     }
 
-    /// Takes the next queued payload, or a fragment of it, if the congestion window has space. One
-    /// frame may always be in flight.
+    /// Takes the next queued payload, or a fragment of it, if the congestion window allows. One frame may always be in
+    /// flight.
     pub(super) fn poll(
         &mut self,
         streams: &mut Streams,
@@ -87,12 +87,12 @@ impl Pacer {
         Some(Transmission { start, piece, wants_ack, is_first })
     }
 
-    /// Whether the congestion window has space for the next frame of a stream.
+    /// Whether the next frame of a stream fits into the congestion window.
     fn has_capacity_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
         streams.flight() + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 
-    /// Notes that a stream with little traffic has a payload while another stream is busy.
+    /// Notes that a stream with little traffic queued a payload while another stream is busy.
     pub(super) fn handle_sharing(&mut self, now: Duration) {
         self.shared_until = now + SHARED_FOR;
     }

@@ -1,4 +1,4 @@
-//! What the sending half knows about the peer.
+//! The sending half's view of the peer.
 
 use std::time::Duration;
 
@@ -7,8 +7,7 @@ use crate::link::frame::{Acknowledgement, Intake, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
 
-/// The state of the peer, as the receiving half has reported it, and whether the peer hears this
-/// server.
+/// The state of the peer, as reported by the receiving half, and whether the peer hears this server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PeerView {
     /// This process.
@@ -28,9 +27,9 @@ pub(super) struct PeerView {
 pub(super) struct PeerChange {
     /// Whether another process runs as the peer, or the first one.
     pub(super) restarted: bool,
-    /// Whether the peer is heard again, or has resumed the link after its goodbye.
+    /// Whether the peer is heard again, or resumed the link after its goodbye.
     pub(super) returned: bool,
-    /// Whether the peer has lowered its limit for the size of a message.
+    /// Whether the peer lowered its limit for the size of a message.
     pub(super) accepts_less: bool,
 }
 
@@ -59,7 +58,7 @@ impl PeerView {
             returned: is_heard_again || has_resumed,
             accepts_less: status.max_message < before.max_message,
         };
-        // An urgent acknowledgement stays urgent until a frame has carried it.
+        // An urgent acknowledgement stays urgent until a frame carries it.
         let ack_timing = before.ack_timing.max(status.ack_timing);
         self.status = PeerStatus { ack_timing, ..*status };
         if change.restarted || change.returned {
@@ -94,7 +93,7 @@ impl PeerView {
         self.status.presence.listens()
     }
 
-    /// Whether the peer has heard this server within the peer timeout.
+    /// Whether the peer heard this server within the peer timeout.
     pub(super) fn is_reachable(&self, now: Duration) -> bool {
         now < self.unreachable_at()
     }
@@ -119,7 +118,7 @@ impl PeerView {
         }
     }
 
-    /// Whether the peer has shut down, or has removed this server.
+    /// Whether the peer shut down, or removed this server.
     pub(super) fn has_ended(&self) -> bool {
         self.intake() == Intake::Ended
     }

@@ -15,7 +15,7 @@ use crate::stats::PeerStats;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Streams {
     queues: [SendQueue; STREAMS],
-    /// The stream whose turn it is to send.
+    /// The stream that may send next.
     turn: StreamId,
 }
 
@@ -51,8 +51,8 @@ impl Streams {
         self.turn.onwards().find(is_ready)
     }
 
-    /// Whether a payload of more than `large` bytes has to wait because another stream is sending
-    /// one. This ensures that the peer never holds more than one.
+    /// Whether a payload of more than `large` bytes must wait because another stream is sending one. This ensures that
+    /// the peer never holds more than one.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
         let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
@@ -78,7 +78,7 @@ impl Streams {
         streams.any(|(queue, progress)| progress.next > queue.end_of_sent())
     }
 
-    /// Removes what the peer has acknowledged. Returns how many window bytes became free.
+    /// Removes the acknowledged payloads. Returns how many window bytes became free.
     pub(super) fn acknowledge(&mut self, ack: &Acknowledgement) -> usize {
         let mut bytes = 0;
         for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
@@ -107,14 +107,14 @@ impl Streams {
         }
     }
 
-    /// Forgets the fragments that the peer has acknowledged of incomplete payloads.
+    /// Forgets which fragments of incomplete payloads were acknowledged.
     pub(super) fn forget_partial(&mut self) {
         for queue in &mut self.queues {
             queue.forget_partial();
         }
     }
 
-    /// Drops everything that the peer has not acknowledged.
+    /// Drops all unacknowledged payloads.
     pub(super) fn drop_all(&mut self, reason: Reason) {
         for queue in &mut self.queues {
             queue.drop_all(reason);

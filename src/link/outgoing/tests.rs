@@ -35,14 +35,14 @@ fn returned(payload: Payload) -> Returned {
     Returned { payload, reason: Reason::PeerDown, bound_to: None }
 }
 
-/// The peer has everything before `next` on the stream of the mailbox, and nothing on the others.
+/// The peer received everything before `next` on the stream of the mailbox, and nothing on the others.
 fn acked(next: Position) -> [Progress; STREAMS] {
     let mut streams = [Progress::NONE; STREAMS];
     streams[MAILBOX].next = next;
     streams
 }
 
-/// A status of a peer that is up and has everything before `next`.
+/// A status of a peer that is up and acknowledges everything before `next`.
 fn ack(millis: u64, next: u64) -> PeerStatus {
     let received_ack = Acknowledgement {
         of: IncarnationNumber::from_wire(OWN),
@@ -152,7 +152,7 @@ fn frames_that_may_be_lost_are_resent_immediately() {
     outgoing.push(pair(), MAILBOX, None, at(0));
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 1), [1, 2]);
-    // The peer has restarted.
+    // The peer restarts.
     let other = restarted(ack(2, 1));
     outgoing.handle_status(&other).unwrap();
     assert_eq!(sent(&mut outgoing, 2), [1, 2]);

@@ -170,7 +170,7 @@ impl BatchBuilder {
     }
 }
 
-/// The two parts of a payload. Either may have no envelopes.
+/// The two parts of a payload. Either may contain no envelopes.
 pub(crate) struct Split {
     pub(crate) kept: Payload,
     pub(crate) dropped: Payload,
@@ -242,8 +242,8 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Iterates over the envelopes that this server has sent over a link, with their delivery options.
-    /// `bound_to` is the only receiver of envelopes for one process.
+    /// Iterates over the envelopes that this server sent over a link, with their delivery options. `bound_to` is the
+    /// only receiver of envelopes for one process.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,

@@ -74,7 +74,7 @@ impl Connection {
         }
     }
 
-    /// Reads and writes what the socket allows now. Call this when its event has occurred.
+    /// Reads and writes what the socket allows now. Call this when its event occurs.
     pub(super) fn advance(&mut self) {
         use io::ErrorKind::{Interrupted, WouldBlock};
         if self.awaits_metrics() {
@@ -140,7 +140,7 @@ impl Stage {
         Self::Writing { unsent: response.bytes(method) }
     }
 
-    /// Responds to a request that is malformed, or has another method.
+    /// Responds to a request that is malformed, or uses another method.
     fn rejecting(status: &str) -> Self {
         Self::responding(&Response::status(status), Method::Get)
     }

@@ -61,7 +61,7 @@ impl Worker {
         PollFd::new(&self.signal, PollFlags::IN)
     }
 
-    /// Returns the result of the collection after its event, or `None` if a collector has panicked.
+    /// Returns the result of the collection after its event, or `None` if a collector panicked.
     pub(super) fn take_response(&mut self) -> Option<Response> {
         self.is_collecting = false;
         self.signal.read_exact(&mut [0]).ok()?;
@@ -73,7 +73,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.requests = None;
         if let Some(thread) = self.thread.take() {
-            // The panic hook has reported a panic already.
+            // The panic hook already reported any panic.
             let _ = thread.join();
         }
     }

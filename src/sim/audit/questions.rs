@@ -18,9 +18,9 @@ struct Question {
     peer: Pid,
     /// The process that the question is for.
     receiver: ProcessId,
-    /// Whether this process has read the question.
+    /// Whether this process read the question.
     reached: bool,
-    /// Whether this process has sent an answer.
+    /// Whether this process sent an answer.
     answered: bool,
     /// Whether the asker no longer waits.
     completed: bool,
@@ -69,7 +69,8 @@ impl QuestionAudit {
         self.question(id).completed = true;
     }
 
-    /// Checks an acknowledged answer. The asker itself has acknowledged it, and no longer waits.
+    /// Checks an acknowledged answer. The asker itself must be the process that acknowledged it, and must no longer be
+    /// waiting.
     pub(crate) fn acknowledge(&mut self, id: QuestionId, by: ProcessId) {
         assert_eq!(by, id.asker, "another process acknowledged the answer to {id:?}");
         assert!(self.question(id).completed, "the answer to {id:?} was lost");

@@ -72,7 +72,7 @@ impl Process {
             world.audit.questions.answer(id);
             self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
         }
-        // After a disconnection, the asker no longer waits, or this server has ended.
+        // After a disconnection, the asker no longer waits, or this server ended.
         !sent.is_err_and(|error| error.is_full())
     }
 }

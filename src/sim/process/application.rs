@@ -26,9 +26,9 @@ pub(crate) struct Application {
     pub(super) stop: Option<Sender<Command>>,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
-    /// How many envelopes the application has written.
+    /// How many envelopes the application wrote.
     pub(super) written: u64,
-    /// How many envelopes the application has read.
+    /// How many envelopes the application read.
     pub(super) taken: usize,
     /// Until when the application sends whenever there is space.
     pub(crate) floods_until: Duration,
@@ -38,7 +38,7 @@ pub(crate) struct Application {
     pub(super) reads_all: bool,
     /// Whether the application never reads its inbox again.
     pub(super) ignores_inbox: bool,
-    /// Whether the application has dropped an inbox that was not empty.
+    /// Whether the application dropped an inbox that was not empty.
     pub(super) dropped_unread: bool,
     /// How many envelopes the application still writes after the faults.
     pub(crate) extra_writes: usize,
@@ -73,7 +73,7 @@ impl Application {
         self.outbox.is_some() || !self.extra_outboxes.is_empty() || self.asking.holds_outbox()
     }
 
-    /// How many envelopes have entered the inbox, together with all answers.
+    /// How many envelopes entered the inbox, together with all answers.
     pub(super) fn entered(&self) -> usize {
         self.taken + self.asking.answers + self.inbox.as_ref().map_or(0, Receiver::len)
     }

@@ -14,12 +14,12 @@ use crate::sim::message::{QuestionId, Record};
 use crate::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
 
-/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
-/// they need numbers of their own. Each asker has one number for questions and one for answers.
+/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so they need numbers
+/// of their own. Each asker uses one number for questions and one for answers.
 pub(super) const REPLIES: u32 = 1_000_000;
 const ASKERS: u32 = 1_000_001;
 
-/// The questions that the application asks, and those that it has to answer.
+/// The questions that the application asks, and those that it must answer.
 #[derive(Default)]
 pub(crate) struct Asking {
     pub(super) asker: Option<Asker>,
@@ -33,7 +33,7 @@ pub(crate) struct Asking {
     pub(super) scheduled: Vec<(Duration, Envelope)>,
     /// The questions that returned in events, and why.
     pub(super) returned: Vec<(QuestionId, Reason)>,
-    /// How many answers have arrived, for any question.
+    /// How many answers arrived, for any question.
     pub(super) answers: usize,
     /// How many questions to ask each peer after the faults.
     pub(crate) final_questions: BTreeMap<Pid, u32>,
@@ -41,7 +41,7 @@ pub(crate) struct Asking {
     pub(crate) unanswered: BTreeMap<Pid, NoAnswer>,
 }
 
-/// A question that the application has asked and not dropped.
+/// A question that the application asked and still holds.
 pub(super) struct Question {
     pub(super) id: QuestionId,
     pub(super) peer: Pid,
@@ -81,7 +81,7 @@ impl Asking {
         self.question_outbox() + 1
     }
 
-    /// How many questions still have to be answered.
+    /// How many questions still await an answer.
     pub(crate) fn pending_answers(&self) -> usize {
         self.read.len() + self.scheduled.len()
     }

@@ -16,7 +16,7 @@ pub(super) struct FeedbackTap {
     from_input: Receiver<Feedback>,
     /// The next message, if it was taken and not forwarded yet.
     held: Option<Feedback>,
-    /// `None` once the input thread has ended.
+    /// `None` after the input thread ends.
     to_output: Option<Sender<Feedback>>,
     /// The process of each peer in the last forwarded status.
     pub(super) peer_processes: BTreeMap<Pid, Option<ProcessId>>,
@@ -41,8 +41,7 @@ impl FeedbackTap {
         *self.peer_processes.get(&peer)?
     }
 
-    /// Whether the output thread has a message to read, or will notice that the input thread has
-    /// ended.
+    /// Whether a message is waiting for the output thread, or that thread will notice that the input thread ended.
     pub(super) fn is_ready(&self, input_has_ended: bool) -> bool {
         let ended = input_has_ended && self.to_output.is_some();
         ended || self.held.is_some() || !self.from_input.is_empty()

@@ -49,7 +49,7 @@ impl Process {
         match kind {
             Change::Remove(_) => change.removed.push(peer),
             Change::Add => {
-                // The threads still have the link of this peer, and use it instead of a new one.
+                // The threads still hold the link of this peer, and use it instead of a new one.
                 change.receivers.push(input::PeerReceiver::new(&self.shared, peer, now));
                 let outlet = self.link_mut(peer).open_outlet();
                 change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, now));
@@ -75,7 +75,7 @@ impl Process {
         self.pending_change.as_ref().is_some_and(adds)
     }
 
-    /// Records that the output thread has applied the change. Call this after each of its turns.
+    /// Records that the output thread applied the change. Call this after each of its turns.
     pub(super) fn note_output_change(&mut self, world: &mut Context<'_>) {
         let Some(pending_change) = &mut self.pending_change else { return };
         if pending_change.output_done {
@@ -103,7 +103,7 @@ impl Process {
         }
     }
 
-    /// Records that the input thread has applied the change too. Call this after each of its turns.
+    /// Records that the input thread applied the change too. Call this after each of its turns.
     pub(super) fn note_input_change(&mut self) {
         let Some(change) = &self.pending_change else { return };
         if change.done.try_recv().is_err() {

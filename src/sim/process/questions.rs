@@ -1,6 +1,6 @@
 //! Asks peers, and checks the results.
 //!
-//! The simulation has a single thread, so it cannot block. It polls the open questions instead.
+//! The simulation runs on a single thread, so it cannot block. It polls the open questions instead.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use crate::threads::questions::{NoAnswer, Passed};
 /// The longest that an application waits for an answer.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// How many questions an application has open at most during the faults.
+/// The maximum number of open questions per application during the faults.
 const MAX_OPEN: usize = 6;
 
 /// How soon an application retries its questions and answers after the faults.
@@ -147,8 +147,7 @@ impl Process {
         }
     }
 
-    /// Checks the results that the threads have passed to the askers, and that none is missing.
-    /// Call this after each turn.
+    /// Checks the results that the threads passed to the askers, and that none is missing. Call this after each turn.
     pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
         for passed in self.shared.questions.take_passed() {
             match passed {
@@ -199,7 +198,7 @@ impl Process {
         audit.link(record.writer, self.pid).deliver(record, self.id);
     }
 
-    /// Records that a question has returned, as its asker knows.
+    /// Records that a question returned, as its asker knows.
     fn note_return(&mut self, peer: Pid, msg_id: i64, reason: Reason, world: &mut Context<'_>) {
         let mut open = self.app.asking.open.iter_mut();
         let question = open.find(|question| question.peer == peer && question.msg_id == msg_id);

@@ -40,14 +40,14 @@ pub(crate) struct Process {
     pub(super) events: Receiver<Event>,
     pub(crate) links: Vec<Connection>,
     pub(super) arrivals: Arrivals,
-    /// The senders of the frames that have arrived and are not read yet.
+    /// The senders of the frames that arrived but are not read yet.
     pub(super) unread: VecDeque<(Pid, ProcessId)>,
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Duration,
     pub(crate) started: Duration,
-    /// When the process must have ended, if this is limited.
+    /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Duration>,
-    /// How long the process has been awake since its application stopped sending.
+    /// How long the process was awake after its application stopped sending.
     pub(super) lingered: Option<Duration>,
     pub(super) ran_at: Duration,
     pub(super) shared: Shared,
@@ -57,9 +57,9 @@ pub(crate) struct Process {
 
 /// The logic of a thread, and when its next turn is due.
 pub(super) struct Thread<T, W> {
-    /// `None` once it has ended.
+    /// `None` after the thread ends.
     pub(super) logic: Option<T>,
-    /// What the thread waits for, if it waits.
+    /// The thread's current wait, if any.
     pub(super) wait: Option<W>,
     pub(super) due: Duration,
 }
@@ -118,7 +118,7 @@ impl Connection {
 pub(super) struct PendingChange {
     pub(super) kind: Change,
     pub(super) peer: Pid,
-    /// Whether the output thread has applied the change.
+    /// Whether the output thread applied the change.
     pub(super) output_done: bool,
     pub(super) done: Receiver<()>,
 }
@@ -139,7 +139,7 @@ impl Process {
         self.output.logic.is_none()
     }
 
-    /// Whether the application has dropped none of its channels.
+    /// Whether the application still holds all its channels.
     pub(crate) fn is_open(&self) -> bool {
         self.app.outbox.is_some() && self.app.stop.is_some() && self.app.inbox.is_some()
     }

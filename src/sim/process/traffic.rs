@@ -15,8 +15,8 @@ use crate::sim::id::process_id;
 use crate::sim::message::{self, Mode, QuestionId, Record};
 use crate::sim::plan::{LINGER, NEVER};
 
-/// How much longer than the linger time a process may take to end. Its peers have to leave, and its
-/// threads have to wake several times.
+/// How much longer than the linger time a process may take to end. Its peers must leave first, and its threads need to
+/// wake several times.
 const END_SLACK: Duration = Duration::from_millis(1_500);
 
 impl Process {
@@ -58,7 +58,7 @@ impl Process {
         }
     }
 
-    /// Records that a message of `bytes` has returned as undeliverable.
+    /// Records that a message of `bytes` returned as undeliverable.
     pub(super) fn note_returned(
         &self,
         peer: Pid,
@@ -204,8 +204,7 @@ impl Process {
         self.app.written += 1;
     }
 
-    /// Drops the inbox. If the application has written an odd number of envelopes, unread ones are
-    /// lost.
+    /// Drops the inbox. If the application wrote an odd number of envelopes, unread ones are lost.
     pub(crate) fn drop_inbox(&mut self, audit: &mut Audit) {
         if self.app.written % 2 == 0 {
             self.read(usize::MAX, audit);
@@ -245,7 +244,7 @@ impl Process {
         }
     }
 
-    /// How many envelopes the server has not taken from the application yet.
+    /// How many of the application's envelopes are still waiting for the server to take them.
     pub(crate) fn unsent(&self) -> usize {
         let extra_outboxes = self.app.extra_outboxes.iter().map(|outbox| outbox.sender.len());
         let waiting =

@@ -31,8 +31,8 @@ impl World {
         self.processes.iter().map(|process| process.peer_states.downs).sum()
     }
 
-    /// Ends all faults, and runs until everything has settled. This must take a bounded time and a
-    /// bounded number of frames.
+    /// Ends all faults, and runs until everything settles. This must take a bounded time and a bounded number of
+    /// frames.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.next_fault = NEVER;
@@ -57,10 +57,10 @@ impl World {
         self.check_traffic(pending);
     }
 
-    /// The longest time from the last fault until everything has settled.
+    /// The longest time from the last fault until everything settles.
     fn recovery_time(&self) -> Duration {
-        // A stuck socket has to be replaced first. A process that was wrongly accepted has to fall
-        // silent. A peer that ends blocks others until they notice that it is gone.
+        // A stuck socket must be replaced first. A process that was wrongly accepted must fall silent. A peer that ends
+        // blocks others until they notice that it is gone.
         let is_slow =
             |fault| matches!(fault, Fault::Blackhole | Fault::TakeOver | Fault::RemovePeer);
         let slow = self.plan.faults.iter().copied().any(is_slow);
@@ -85,7 +85,7 @@ impl World {
         }
         self.run_for(HEARTBEAT / 20);
         if isolated && self.rng.bool() {
-            // When it wakes, it still has to send the envelopes that it lingers for.
+            // When it wakes, it still needs to send the envelopes that it lingers for.
             self.processes[asleep].shut_down(false, self.now);
             self.run_for(HEARTBEAT / 20);
         }
@@ -129,7 +129,7 @@ impl World {
 
     /// Checks that idle servers exchange heartbeats and nothing else.
     pub(crate) fn idle(&mut self) {
-        // First, the last acknowledgements have to arrive, and stuck sockets have to be replaced.
+        // First, wait for the last acknowledgements to arrive, and for stuck sockets to be replaced.
         self.run_for(HEARTBEAT * 5);
         self.network.traffic = Traffic::default();
         self.run_for(HEARTBEAT * 10);
@@ -152,7 +152,7 @@ impl World {
         for process in &mut self.processes {
             process.app.extra_writes = 10;
         }
-        // The applications have to write the envelopes first.
+        // Let the applications write the envelopes first.
         self.run_for(HEARTBEAT / 10);
         self.expect_within(HEARTBEAT, Self::is_quiet);
         assert_eq!(self.drops_and_resends(), before, "dropped or resent");
@@ -192,8 +192,8 @@ impl World {
             self.end_within(timeout);
             return;
         }
-        // An application that does not read blocks the outboxes of its peers. Their linger time
-        // starts only if the probes of the inbox let enough envelopes in, which has no deadline.
+        // An application that does not read blocks the outboxes of its peers. Their linger time starts only if the
+        // probes of the inbox let enough envelopes in, which can take arbitrarily long.
         if self.run_until(self.now + timeout * 3, |world| world.processes.len() <= 1) {
             // The last server waits until its peers count as down. Then it waits for the linger
             // time, which a probe can restart. The last frame of a peer is still in flight.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 /// The longest that a thread backs off.
 const BACK_OFF: Duration = Duration::from_micros(100);
 
-/// Yields to the thread at the other end of a channel. Returns once `done` reaches `enough`, or if
-/// the other thread is slow. `done` returns how many envelopes that thread has added or removed.
+/// Yields to the thread at the other end of a channel. Returns once `done` reaches `enough`, or if the other thread is
+/// slow. `done` returns how many envelopes that thread added or removed.
 ///
 /// Two threads on different cores may work at neighbouring positions of a channel. Each envelope
 /// then moves memory from one core to the other, which makes the channel several times slower.

@@ -5,15 +5,15 @@ use std::time::Duration;
 /// How many turns may follow each other without a pause after a rest.
 const BURST: u32 = 5;
 
-/// How many turns have no pause after a pause that gathered nothing.
+/// How many turns skip the pause after a pause that gathered nothing.
 const EXEMPT: u32 = 64;
 
 /// Limits the turns of a thread that is woken repeatedly for a few envelopes, as network cards
 /// moderate their interrupts. On average there is one turn per `gap`. Each turn finds several
 /// envelopes, which share the cost of a frame. The algorithm is a token bucket.
 ///
-/// An application that waits for an answer sends nothing meanwhile, so a pause would only delay it.
-/// After a pause that gathered nothing, some turns therefore have no pause.
+/// An application that waits for an answer sends nothing meanwhile, so a pause would only delay it. After a pause that
+/// gathered nothing, some turns therefore skip the pause.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moderation {
     gap: Duration,
@@ -21,7 +21,7 @@ pub(super) struct Moderation {
     paid_until: Duration,
     /// Whether there was a pause before this turn.
     has_paused: bool,
-    /// How many of the next turns have no pause.
+    /// How many of the next turns skip the pause.
     exempt: u32,
 }
 

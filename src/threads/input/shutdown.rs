@@ -44,7 +44,7 @@ impl Shutdown {
         self.stage = stage;
     }
 
-    /// Restarts the idle timeout, because an envelope has entered the inbox.
+    /// Restarts the idle timeout, because an envelope entered the inbox.
     pub(super) fn handle_delivery(&mut self, now: Duration) {
         self.active_at = now;
     }
@@ -58,8 +58,8 @@ impl Shutdown {
 
     /// Returns why the inbox should end now: all peers are gone, or the idle timeout is over.
     ///
-    /// Frames that wait for space delay the end. Once all peers are gone, they wait only until the
-    /// application has freed no space for the linger time.
+    /// Frames that wait for space delay the end. Once all peers are gone, they wait only until the linger time passes
+    /// without the application freeing any space.
     pub(super) fn poll_ending(
         &mut self,
         peers: &Peers<PeerReceiver>,
@@ -82,8 +82,7 @@ impl Shutdown {
         (is_unread || !has_arrivals(peers, now)).then_some(Ending::PeersLeft)
     }
 
-    /// Returns when the idle timeout is over. It does not run while the server has an outbox, or
-    /// while frames wait for space.
+    /// Returns when the idle timeout is over. It does not run while an outbox is open, or while frames wait for space.
     pub(super) fn idle_deadline(
         &self,
         peers: &Peers<PeerReceiver>,

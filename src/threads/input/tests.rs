@@ -88,7 +88,7 @@ fn time_lost_to_a_full_inbox_and_to_late_turns_is_counted() {
     assert_eq!(counted(&bench, 1_514), (at(4), at(500)), "the turn was half a second late");
 }
 
-/// The channel still has space for envelopes, so a wait for space would end at once.
+/// The channel itself is not full, so waiting for space in it would end at once.
 #[test]
 fn an_inbox_over_its_byte_limit_is_checked_again_after_a_while() {
     let mut bench = Bench::new(&Bounds { window: 4, ..Bounds::default() });
@@ -239,7 +239,7 @@ fn a_permanent_flood_does_not_hide_a_silent_peer() {
     assert!(is_down(&bench));
 }
 
-/// An answer does not enter the inbox, so it does not show that the application has dropped it.
+/// An answer does not enter the inbox, so it does not show that the application dropped the inbox.
 #[test]
 fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
     let mut bench = Bench::new(&Bounds { window: 10, ..Bounds::default() });
@@ -297,7 +297,7 @@ fn a_process_that_returns_continues_where_it_was_without_duplicates() {
     assert_eq!(read, ["zero", "one", "two", "three"]);
 }
 
-/// A peer may be up again only after its goodbye has been read, and have more frames behind that.
+/// A peer may count as up again only after its goodbye is read, and more frames may be queued behind that.
 #[test]
 fn frames_after_a_goodbye_enter_without_a_wait_if_the_peer_is_back() {
     let mut bench = Bench::new(&Bounds::default());

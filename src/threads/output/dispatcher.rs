@@ -33,9 +33,9 @@ pub(crate) struct Dispatcher {
     max_message: u32,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// Whether each peer has space for a batch.
+    /// For each peer, whether a batch fits.
     capacities: Vec<Capacity>,
-    /// Whether a broadcast has to wait for space.
+    /// Whether a broadcast must wait for space.
     any_full: bool,
     any_unreachable: bool,
     feedback: Receiver<Feedback>,
@@ -55,7 +55,7 @@ pub(super) enum Dispatched {
     Single,
     /// It belongs in the next batch, since the current one is full.
     BatchFull,
-    /// It waits until a peer has space.
+    /// It waits until a peer frees space.
     Blocked(Needed),
 }
 
@@ -168,7 +168,7 @@ impl Dispatcher {
 
     /// Returns when to [serve](Self::serve) again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // A peer is still due if its connection has just broken.
+        // A peer is still due if its connection just broke.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
@@ -218,7 +218,7 @@ impl Dispatcher {
         }
     }
 
-    /// Finds out whether these peers have space for a batch.
+    /// Finds out for each of these peers whether a batch fits.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_unreachable = false;
@@ -276,7 +276,7 @@ impl Dispatcher {
         self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether a receiver has no space for a batch with this envelope.
+    /// Returns whether a receiver lacks the space for a batch with this envelope.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let full = match addressee {
@@ -364,8 +364,8 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Uses the space from the start of the batch. An envelope that does not wait must not find
-            // space while others have to wait.
+            // Uses the space from the start of the batch. An envelope that does not wait must not find space while
+            // others are waiting.
             let peer = &mut self.peers[at];
             let bound_to = peer.link.peer_process();
             peer.push(payload, stream, bound_to, self.capacities[at], now);

@@ -1,4 +1,4 @@
-//! What the simulation inspects, and the state from which the model continues.
+//! Accessors for the simulation, and the state from which the model continues.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Output {
             || wait.outbox && self.intake.sources().any(|(_, source)| !source.is_empty())
     }
 
-    /// Returns the envelopes that each peer has acknowledged since the last call, in order.
+    /// Returns the envelopes that each peer acknowledged since the last call, in order.
     pub(crate) fn take_acknowledged(&mut self) -> Vec<(Pid, Envelope)> {
         let mut acknowledged = Vec::new();
         for peer in self.dispatcher.peers_mut().iter_mut() {
@@ -42,7 +42,7 @@ impl Output {
         acknowledged
     }
 
-    /// Returns whether the thread has taken every envelope from the outboxes.
+    /// Returns whether the thread took every envelope from the outboxes.
     pub(crate) fn is_drained(&self) -> bool {
         let is_empty = self.intake.sources().all(|(_, source)| source.is_empty());
         is_empty && !self.intake.has_deferred() && self.intake.new_outboxes().is_empty()
@@ -63,7 +63,7 @@ impl Output {
         Snapshot { link, stage: self.stage() }
     }
 
-    /// Restores a state. The input thread has not received the stages in `control` yet.
+    /// Restores a state. The stages in `control` are still on their way to the input thread.
     pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Stage], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();
@@ -95,8 +95,7 @@ impl Output {
         &self.dispatcher.peers()[0].link
     }
 
-    /// Returns whether the thread has stopped waiting for acknowledgements, although some are
-    /// missing.
+    /// Returns whether the thread stopped waiting for acknowledgements, although some are missing.
     pub(crate) fn has_given_up(&self) -> bool {
         matches!(self.stage(), Stage::Settled | Stage::Ending) && !self.link().is_settled()
     }

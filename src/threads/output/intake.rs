@@ -71,7 +71,7 @@ impl Intake {
         }
     }
 
-    /// Dispatches up to one frame from each outbox, and removes the outboxes that have ended.
+    /// Dispatches up to one frame from each outbox, and removes the outboxes that ended.
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
@@ -112,8 +112,8 @@ impl Intake {
         ((1..FEW).contains(&envelopes) && bytes < FEW_BYTES).then_some(envelopes)
     }
 
-    /// If the application sends in bulk, waits until the outbox has filled. Larger batches cost
-    /// less, and the two threads do not contend for the channel.
+    /// If the application sends in bulk, waits until the outbox fills up. Larger batches cost less, and the two threads
+    /// do not contend for the channel.
     pub(super) fn let_fill(&self) {
         let is_bulk = self.taken.envelopes >= BULK && self.taken.outboxes == 1;
         if !is_bulk {

@@ -25,7 +25,7 @@ pub(crate) struct OutboxReceiver {
     /// The peer that receives everything in it, whatever the envelopes say.
     peer: Option<Pid>,
     stream: StreamId,
-    /// Envelopes that were taken out and have to wait for space.
+    /// Envelopes that were taken out and must wait for space.
     deferred: VecDeque<Envelope>,
     /// The space that the first of them waits for.
     waits_for: Option<Needed>,
@@ -55,7 +55,7 @@ impl OutboxReceiver {
         }
     }
 
-    /// Dispatches up to one frame, unless a receiver has no space.
+    /// Dispatches up to one frame, unless a receiver is full.
     pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
@@ -160,13 +160,13 @@ impl OutboxReceiver {
         self.sizes.estimate(self.envelopes.len(), next)
     }
 
-    /// Backs off until the application has filled half of the channel.
+    /// Backs off until the application fills half of the channel.
     pub(super) fn let_fill(&self) {
         back_off(|| self.envelopes.len(), self.envelopes.capacity().unwrap_or_default() / 2);
     }
 }
 
-/// Addresses the envelope to the peer of the outbox, if it has one.
+/// Addresses the envelope to the peer of the outbox, if the outbox is bound to one.
 #[inline]
 fn addressed(mut envelope: Envelope, peer: Option<Pid>) -> Envelope {
     if let Some(pid) = peer {

@@ -10,15 +10,14 @@ use crate::message::Envelope;
 /// The largest batch of envelopes in one frame, in bytes.
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
-/// The size in bytes from which a message has its own frame. Two smaller messages fit into a batch.
-/// Copying them costs less than another frame, which wakes five threads.
+/// The size in bytes from which a message gets its own frame. Two smaller messages fit into a batch. Copying them costs
+/// less than another frame, which wakes five threads.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// Packs envelopes into as few batches as their order allows.
 ///
-/// Broadcasts are encoded once for all peers, until there is an envelope for a single peer. From
-/// there on, each peer has a batch of its own. This way, broadcasts and single messages keep their
-/// order and still travel in large frames.
+/// Broadcasts are encoded once for all peers, until there is an envelope for a single peer. From there on, each peer
+/// gets a batch of its own. This way, broadcasts and single messages keep their order and still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,
@@ -93,7 +92,7 @@ impl Packer {
         self.limits[peer]
     }
 
-    /// Updates the limit for broadcasts, after the limits of the peers have changed.
+    /// Updates the limit for broadcasts, after the limits of the peers change.
     pub(crate) fn share_limits(&mut self) {
         self.limit = self.limits.iter().copied().fold(self.max_batch, usize::min);
     }

@@ -59,7 +59,7 @@ impl Stall {
         self.since.map(|since| since.saturating_add(self.stall_after))
     }
 
-    /// Returns how long the peer has blocked outboxes in total.
+    /// Returns how long the peer blocked outboxes in total.
     pub(super) fn blocked(&self, now: Duration) -> Duration {
         self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }

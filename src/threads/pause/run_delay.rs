@@ -1,4 +1,4 @@
-//! How long a thread has waited for a processor, according to the system.
+//! How long a thread waited for a processor, according to the system.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -22,15 +22,14 @@ pub(super) struct RunDelay {
 }
 
 impl RunDelay {
-    /// Opens such a file. Returns `None` if the system does not have it.
+    /// Opens such a file. Returns `None` if the system does not provide it.
     pub(super) fn open(path: &Path, now: Duration) -> Option<Self> {
         let file = File::open(path).ok()?;
         let total = read(&file)?;
         Some(Self { file, total, read_at: now })
     }
 
-    /// Returns how much the delay has grown since the last read, or zero if that was less than
-    /// [`PERIOD`] ago.
+    /// Returns how much the delay grew since the last read, or zero if that was less than [`PERIOD`] ago.
     pub(super) fn growth(&mut self, now: Duration) -> Duration {
         if now < self.read_at + PERIOD {
             return Duration::ZERO;

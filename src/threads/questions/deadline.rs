@@ -64,7 +64,7 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Returns the id that a question has in the inbox, if it arrives now.
+    /// Returns the id that a question gets in the inbox, if it arrives now.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,
@@ -72,7 +72,7 @@ impl DeadlineClock {
         }
     }
 
-    /// Returns whether the asker of a received question has stopped waiting.
+    /// Returns whether the asker of a received question stopped waiting.
     pub(crate) fn is_over(self, id: QuestionId) -> bool {
         let left = id.deadline.wrapping_sub(self.millis());
         id.deadline != FOREVER && (left == 0 || left > u32::MAX / 2)

@@ -1,9 +1,9 @@
-//! What the simulation inspects.
+//! Accessors for the simulation.
 
 use super::{AskResult, Asked, Passed, Questions};
 
 impl Questions {
-    /// Returns what the threads have reported since the last call, in order.
+    /// Returns the reports of the threads since the last call, in order.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)
     }

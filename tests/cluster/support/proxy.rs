@@ -36,7 +36,7 @@ impl Proxy {
         proxy
     }
 
-    /// Returns whether this text has crossed the proxy.
+    /// Returns whether this text crossed the proxy.
     pub fn has_carried(&self, text: &str) -> bool {
         self.capture.lock().unwrap().windows(text.len()).any(|bytes| bytes == text.as_bytes())
     }

@@ -11,7 +11,7 @@ pub(super) fn frame(sequence: u64, offset: u32, payload: Payload) -> Frame {
     Frame { header: Header { position, ..header(1) }, payload }
 }
 
-/// A frame with these bytes of a payload, which has this sequence.
+/// A frame that carries these bytes of the payload with this sequence.
 pub(super) fn fragment(sequence: u64, of: &Payload, bytes: std::ops::Range<usize>) -> Frame {
     let offset = u32::try_from(bytes.start).unwrap();
     frame(sequence, offset, of.slice(bytes.start, bytes.len()))

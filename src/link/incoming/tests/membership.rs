@@ -50,7 +50,7 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     assert_eq!(events(&mut incoming), [PeerEvent::Left, PeerEvent::Up]);
 }
 
-/// The old connection delivers the frame late. The sending half would drop everything that it has queued.
+/// The old connection delivers the frame late. The sending half would drop everything in its queues.
 #[test]
 fn final_frame_of_a_removal_is_ignored_once_the_peer_has_resumed() {
     let mut incoming = connected();

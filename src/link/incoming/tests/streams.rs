@@ -49,7 +49,7 @@ fn the_next_arrival_stays_the_same_until_it_is_removed() {
     assert_eq!(arrived(&mut incoming), Some(&single(b"second")));
 }
 
-/// If the peer sends another large payload, it has dropped the incomplete one.
+/// If the peer sends another large payload, it must have dropped the incomplete one.
 #[test]
 fn a_large_payload_replaces_an_incomplete_one_of_another_stream() {
     let mut incoming = incoming(10_000);

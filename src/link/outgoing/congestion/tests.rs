@@ -13,7 +13,7 @@ const BEGINNING: FrameStart = FrameStart { stream: StreamId::MAILBOX, position: 
 /// Acknowledges the frame at [`BEGINNING`].
 const NEXT: Position = Position { offset: 1, ..Position::FIRST };
 
-/// Returns a new window, which has 2,000 bytes.
+/// Returns a new window of 2,000 bytes.
 fn window() -> CongestionWindow {
     CongestionWindow::new(FRAMES, MAXIMUM)
 }
@@ -34,7 +34,7 @@ fn send_and_acknowledge(window: &mut CongestionWindow, rtt: u64) -> usize {
     window.bytes()
 }
 
-/// Returns a window that short round trips have grown to its maximum.
+/// Returns a window that grew to its maximum during short round trips.
 fn grown_window() -> CongestionWindow {
     let mut window = window();
     let sizes = [1; 5].map(|rtt| send_and_acknowledge(&mut window, rtt));
@@ -185,7 +185,7 @@ fn shortest_delay_is_measured_again_with_a_minimal_window() {
     assert_eq!(acknowledge(at(11_000), 3_000, 20), MINIMUM);
     // Frames that were sent with a larger window do not count.
     assert_eq!(acknowledge(at(11_030), 3_000, 20), MINIMUM);
-    // The path has become longer.
+    // The path is now longer.
     assert_eq!(acknowledge(at(11_060), MINIMUM, 20), 4_350);
     assert_eq!(acknowledge(at(11_090), 4_500, 45), 4_350);
     assert_eq!(acknowledge(at(11_120), 4_500, 90), 3_263);

@@ -14,7 +14,7 @@ pub(super) fn single(bytes: usize) -> Payload {
     fixtures::single(&vec![7; bytes])
 }
 
-/// A status of a peer that accepts large messages and has everything before this position.
+/// A status of a peer that accepts large messages and acknowledges everything before this position.
 pub(super) fn partial_ack(millis: u64, next: u64, offset: u32) -> PeerStatus {
     let mut status = ack(millis, next);
     status.received_ack.streams[MAILBOX].next.offset = offset;
@@ -66,10 +66,10 @@ fn resending_starts_from_what_the_peer_has() {
     outgoing.handle_status(&partial_ack(3, 1, 200)).unwrap();
     sent_fragments(&mut outgoing, 4);
     outgoing.handle_reconnect();
-    // More of the earlier frames has arrived than the peer had acknowledged.
+    // The peer received more of the earlier frames than it had acknowledged.
     outgoing.handle_status(&partial_ack(5, 1, 300)).unwrap();
     assert_eq!(sent_fragments(&mut outgoing, 5)[0], (1, 300, 100));
-    // The peer has discarded a part, because it accepted frames of another process for a while.
+    // The peer discarded a part, because it accepted frames of another process for a while.
     let mut lost = partial_ack(6, 1, 100);
     lost.received_ack.streams[MAILBOX].nack = Some(outgoing.streams[MAILBOX].epoch);
     outgoing.handle_status(&lost).unwrap();

@@ -20,7 +20,7 @@ fn oldest(outgoing: &Outgoing, millis: u64) -> Option<Duration> {
     outgoing.stats(at(millis)).oldest_unacknowledged.map(|since| at(millis) - since)
 }
 
-/// A link that has just measured its round trip.
+/// A link that just measured its round trip.
 fn with_rtt() -> Outgoing {
     let mut outgoing = outgoing();
     // The window is so large that filling it is no reason to request an acknowledgement.

@@ -8,7 +8,7 @@ fn sent_on(outgoing: &mut Outgoing, millis: u64) -> Vec<(StreamId, usize)> {
     data_frames(outgoing, millis).map(|frame| (frame.header.stream, frame.payload.len())).collect()
 }
 
-/// The peer has everything before these sequences.
+/// The peer acknowledges everything before these sequences.
 fn ack_of_streams(millis: u64, mailbox: u64, other: u64) -> PeerStatus {
     let mut status = ack(millis, mailbox);
     let next = Position::start_of(Sequence::from_wire(other).unwrap());

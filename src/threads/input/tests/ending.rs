@@ -27,8 +27,8 @@ fn shutdown_takes_precedence_over_the_idle_timeout() {
     assert_eq!(bench.input.ended, Ending::Shutdown);
 }
 
-/// The thread waits until a peer that has left knows that its goodbye arrived. It waits for one
-/// second at most, without pauses of the process.
+/// The thread waits until a peer that left knows that its goodbye arrived. It waits for one second at most, without
+/// pauses of the process.
 #[test]
 fn the_end_waits_briefly_for_parting_peers() {
     let parting = || {
