@@ -108,9 +108,9 @@ pub(crate) struct Engine {
     problems: Problems,
     faults: Faults,
     inquiries: Inquiries,
-    /// The leader that the last event has named.
+    /// The leader that the last event named.
     reported_leader: Option<Pid>,
-    /// The retention that the log has got.
+    /// The retention that was last sent to the log thread.
     retention: Option<Retention>,
     /// The output of this turn so far.
     output: Output,
@@ -118,7 +118,7 @@ pub(crate) struct Engine {
 
 /// The start, and the state.
 impl Engine {
-    /// Continues from the content of a data directory. The first output has the peers for the transport.
+    /// Continues from the content of a data directory. The first output lists the peers for the transport.
     pub(crate) fn new(
         mut setup: Setup,
         recovered: Recovered,
@@ -201,7 +201,7 @@ impl Engine {
         self.proposer.session()
     }
 
-    /// Returns why the engine has stopped. A stopped engine needs no further turns.
+    /// Returns why the engine stopped. A stopped engine needs no further turns.
     pub(crate) fn stopped(&self) -> Option<Stop> {
         if let Lifecycle::Stopped(stop) = self.lifecycle { Some(stop) } else { None }
     }
@@ -272,12 +272,12 @@ impl Engine {
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
 
-        // After the process was paused, handle the packets that have arrived meanwhile before any timeout.
+        // After the process was paused, handle the packets that arrived meanwhile before any timeout.
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         self.raft.tick(elapsed);
         self.conditions.tick(elapsed);
         self.router.tick(elapsed, wall_clock);
-        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus has no
+        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus produces no
         // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
         if self.raft.leader().is_none() {
             self.router.leave_if_empty();
@@ -371,7 +371,7 @@ impl Engine {
         }
     }
 
-    /// Records that the transport has dropped a packet to a peer.
+    /// Records that the transport dropped a packet to a peer.
     pub(crate) fn handle_undeliverable(&mut self, pid: Pid) {
         for member in self.router.members_at(pid) {
             self.raft.handle_loss(member);
@@ -382,7 +382,7 @@ impl Engine {
         self.faults.handle_transport_fault(fault);
     }
 
-    /// Handles the bytes of a packet that a peer has delivered, which may be arbitrary.
+    /// Handles the bytes of a packet that a peer delivered, which may be arbitrary.
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
         if !self.lifecycle.takes_part() {
             return;
@@ -614,7 +614,7 @@ impl Engine {
         self.router.send(from, Content::InstallSnapshotResponse(chunk, result));
     }
 
-    /// Replaces the log by a durable snapshot, unless the log has caught up meanwhile.
+    /// Replaces the log by a durable snapshot, unless the log caught up meanwhile.
     fn install(&mut self, snapshot: StoredSnapshot) {
         let last = snapshot.id.last;
         if !self.raft.needs_snapshot(last) {
@@ -644,7 +644,7 @@ impl Engine {
             self.output.events.push(Event::Leader(leader));
         }
         self.poll_conditions();
-        // Until a restored cluster has its voters, the other servers may run a cluster with later commands.
+        // Until a restored cluster admits its voters, the other servers may run a cluster with later commands.
         if !self.raft.committed_membership().awaits_voters {
             self.output.ready_reads = self.applying.poll_reads(self.raft.confirmed_read());
         }
@@ -892,7 +892,7 @@ impl Engine {
             self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
         } else if !self.raft.is_leader() || self.raft.accepts_proposals() {
-            // A stopping server has handed over, or has found no successor.
+            // A stopping server either handed over or found no successor.
             self.lifecycle.end_waiting();
         }
     }

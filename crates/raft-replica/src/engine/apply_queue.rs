@@ -37,7 +37,7 @@ impl ApplyQueue {
         self.applied
     }
 
-    /// Returns whether the state machine has not yet loaded the last snapshot.
+    /// Returns whether the state machine is still loading the last snapshot.
     pub(super) fn is_loading_snapshot(&self) -> bool {
         self.applied < self.snapshot
     }

@@ -16,13 +16,13 @@ const MAX_COMBINATIONS: usize = 128;
 
 pub(super) type Voters = BTreeMap<Pid, MemberId>;
 
-/// The weaknesses of a cluster that a server's health does not show. The default has none.
+/// The weaknesses of a cluster that a server's health does not show. The default value is empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Availability {
-    /// The first member of each pair has reported that it has no direct connection with the second.
+    /// The first member of each pair reported that it is not directly connected to the second.
     pub broken_links: BTreeSet<(MemberId, MemberId)>,
-    /// The members that have less free space than a quorum has now. A shortage that a quorum shares therefore does not
-    /// count against any member, and does not block a rollout.
+    /// The members whose free space is below the current level of a quorum. A shortage that a quorum shares therefore
+    /// does not count against any member, and does not block a rollout.
     pub low_on_space: BTreeSet<MemberId>,
 }
 

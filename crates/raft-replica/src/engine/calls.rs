@@ -1,4 +1,4 @@
-//! Tracks the calls of an operator until they have a result.
+//! Tracks the calls of an operator until they complete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ pub(crate) enum Call {
         until: Until,
     },
     TransferLeadership(Pid),
-    /// Waits until this server has committed every answered command. A read would also wait for the state machine.
+    /// Waits until this server's commit index covers every answered command. A read would also wait for the state
+    /// machine.
     Barrier,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct Calls {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// The call has ended.
+    /// The call completed.
     Reply(CallId, Result<(), CallError>),
     TransferLeadership(MemberId),
     /// This server leads, so it handles the request itself.
@@ -72,7 +73,7 @@ enum Stage {
     Reading(ReadNumber),
     /// Waits until this read index is committed.
     CatchingUp(Index),
-    /// The call sees all earlier changes, and has requested nothing yet.
+    /// The call sees all earlier changes, but did not send a request yet.
     Ready,
     /// The request to the leader is based on this membership.
     Requested(Arc<Membership>),
@@ -104,7 +105,7 @@ impl Calls {
         }
     }
 
-    /// Returns the requests that the calls make now, and the replies to those that have ended.
+    /// Returns the requests that the calls make now, and the replies to those that completed.
     pub(super) fn poll(
         &mut self,
         raft: &Raft,
@@ -230,10 +231,10 @@ impl OpenCall {
     }
 }
 
-/// Returns whether a change has ended, as far as this member will ever know.
+/// Returns whether a change is complete, as far as this member will ever know.
 fn is_complete(current: &Membership, own: MemberId) -> bool {
     let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
-    // A leader that has removed itself does not see the last step.
+    // A leader that removed itself does not see the last step.
     let is_removed = current.removed.contains(&own);
     current.has_reached_target() && (is_tidy || is_removed)
 }

@@ -20,8 +20,8 @@ const LEAD_HYSTERESIS: Duration = Duration::from_millis(500);
 
 /// The time that this server gives to new entries.
 ///
-/// It continues from the last entry with the monotonic clock. It jumps forward only to a time that the wall clocks
-/// of a quorum have reached, so a minority of wrong clocks has no effect.
+/// It continues from the last entry with the monotonic clock. It jumps forward only to a time that the wall clocks of a
+/// quorum already reached, so a minority of wrong clocks cannot move it.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     since_epoch: Duration,
@@ -65,9 +65,9 @@ impl Clock {
         self.samples.insert(member, Sample { wall_clock, lifetime });
     }
 
-    /// Returns the time for a new entry, after a jump to the time that a quorum has reached.
+    /// Returns the time for a new entry, after a jump to the time that a quorum reached.
     ///
-    /// Only a leader calls this, because other servers may have an outdated membership.
+    /// Only a leader calls this, because the membership of other servers may be outdated.
     pub(super) fn entry_time(&mut self, membership: &Membership) -> Timestamp {
         let wall_clock =
             |id| self.samples.get(&id).map_or(Timestamp(0), |sample| sample.wall_clock);
@@ -80,8 +80,8 @@ impl Clock {
         Timestamp::after_epoch(self.since_epoch)
     }
 
-    /// Returns a time that the leader's clock has reached too. On any server, that holds for the last entry. The time
-    /// since then counts only as far as both local clocks agree, since the monotonic one can drift during idle weeks.
+    /// Returns a lower bound for the leader's clock. On any server, that holds for the last entry. The time since then
+    /// counts only as far as both local clocks agree, since the monotonic one can drift during idle weeks.
     pub(super) fn lower_bound(&self, raft: &Raft) -> Timestamp {
         let wall_clock = self.samples.get(&raft.id()).map_or(Timestamp(0), |own| own.wall_clock);
         self.now().min(wall_clock).max(raft.log().last_time())

@@ -76,7 +76,7 @@ impl Deadlines {
         Decision::Wait
     }
 
-    /// Returns when this leader has to append an entry.
+    /// Returns when this leader must append an entry.
     pub(super) fn poll_timeout(&self, raft: &Raft, now: Timestamp) -> Option<Duration> {
         let deadline = self.own?;
         if !needs_entry(deadline, raft) {

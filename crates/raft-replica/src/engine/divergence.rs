@@ -184,7 +184,7 @@ mod tests {
         SessionId { member: MemberId(member), nonce: 0 }
     }
 
-    /// Returns the sessions of the voters 1, 2 and 3, whose programs have these versions.
+    /// Returns the sessions of the voters 1, 2 and 3, whose programs are of these versions.
     fn sessions(versions: [u32; 3]) -> Sessions {
         let mut sessions = Sessions::default();
         sessions.apply(&Payload::Membership(voters(&[1, 2, 3]).into()));

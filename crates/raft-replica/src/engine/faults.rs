@@ -31,7 +31,7 @@ pub(super) struct Faults {
 #[derive(Debug, Default)]
 struct Peer {
     link: Link,
-    /// Why the last attempt to connect failed, if one has failed since the link was up.
+    /// Why the last attempt to connect failed, if one failed since the link was up.
     connection: Option<PeerFault>,
     /// The fault of the last packet that arrived since the link was down.
     packet: Option<PeerFault>,
@@ -40,7 +40,7 @@ struct Peer {
     last_contact: Option<Duration>,
 }
 
-/// A fault that the transport has observed.
+/// A fault that the transport observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransportFault {
     ConnectionFailed(Pid, PeerFault),
@@ -119,10 +119,10 @@ impl Faults {
         peers.filter_map(|(pid, peer)| Some((*pid, self.now - peer.last_contact?))).collect()
     }
 
-    /// Returns the current faults. Removed servers have none, even if the configuration file still lists them.
+    /// Returns the current faults. It omits removed servers, even if the configuration file still lists them.
     pub(super) fn current(&self, membership: &Membership) -> Vec<Fault> {
         let of_peers = self.of_peers(membership);
-        // The transport does not connect to a peer that has left, so no handshake with it fails.
+        // The transport does not connect to a peer that left, so no handshake with it fails.
         let may_have_other_keys =
             |fault: &Fault| matches!(fault, Fault::Peer(_, PeerFault::Handshake | PeerFault::Left));
         let mut faults = Vec::new();
@@ -160,7 +160,7 @@ impl Peer {
     /// Returns the most specific fault. `member` is the member that the log lists for this peer's
     /// pid.
     fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
-        // Followers rarely exchange packets, so only the membership shows that a peer has rejoined.
+        // Followers rarely exchange packets, so only the membership shows that a peer rejoined.
         let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;
         if self.packet.is_some() && !has_rejoined {
             return self.packet;

@@ -35,7 +35,7 @@ pub(super) struct Inquiries {
     settings: Settings,
     last_id: InquiryId,
     open: BTreeMap<InquiryId, Inquiry>,
-    /// A response has arrived since the last evaluation. This server responds to each repetition of its requests too.
+    /// A response arrived since the last evaluation. This server responds to each repetition of its requests too.
     has_news: bool,
 }
 
@@ -102,13 +102,13 @@ impl Inquiries {
         requests
     }
 
-    /// Returns whether an inquiry may have ended. The status for [`poll_answers`](Self::poll_answers) costs too much to
-    /// build it in every turn.
+    /// Returns whether an inquiry may be complete. The status for [`poll_answers`](Self::poll_answers) costs too much
+    /// to build in every turn.
     pub(super) fn may_have_answers(&self) -> bool {
         self.has_news || self.open.values().any(|inquiry| inquiry.age >= inquiry.timeout)
     }
 
-    /// Ends each inquiry whose answer is yes, or that has nothing left to wait for. Returns their ids and answers.
+    /// Ends each inquiry whose answer is yes, or that awaits nothing more. Returns their ids and answers.
     pub(super) fn poll_answers(
         &mut self,
         local: &Status,

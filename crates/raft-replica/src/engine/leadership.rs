@@ -4,7 +4,7 @@
 //! To add a reason for a handover, return a lower level from `Engine::fitness`. The reason must still apply once the server
 //! follows: two servers that are unfit only while they lead would hand over to each other forever.
 //!
-//! A handover can fail, for example because the successor has lost its connection to the other voters. The leader then
+//! A handover can fail, for example because the successor lost its connection to the other voters. The leader then
 //! tries each other candidate before it returns to the first. It pauses between the attempts, because it accepts no
 //! commands during one.
 //!
@@ -39,13 +39,13 @@ pub(super) struct Leadership {
     priority: u8,
     /// The fitness in the last packet of each member.
     members: BTreeMap<MemberId, Fitness>,
-    /// The voters that this leader has asked to take over, in the current round of attempts.
+    /// The voters that this leader asked to take over, in the current round of attempts.
     asked: BTreeSet<MemberId>,
-    /// How long this leader has had a reason to hand over, since the end of its last attempt.
+    /// How long a reason to hand over has existed, counted from the end of this leader's last attempt.
     waited: Duration,
-    /// How long this server has been fit, and has followed a leader without a break.
+    /// How long this server has been fit, while following a leader without a break.
     followed: Duration,
-    /// How often this server has handed over to a preferred leader, or tried to, since the cluster was last stable.
+    /// How often this server handed over to a preferred leader, or tried to, since the cluster was last stable.
     preferred_attempts: u32,
     /// The commit index at the last two expiries of `next_sample`, the older one first.
     commits: [Index; 2],
@@ -144,8 +144,8 @@ impl Leadership {
         }
     }
 
-    /// Ranks the voters that are fitter than this leader: those that it has not asked yet, then the fittest, and then the
-    /// one with the most entries.
+    /// Ranks the voters that are fitter than this leader: first those that it did not ask yet, then the fittest, and
+    /// then the one with the most entries.
     fn best_candidate(&self, own: Fitness, raft: &Raft) -> Option<MemberId> {
         let candidates = raft.progress().filter_map(|(id, progress)| {
             let mut fitness = *self.members.get(&id)?;
@@ -163,7 +163,7 @@ impl Leadership {
     /// Returns whether a follower is a voter that responds, and that can catch up from the log in memory.
     fn is_in_reach(&self, id: MemberId, progress: &Progress, raft: &Raft) -> bool {
         let responds = progress.since_last_contact() < self.settings.election_timeouts(1);
-        // A follower has matched nothing until it has responded in this term.
+        // A follower's `matched` stays 0 until it responds in this term.
         let is_close = progress.matched() >= raft.log().start().index.max(Index(1));
         raft.log().membership().is_voter(id) && responds && is_close && !progress.has_lost_entries()
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     impl Leader {
-        /// Returns a leader whose followers 2, 3, … have its whole log.
+        /// Returns a leader whose followers 2, 3, … store its whole log.
         fn of(followers: &[Fitness]) -> Self {
             let pids: Vec<u32> = (1..).take(followers.len() + 1).collect();
             let mut raft = leader(voters(&pids));

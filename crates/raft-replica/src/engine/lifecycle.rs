@@ -9,7 +9,7 @@ use crate::consensus::Log;
 use crate::entry::{Command, Payload};
 use crate::machine::{Sessions, TooOld};
 
-/// Why the engine has stopped.
+/// Why the engine stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stop {
     #[error("the application has shut the server down")]
@@ -33,7 +33,7 @@ pub(super) enum Lifecycle {
     Running,
     /// Waits for the leadership transfer before a shutdown.
     Transferring(Timer),
-    /// Has stopped taking part in the cluster, and waits until the data directory is marked.
+    /// No longer takes part in the cluster, and waits until the data directory is marked.
     Retiring(Eviction, Timer),
     Stopped(Stop),
 }
@@ -76,8 +76,8 @@ impl Lifecycle {
 
 /// Returns the version that the log itself shows to be committed.
 ///
-/// A later leader may replace an uncommitted rise, so that must not lock an old program out. A rise is committed if
-/// its proposer has acknowledged the response. After any other rise, the program stops before it applies that entry.
+/// A later leader may replace an uncommitted rise, so that must not lock an old program out. A rise is committed if its
+/// proposer acknowledged the response. After any other rise, the program stops before it applies that entry.
 fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
     let mut committed = sessions.version().max(log.membership().first_program_version);
     let mut last_rise: Option<&Command> = None;

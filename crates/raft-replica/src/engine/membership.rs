@@ -55,7 +55,7 @@ pub(super) struct Members {
     committed: Arc<Membership>,
     /// Removed servers stay peers until this expires, so that they learn of their removal.
     departure: Timer,
-    /// Paces the packets to members that have lost entries.
+    /// Paces the packets to members that lost entries.
     eviction: Timer,
 }
 
@@ -126,7 +126,7 @@ impl Members {
         notices
     }
 
-    /// Returns why the next step of a change has to wait.
+    /// Returns why the next step of a change must wait.
     fn waiting(
         &self,
         availability: &Availability,
@@ -152,7 +152,7 @@ impl Members {
         self.eviction.tick(elapsed);
     }
 
-    /// Records how far a member has applied the log.
+    /// Records how far a member applied the log.
     pub(super) fn handle_applied(&mut self, member: MemberId, index: Index, raft: &Raft) {
         self.reconfigurer.handle_applied(member, index, raft);
     }
@@ -281,8 +281,8 @@ impl Members {
         }
     }
 
-    /// Stops followers that have lost entries, without waiting for their removal. Their votes could elect a leader
-    /// that lacks these entries.
+    /// Stops followers that lost entries, without waiting for their removal. Their votes could elect a leader that
+    /// lacks these entries.
     fn evict_rolled_back(&mut self, raft: &Raft, router: &mut Router) {
         let lost = raft.progress().filter(|(_, peer)| peer.has_lost_entries());
         let lost: Vec<MemberId> = lost.map(|(id, _)| id).collect();
@@ -343,7 +343,7 @@ impl Members {
         target::with_first_keys(current, self.addresses.file())
     }
 
-    /// Returns the peers of the transport, if they have changed.
+    /// Returns the peers of the transport, if they changed.
     pub(super) fn poll_peers(&mut self, raft: &Raft) -> Option<PeerChange> {
         self.addresses.handle_membership(raft.log().membership());
         if raft.is_caught_up() {

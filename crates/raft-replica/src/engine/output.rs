@@ -31,12 +31,12 @@ pub(crate) struct Output {
     /// The reads up to this number may run.
     pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
-    /// The inquiries that have ended, by their ids.
+    /// The inquiries that completed, by their ids.
     pub answers: Vec<(InquiryId, InquiryResult)>,
     pub events: Vec<Event>,
     /// Failures that leave no state behind. The engine moves them to its conditions before the turn ends.
     pub incidents: Vec<Condition>,
-    /// Why a snapshot of this server has just failed, for the callers that wait for one.
+    /// Why a snapshot of this server just failed, for the callers that wait for one.
     pub snapshot_failure: Option<String>,
     /// The queue of commands must get this before the engine gets another batch.
     pub gate: Option<GateChange>,
@@ -64,7 +64,7 @@ pub(crate) enum LogJob {
     Compact(LogId),
     /// Says how many of the released segments stay.
     Retain(Retention),
-    /// Deletes the files of former members, since this one has its listed role in the cluster.
+    /// Deletes the files of former members, since this one reached its listed role in the cluster.
     DeleteFormerFiles(ClusterId),
     /// Makes the next process start as a new member.
     Retire,
@@ -95,7 +95,7 @@ pub(crate) enum SnapshotJob {
     Verify {
         snapshot: SnapshotId,
         offset: u64,
-        /// A reader has failed, so the storage verifies as thoroughly as it can.
+        /// A reader failed, so the storage verifies as thoroughly as it can.
         is_suspect: bool,
     },
     /// Returns the space that the latest snapshot no longer needs to the file system.
@@ -128,10 +128,10 @@ pub(crate) enum JobResult {
         number: WriteNumber,
         is_awaited: bool,
     },
-    /// A write has failed, and the worker tries it again.
+    /// A write failed, and the worker retries it.
     WriteDelayed(io::Error),
     Retired,
-    /// The log maintenance has measured the disk.
+    /// The log maintenance measured the disk.
     Measured(DiskUsage),
     Applied(Applied),
     Snapshot(SnapshotReport),
@@ -173,7 +173,7 @@ pub(crate) enum SnapshotReport {
 pub(crate) struct WrittenSnapshot {
     pub id: SnapshotId,
     pub changed: Option<ChangedValue>,
-    /// The writer has verified the whole file, so the scrub can start over.
+    /// The writer verified the whole file, so the scrub can start over.
     pub is_read_back: bool,
     /// There was not enough free memory for the check.
     pub is_unchecked: bool,

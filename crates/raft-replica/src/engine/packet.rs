@@ -51,7 +51,7 @@ impl Versions {
 /// A packet may be lost, late, repeated or out of order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packet {
-    /// The cluster of the sender, or `None` if it has not joined one.
+    /// The cluster of the sender, or `None` if it belongs to none.
     pub cluster: Option<ClusterId>,
     pub from: PeerIdentity,
     pub to: Pid,
@@ -59,13 +59,13 @@ pub(crate) struct Packet {
     pub to_member: Option<MemberId>,
     /// The wall clock of the sender.
     pub clock: Timestamp,
-    /// The last entry that the sender has applied.
+    /// The last entry that the sender applied.
     pub applied: Index,
     /// How well the sender could lead.
     pub fitness: Fitness,
-    /// The members with which the sender has no direct connection.
+    /// The members that the sender is not directly connected to.
     pub unlinked: Vec<MemberId>,
-    /// The servers that have received the packet in order to forward it.
+    /// The servers that received the packet as relays.
     pub relays: Vec<Pid>,
     /// The keys that the relays accept from the servers that gave them the packet.
     pub relayed_keys: Vec<Key>,
@@ -78,7 +78,7 @@ pub(crate) struct PeerIdentity {
     pub member: MemberId,
 }
 
-/// How well a server could lead, from worst to best. A server has the worst level that applies to it.
+/// How well a server could lead, from worst to best. A server reports the worst level that applies to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Fitness {
     /// The process is shutting down.
@@ -89,9 +89,9 @@ pub(crate) enum Fitness {
     Diverged,
     /// A leader's snapshot is overdue, or a follower has a problem with its own disk or state machine.
     Stalled,
-    /// The server has only its reserve left, which the commands of the other servers would use up.
+    /// The server is down to its reserve, which the commands of the other servers would use up.
     LowOnSpace,
-    /// The server has none of these faults. Among such servers, a higher priority is better.
+    /// None of these faults applies. Among such servers, a higher priority is better.
     Fit { priority: u8 },
 }
 
@@ -124,11 +124,11 @@ pub(crate) enum Content {
     Evict(Eviction),
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
-    /// The members repeat this while any of them has reached its reserve.
+    /// The members repeat this while any of them is down to its reserve.
     FreeSpace(FreeSpace),
 }
 
-/// Whether a server has reached its reserve, and why. More free space compares as greater.
+/// Whether a server is down to its reserve, and why. More free space compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum FreeSpace {
     /// The disk is almost full, or the log is full and snapshots fail. That lasts until an operator or a command frees
@@ -147,11 +147,11 @@ pub(crate) enum Proposal {
     Acknowledge { session: SessionId, sequence: u64 },
 }
 
-/// Consecutive commands of a session. Without commands, this asks whether the earlier ones have arrived.
+/// Consecutive commands of a session. Without commands, this asks whether the earlier ones arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commands {
     pub session: SessionId,
-    /// How often the proposer has retransmitted.
+    /// How often the proposer retransmitted.
     pub attempt: u64,
     /// The sequence number before the first command.
     pub previous: u64,
@@ -159,7 +159,7 @@ pub(crate) struct Commands {
     pub commands: Vec<CommandBatch>,
 }
 
-/// Rejects [`Commands`], since the leader has the commands of the session only up to `last`.
+/// Rejects [`Commands`], since the leader accepted the commands of the session only up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Retransmit {
     pub session: SessionId,
@@ -167,26 +167,26 @@ pub(crate) struct Retransmit {
     pub last: u64,
 }
 
-/// The position of a chunk in a snapshot. An empty chunk asks whether the earlier ones have arrived.
+/// The position of a chunk in a snapshot. An empty chunk asks whether the earlier ones arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub snapshot: SnapshotId,
-    /// How often the sender has retransmitted.
+    /// How often the sender retransmitted.
     pub attempt: u64,
     pub offset: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ChunkResult {
-    /// The follower has this many bytes.
+    /// The follower stored this many bytes.
     Received(u64),
     /// The follower no longer needs the snapshot.
     Done,
-    /// The snapshot has a wrong checksum.
+    /// The snapshot does not match its checksum.
     Corrupt,
 }
 
-/// Asks the leader to replace the target, if the membership still has this version.
+/// Asks the leader to replace the target, if the membership is still at this version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SetTarget {
     pub replaces: u64,
@@ -211,11 +211,11 @@ pub(crate) enum JoinResponse {
     Challenge(u64),
     /// The leader decides.
     Pending,
-    /// The target does not have the pid.
+    /// The target does not list the pid.
     NotListed,
-    /// The cluster has reached this version, and the program is older.
+    /// The cluster is at this version, and the program is older.
     TooOld(u32),
-    /// The members have this kind of machine, whereas the program has the other kind.
+    /// The members run this kind of machine, whereas the program runs the other kind.
     OtherMachine(MachineKind),
     NoLeader,
     ForeignCluster,
@@ -263,14 +263,14 @@ pub(crate) struct StatusResponse {
     pub baseline: Option<Baseline>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// The process has opened its session, and is not shutting down.
+    /// The process opened its session and is not shutting down.
     pub is_serving: bool,
     /// The time since the last packet of each peer.
     pub contacts: BTreeMap<Pid, Duration>,
     pub report: ServerReport,
 }
 
-/// The entry that a healthy member must have, and the voters, according to the leader of a term.
+/// The entry that a healthy member must reach, and the voters, according to the leader of a term.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     pub term: Term,

@@ -1,4 +1,4 @@
-//! Detects work that has stalled, and reports it as a problem.
+//! Detects stalled work, and reports it as a problem.
 
 use std::io;
 use std::time::Duration;
@@ -29,14 +29,14 @@ pub(super) struct Problems {
     snapshot_limit: Duration,
     /// Why the log cannot be written at present.
     write_error: Option<String>,
-    /// This follower has dropped entries, and its log is still too full to take them.
+    /// This follower dropped entries, and its log is still too full to take them.
     lacks_entries: bool,
 }
 
-/// Measures how long a stage has made no progress although it has work.
+/// Measures how long a stage has made no progress although work is waiting.
 #[derive(Debug, Default)]
 struct Stall {
-    /// Where the stage waits, or `None` if it has no work.
+    /// Where the stage waits, or `None` if it is idle.
     at: Option<u64>,
     time: Duration,
 }
@@ -72,7 +72,7 @@ impl Problems {
         let is_commit_awaited = commit < raft.log().last().index || pending > 0;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
-        // A server that is low on space has a warning instead.
+        // A server that is low on space reports a warning instead.
         let is_snapshot_awaited =
             !space.is_low_on_space() && (space.awaits_snapshot() || snapshots.are_awaited(raft));
         self.snapshot.tick(elapsed, is_snapshot_awaited.then(|| snapshots.completed_reads()));

@@ -3,13 +3,13 @@
 use crate::entry::CommandBatch;
 use crate::machine::SpaceUse;
 
-/// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
+/// A reason to fail commands that this process did not send yet. A command that may be in a log is never refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// Too many voters wait for slow snapshots.
     Busy,
     NoSpace,
-    /// The cluster has marked this process. It refuses linearizable reads too.
+    /// The cluster marked this process as diverged. It refuses linearizable reads too.
     Diverged,
 }
 
@@ -27,6 +27,6 @@ impl Refusal {
 #[derive(Debug)]
 pub(crate) struct GateChange {
     pub refusal: Option<Refusal>,
-    /// The last proposed batches. They were never sent, and the engine has forgotten them.
+    /// The last proposed batches. They were never sent, and the engine no longer tracks them.
     pub withdrawn: Vec<CommandBatch>,
 }

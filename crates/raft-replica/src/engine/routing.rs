@@ -22,22 +22,22 @@ pub(super) struct Router {
     me: PeerIdentity,
     /// The cluster in the log. While the log is empty, it is that of the current leader or candidate.
     cluster: Option<ClusterId>,
-    /// This member has entries of the cluster, or may be receiving its snapshot.
+    /// This member stores entries of the cluster, or may be receiving its snapshot.
     has_data: bool,
     wall_clock: Timestamp,
     applied: Index,
     fitness: Fitness,
-    /// The pid of each member that the log names, or that has sent a packet.
+    /// The pid of each member that the log names, or that sent a packet.
     pids: BTreeMap<MemberId, Pid>,
     routes: Routes,
-    /// The members with which this server has no direct connection.
+    /// The members that this server is not directly connected to.
     unlinked: Vec<MemberId>,
     /// The same for the other members, according to their last packets. Members with all links are missing.
     unlinked_of_others: BTreeMap<MemberId, Vec<MemberId>>,
     outgoing: Vec<(Pid, Packet)>,
 }
 
-/// The peer that has delivered a packet, and the keys that the transport accepts from it.
+/// The peer that delivered a packet, and the keys that the transport accepts from it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Neighbor<'a> {
     pub pid: Pid,
@@ -70,7 +70,7 @@ impl Router {
         self.cluster
     }
 
-    /// Forgets the cluster, unless this member has any of its data.
+    /// Forgets the cluster, unless this member stores any of its data.
     pub(super) fn leave_if_empty(&mut self) {
         if !self.has_data {
             self.cluster = None;
@@ -101,7 +101,7 @@ impl Router {
         self.pid_of(member).is_some_and(|pid| self.reaches(pid))
     }
 
-    /// Returns each pair of members where the first has no direct connection with the second.
+    /// Returns each pair of members where the first is not directly connected to the second.
     pub(super) fn broken_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, unlinked) in
@@ -146,7 +146,7 @@ impl Router {
         self.unlinked_of_others.retain(|id, _| membership.members.contains_key(id));
     }
 
-    /// Records the members that another member has no direct connection with.
+    /// Records the members that another member is not directly connected to.
     pub(super) fn handle_unlinked(&mut self, from: MemberId, unlinked: &[MemberId]) {
         let mut unlinked = unlinked.to_vec();
         unlinked.retain(|id| self.pids.contains_key(id));

@@ -17,7 +17,7 @@ pub(crate) struct Setup {
     pub key: Option<Key>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// All members of a cluster have the same kind, since neither can load the snapshots of the other.
+    /// All members of a cluster run the same kind, since neither kind can load the snapshots of the other.
     pub machine: MachineKind,
     /// The servers in the configuration file.
     pub listed: Servers,
@@ -58,8 +58,8 @@ pub(crate) struct Settings {
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
-    /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member has
-    /// sent before it learns of a shortage: one window, or one command of the largest size.
+    /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member
+    /// sends before it learns of a shortage: one window, or one command of the largest size.
     pub reserve_bytes_per_member: usize,
     /// The further reserve on the disk for a database, or 0 without one. Until the next checkpoint, each changed page
     /// takes a new one, even for a deletion.

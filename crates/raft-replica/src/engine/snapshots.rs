@@ -44,9 +44,9 @@ pub(super) struct Snapshots {
     receiver: SnapshotReceiver,
     scrub: Scrub,
     history: HistoryReader,
-    /// The last snapshot that this process has written.
+    /// The last snapshot that this process wrote.
     written: Option<WrittenSnapshot>,
-    /// Why the last attempt has failed, if it has.
+    /// Why the last attempt failed, or `None` if it did not.
     failure: Option<String>,
     trim: Trim,
 }
@@ -70,12 +70,12 @@ impl Snapshots {
         &self.compaction
     }
 
-    /// Returns whether the last attempt to write a snapshot has failed.
+    /// Returns whether the last attempt to write a snapshot failed.
     pub(super) fn are_failing(&self) -> bool {
         self.failure.is_some()
     }
 
-    /// Returns whether the disk has recently refused a snapshot of this server, or one of the leader.
+    /// Returns whether the disk recently refused a snapshot of this server, or one of the leader.
     pub(super) fn have_write_error(&self) -> bool {
         self.are_failing() || self.receiver.is_paused()
     }
@@ -110,7 +110,7 @@ impl Snapshots {
         conditions
     }
 
-    /// Returns whether a follower waits until this server has written or read its files.
+    /// Returns whether a follower waits for this server to write or read its files.
     pub(super) fn are_awaited(&self, raft: &Raft) -> bool {
         let is_busy = self.sendable().is_none() || self.sender.is_reading();
         is_busy && self.followers(raft).any(Progress::needs_snapshot)
@@ -118,7 +118,7 @@ impl Snapshots {
             || raft.log().begins_before_origin()
     }
 
-    /// Returns how many reads for followers have ended. As long as this grows, a wait does not count as a stall.
+    /// Returns how many reads for followers completed. As long as this grows, a wait does not count as a stall.
     pub(super) fn completed_reads(&self) -> u64 {
         self.sender.chunks_read() + self.history.completed()
     }
@@ -201,7 +201,7 @@ impl Snapshots {
         }
     }
 
-    /// Records that a received snapshot has replaced the log.
+    /// Records that a received snapshot replaced the log.
     pub(super) fn handle_installed(&mut self) {
         self.compaction.handle_installed();
     }
@@ -317,8 +317,8 @@ impl Snapshots {
         }
     }
 
-    /// Drops the entries that a new snapshot of this server includes. The state machine has got the entries up to
-    /// `dispatched`.
+    /// Drops the entries that a new snapshot of this server includes. `dispatched` is the last entry that was sent to
+    /// the state machine.
     pub(super) fn handle_written(
         &mut self,
         result: io::Result<WrittenSnapshot>,
@@ -375,14 +375,14 @@ impl Snapshots {
         self.scrub.suspect();
     }
 
-    /// Records a new file, unless a later snapshot has overtaken it.
+    /// Records a new file, unless a later snapshot overtook it.
     fn restart_scrub(&mut self, stored: SnapshotId) {
         if self.compaction.latest() == Some(stored) {
             self.scrub.handle_replaced();
         }
     }
 
-    /// Begins the jobs that are due. The state machine has got the entries up to `dispatched`.
+    /// Begins the jobs that are due. `dispatched` is the last entry that was sent to the state machine.
     pub(super) fn poll(
         &mut self,
         dispatched: Index,

@@ -1,8 +1,8 @@
 //! Tracks free space, and reserves some of it for commands that delete data.
 //!
-//! All disks fill up together, and even a deletion has to be written to the log. The proposers therefore refuse other
-//! commands before the space is gone. A flag in the log would not help: the leader cannot drop a command that was already
-//! sent, because later ones wait behind it.
+//! All disks fill up together, and even a deletion must be written to the log. The proposers therefore refuse other
+//! commands before the space is gone. A flag in the log would not help: the leader cannot drop a command that was
+//! already sent, because later ones wait behind it.
 
 mod disk;
 mod pressure;
@@ -42,7 +42,7 @@ pub(super) struct Space {
     /// The last report of this server.
     reported: FreeSpace,
     next_report: Timer,
-    /// Runs at the beginning of a shortage, until each voter has had the time to report.
+    /// Runs at the beginning of a shortage, to give each voter time to report.
     first_reports: Timer,
 }
 
@@ -72,7 +72,7 @@ impl Space {
         Pressure::of(raft.log(), compaction, self.own_free_space(), &self.settings)
     }
 
-    /// Returns whether this server has reached its reserve, on its disk or in the limit of its log.
+    /// Returns whether this server is down to its reserve, on its disk or in the limit of its log.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.own_free_space() != FreeSpace::Enough
     }
@@ -85,7 +85,7 @@ impl Space {
         self.disk.level() == Level::AlmostFull
     }
 
-    /// Returns whether the log has reached its limit, and a snapshot is due.
+    /// Returns whether the log is at its limit, and a snapshot is due.
     pub(super) fn awaits_snapshot(&self) -> bool {
         self.log_wait.is_some()
     }
@@ -103,7 +103,7 @@ impl Space {
         }
     }
 
-    /// Returns the members that have less free space than a quorum of the voters has.
+    /// Returns the members whose free space is below the level of a quorum of the voters.
     pub(super) fn below_quorum(&self, raft: &Raft, router: &Router) -> BTreeSet<MemberId> {
         let Some(needed) = self.free_space_of_quorum(raft, router) else { return BTreeSet::new() };
         let members = raft.log().membership().members.keys().copied();
@@ -114,15 +114,15 @@ impl Space {
             .collect()
     }
 
-    /// Returns the level of free space that a quorum of the voters has, or `None` if no member is low on space or no
-    /// quorum is reachable.
+    /// Returns the level of free space that a quorum of the voters reaches, or `None` if no member is low on space or
+    /// no quorum is reachable.
     fn free_space_of_quorum(&self, raft: &Raft, router: &Router) -> Option<FreeSpace> {
         if !self.knows_of_shortage() {
             return None;
         }
         raft.log().membership().quorum_value(|id| match self.free_space_of(id, raft) {
             Some(free_space) => Some(free_space),
-            // A voter with enough free space reports only after it has heard of the shortage.
+            // A voter with enough free space reports only after it learns of the shortage.
             None if router.reaches_member(id) => Some(FreeSpace::Enough),
             // It may still report through a relay, so clients must not get a final refusal yet.
             None if !self.first_reports.has_expired() => Some(FreeSpace::Overloaded),
@@ -135,7 +135,7 @@ impl Space {
         self.disk.reserved_bytes()
     }
 
-    /// Returns how long this server waits between two trims, if it has anything to trim.
+    /// Returns how long this server waits between two trims, if there is anything to trim.
     pub(super) fn trim_interval(&self) -> Option<Duration> {
         let timeouts = self.disk.trim_interval_timeouts()?;
         Some(self.settings.election_timeouts(timeouts))
@@ -264,7 +264,7 @@ impl Space {
     /// state.
     pub(super) fn wants_snapshot(&self, snapshots: &Snapshots) -> bool {
         if self.is_low_on_space() {
-            // In the pause between two attempts, the log can take the space that a failed one has given back.
+            // In the pause between two attempts, the log can take the space that a failed one released.
             return self.compacting.has_expired();
         }
         let compaction = snapshots.compaction();

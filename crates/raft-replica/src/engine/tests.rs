@@ -76,7 +76,7 @@ pub(super) fn follower(log: Log) -> Raft {
     Raft::new(MemberId(1), Config::default(), HardState::default(), log, 0)
 }
 
-/// Returns member 1 after it has committed the first entry of another leader.
+/// Returns member 1 after it committed the first entry of another leader.
 pub(super) fn follower_of(leader: MemberId, membership: Membership) -> Raft {
     let id = LogId { term: Term(1), index: Index(1) };
     let payload = Payload::Membership(membership.into());
@@ -91,7 +91,7 @@ pub(super) fn follower_of(leader: MemberId, membership: Membership) -> Raft {
     raft
 }
 
-/// Returns member 1 after it has bootstrapped a cluster.
+/// Returns member 1 after it bootstrapped a cluster.
 pub(super) fn leader(membership: Membership) -> Raft {
     let mut raft = follower(Log::default());
     raft.bootstrap(membership, Timestamp(0));

@@ -15,11 +15,11 @@ pub(crate) enum Fault {
     /// The server rejects connections with a key that it does not list. Anyone can cause that, so it is reported only
     /// while a peer fails the handshake or has left.
     UnlistedKey,
-    /// A peer has proved its identity, and rejects the key of the server.
+    /// A peer proved its identity, but rejects the key of the server.
     OwnKeyRejected,
     /// The server rejects connections without keys. It is reported like [`UnlistedKey`](Self::UnlistedKey).
     MissingKey,
-    /// The server rejects a peer whose configuration has another cluster name.
+    /// The server rejects a peer whose configuration specifies a different cluster name.
     ClusterName,
     /// The server rejects a peer with this version of the transport's protocol.
     TransportVersion(u8),
@@ -28,9 +28,9 @@ pub(crate) enum Fault {
 /// Why a server cannot talk to a certain peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PeerFault {
-    /// The peer has said goodbye, and has not connected since.
+    /// The peer said goodbye and did not reconnect.
     Left,
-    /// The peer's host name has no address.
+    /// The peer's host name does not resolve.
     UnknownHost,
     /// No process listens at the peer's url.
     Refused,
@@ -42,7 +42,7 @@ pub(crate) enum PeerFault {
     OneWay,
     /// The handshake fails, mostly because one side rejects the key of the other.
     Handshake,
-    /// The peer and the server have no common version of this library's protocol.
+    /// The peer and the server share no version of this library's protocol.
     ProtocolVersion {
         /// The newest version of the server.
         own: u8,
@@ -68,7 +68,7 @@ pub(crate) enum PeerFault {
         /// The [`VERSION`](crate::StateMachine::VERSION) of the peer's program.
         program: u32,
     },
-    /// The peer asks to join, but its program has the other kind of machine.
+    /// The peer asks to join, but its program runs the other kind of machine.
     OtherMachine { own: MachineKind, peer: MachineKind },
 }
 

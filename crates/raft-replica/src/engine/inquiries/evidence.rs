@@ -66,7 +66,7 @@ impl Evidence {
         self.baseline.is_some()
     }
 
-    /// Returns whether each member is healthy, has named its problem, or will not respond.
+    /// Returns whether each member is healthy, reported its problem, or will not respond.
     pub(super) fn is_complete(
         &self,
         membership: &Membership,
@@ -104,7 +104,7 @@ impl Evidence {
         check_without(own, voters, self.respondents(), availability, |id| self.is_healthy(id))?;
 
         for next in next_voters(voters, membership, is_reachable) {
-            // A learner is promoted only once it works, and it may not have responded yet.
+            // A learner is promoted only once it works, and its response may still be on the way.
             let promoted =
                 next.iter().find(|(pid, _)| !voters.contains_key(pid)).map(|(_, id)| *id);
             let works = |id| id == own || Some(id) == promoted || self.is_healthy(id);
@@ -275,7 +275,7 @@ mod tests {
 
     const RECENT: u64 = 7;
 
-    /// Returns the response of a member that has written and applied the log up to an index.
+    /// Returns the response of a member that wrote and applied the log up to an index.
     fn response(term: u64, applied: u64) -> StatusResponse {
         StatusResponse {
             request: StatusRequest { inquiry: InquiryId(0), sent: Duration::ZERO, goal: None },

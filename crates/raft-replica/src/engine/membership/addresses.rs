@@ -1,4 +1,4 @@
-//! Decides which peers the transport has, with which urls and keys.
+//! Decides which peers the transport connects to, and with which urls and keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,10 +39,10 @@ pub(in crate::engine) struct AddressBook {
     me: Pid,
     file: Servers,
     log: Arc<Membership>,
-    /// Whether this process has caught up with the committed entries at least once. From then on, the file adds no keys.
+    /// Whether this process caught up with the committed entries at least once. From then on, the file adds no keys.
     has_caught_up: bool,
     peers: BTreeMap<Pid, Peer>,
-    /// The list that the transport has, or `None` before the first one.
+    /// The list that was last given to the transport, or `None` before the first one.
     published: Option<Servers>,
 }
 
@@ -58,7 +58,8 @@ pub(in crate::engine) struct PeerChange {
 struct Peer {
     candidates: Vec<String>,
     keys: Vec<Key>,
-    /// The url in use. It is `None` while other peers have all candidates: the transport allows no duplicates.
+    /// The url in use. It is `None` while other peers use all the candidates, because the transport allows no
+    /// duplicates.
     url: Option<String>,
     link: Link,
     /// The time since the url was chosen, or since the link went down.
@@ -66,8 +67,8 @@ struct Peer {
     /// How long the link has been one-way with this url. Time before the start of the peer must not count, since a
     /// distant peer is heard well before the connection to it is made.
     one_way_for: Duration,
-    /// How many trials have failed although the peer was heard, since the link was up. A peer that does not run causes
-    /// no backoff, so it is found quickly when it returns.
+    /// How many trials failed although the peer was heard, since the link was up. A peer that does not run causes no
+    /// backoff, so it is found quickly when it returns.
     backoff: u32,
 }
 
@@ -145,7 +146,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the peers if they have changed.
+    /// Returns the peers if they changed.
     pub(super) fn poll_peers(&mut self) -> Option<PeerChange> {
         self.try_other_urls();
         if self.published.as_ref().is_some_and(|published| self.matches(published)) {
@@ -187,7 +188,7 @@ impl AddressBook {
 
     fn urls_of(&self, pid: Pid, own: &Address) -> Vec<String> {
         let in_log = self.log.address(pid);
-        // An old file may name a former server whose url a member has now.
+        // An old file may name a former server whose url now belongs to a member.
         let is_replaced = |file: &&Address| {
             let is_taken = self.log.addresses().any(|(_, other)| other.url == file.url);
             self.has_caught_up && in_log.is_none() && is_taken
@@ -215,7 +216,7 @@ impl AddressBook {
         keys.into_iter().collect()
     }
 
-    /// Gives each peer whose url has failed its next candidate, unless another peer still tries or uses that.
+    /// Moves each peer whose url failed on to its next candidate, unless another peer still tries or uses that one.
     fn try_other_urls(&mut self) {
         let mut due: Vec<(bool, Pid)> = (self.peers.iter())
             .filter(|(_, peer)| self.has_failed(peer))
@@ -278,7 +279,7 @@ mod tests {
         book
     }
 
-    /// Lets time pass. Returns the pids and urls of the peers, or nothing if they have not changed.
+    /// Lets time pass. Returns the pids and urls of the peers, or nothing if they did not change.
     fn change_after(book: &mut AddressBook, time: Duration) -> String {
         book.tick(time);
         let Some(change) = book.poll_peers() else { return String::new() };

@@ -22,7 +22,7 @@ pub(super) struct Applicant {
     pub member: MemberId,
     /// The time since the challenge was made.
     pub age: Duration,
-    /// The challenge, until the server has answered it.
+    /// The challenge, until the server answers it.
     challenge: Option<u64>,
 }
 
@@ -35,7 +35,7 @@ impl Applicants {
         self.by_pid.is_empty()
     }
 
-    /// Returns the server that has recently answered a challenge as this pid.
+    /// Returns the server that recently answered a challenge as this pid.
     pub(super) fn verified(&self, pid: Pid) -> Option<Applicant> {
         self.by_pid.get(&pid).copied().filter(|applicant| applicant.challenge.is_none())
     }

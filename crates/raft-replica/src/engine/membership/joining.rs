@@ -26,7 +26,7 @@ pub(in crate::engine) struct Joining {
     listed: Vec<Pid>,
     voters: Vec<Pid>,
     state: State,
-    /// The state while the server has no cluster.
+    /// The state while the server belongs to no cluster.
     initial: State,
     /// The last message from each listed server, since this one had a leader.
     heard: BTreeMap<Pid, Heard>,
@@ -35,8 +35,8 @@ pub(in crate::engine) struct Joining {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server has never had data of a cluster. If that holds for all listed servers, and they have the same
-    /// list and the same kind of machine, the voter with the lowest pid bootstraps a cluster.
+    /// The server never stored data of a cluster. If that holds for all listed servers, and they agree on the list and
+    /// on the kind of machine, the voter with the lowest pid bootstraps a cluster.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -175,7 +175,7 @@ impl Joining {
         Some(Condition::problem(ConditionKind::ForeignCluster, message).about(foreign))
     }
 
-    /// Returns why the members of an existing cluster have not added this server, if any of them has responded.
+    /// Returns why the members of an existing cluster do not add this server, if any of them responded.
     fn refusal(&self) -> Option<Condition> {
         for heard in self.heard.values() {
             let message = match *heard {
@@ -208,7 +208,7 @@ impl Joining {
         }
     }
 
-    /// Returns why the listed servers have not bootstrapped a cluster.
+    /// Returns why the listed servers do not bootstrap a cluster.
     fn bootstrap_problem(&self) -> Condition {
         let silent = self.others(|heard| heard.is_none());
         if !silent.is_empty() {

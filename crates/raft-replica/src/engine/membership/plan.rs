@@ -13,12 +13,12 @@ use crate::status::{Capability, Condition, ConditionKind, list};
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// Whether each member has only written the leader's canary, or also applied it. The map omits a member that has
-    /// not written it, or is now silent.
+    /// Whether each member only wrote the leader's canary, or also applied it. The map omits a member that did not
+    /// write it or is now silent.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that are silent, or have not written the canary in time. The others may still write it.
+    /// The members that are silent, or did not write the canary in time. The others may still write it.
     pub unfit: BTreeSet<MemberId>,
-    /// The members that have lost entries, or whose pid a new server has taken.
+    /// The members that lost entries, or whose pid a new server took over.
     pub lost: BTreeSet<MemberId>,
     /// The servers that ask to join.
     pub applicants: BTreeMap<Pid, MemberId>,
@@ -41,7 +41,7 @@ impl Survey {
     }
 }
 
-/// The reason why the next step has to wait.
+/// The reason why the next step must wait.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     /// These servers must start, and ask to join.
@@ -54,7 +54,7 @@ pub(super) enum Waiting {
     ToLeave(Vec<Pid>),
     /// The step would leave no working majority, since these servers do not write the leader's entries.
     ForQuorum(Vec<Pid>),
-    /// The step would take away a working voter, but these servers have not applied a recent entry, or have diverged.
+    /// The step would take away a working voter, but these servers either diverged or did not apply a recent entry.
     ToApply(Vec<Pid>),
     /// The next voters reach each other only through these servers, which the step would take away.
     ForLinks(Vec<Pid>),
@@ -95,8 +95,8 @@ pub(super) fn next_step(
     Ok(Some(next))
 }
 
-/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once they have
-/// the state. Then the other unlisted servers are removed, the leader and the relays last.
+/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once they catch up
+/// with the state. Then the other unlisted servers are removed, the leader and the relays last.
 ///
 /// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
 fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {
@@ -122,7 +122,7 @@ fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membershi
         return Ok(Some(with(current, id, learner)));
     }
 
-    // A learner needs no session for this, and may have problems. All servers of a restored cluster have one.
+    // A learner needs no session for this, and may report a problem, as all servers of a restored cluster do.
     let caught_up = to_promote(current).filter(|id| survey.can(*id, Capability::Apply));
     if let Some(id) = caught_up.min_by_key(|id| !survey.availability.has_space(*id)) {
         let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
@@ -150,7 +150,7 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            // The learner has lost its relay since it applied the canary.
+            // The learner lost its relay after it applied the canary.
             Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
             Ok(()) => Ok(()),
         };
@@ -237,7 +237,7 @@ fn in_other_role(current: &Membership) -> impl Iterator<Item = MemberId> {
     listed.filter(|id| !current.has_listed_role(*id))
 }
 
-/// Returns the members that the target does not have.
+/// Returns the members that the target does not list.
 fn unlisted(current: &Membership) -> impl Iterator<Item = MemberId> {
     current.leaving.keys().filter_map(|pid| current.member_at(*pid))
 }
@@ -275,7 +275,7 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    /// Returns the view of leader 1, while server 4 asks to join. The fit members have applied the canary.
+    /// Returns the view of leader 1, while server 4 asks to join. The fit members applied the canary.
     fn survey(fit: &[u64], unfit: &[u64]) -> Survey {
         Survey {
             leader: MemberId(1),
@@ -287,7 +287,7 @@ mod tests {
         }
     }
 
-    /// Returns a view in which some of the fit members have only written the canary.
+    /// Returns a view in which some of the fit members only wrote the canary.
     fn survey_with_writers(fit: &[u64], writers: &[u64], unfit: &[u64]) -> Survey {
         let mut survey = survey(fit, unfit);
         for id in ids(writers) {

@@ -23,7 +23,7 @@ const MAX_LIFETIME: u32 = 128;
 pub(super) struct Reconfigurer {
     settings: Settings,
     canary: Option<Canary>,
-    /// The applied index that each member has last reported since the canary. It falls if the member restarts.
+    /// The applied index that each member last reported since the canary. It falls if the member restarts.
     applied: BTreeMap<MemberId, Index>,
 }
 
@@ -55,7 +55,7 @@ impl Reconfigurer {
         }
     }
 
-    /// Records how far a member has applied the log.
+    /// Records how far a member applied the log.
     pub(super) fn handle_applied(&mut self, member: MemberId, index: Index, raft: &Raft) {
         if self.canary.is_some() && raft.log().membership().members.contains_key(&member) {
             self.applied.insert(member, index);
@@ -140,7 +140,7 @@ impl Reconfigurer {
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
-            // The new server has answered a challenge that was made after the old one fell silent.
+            // The new server answered a challenge that was made after the old one fell silent.
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {

@@ -22,7 +22,7 @@ const PATIENCE: u32 = 4;
 #[derive(Debug)]
 pub(super) struct RollCall {
     settings: Settings,
-    /// The listed servers that have answered recently.
+    /// The listed servers that answered recently.
     answers: BTreeMap<Pid, RollCallReply>,
     /// Until this expires, silent servers may still answer. It begins again whenever a server appears or falls silent.
     /// A partition does not begin or end for all links at once, and the first answer must not decide.
@@ -88,7 +88,8 @@ impl RollCall {
         own.awaits_voters && self.next_question.fire(self.settings.heartbeat_interval())
     }
 
-    /// Returns the listed servers that keep the cluster from admitting any, since they have the data of another one.
+    /// Returns the listed servers that keep the cluster from admitting any, since they store the data of another
+    /// cluster.
     pub(super) fn foreign(&self, own: &Membership) -> Vec<Pid> {
         if !own.awaits_voters {
             return Vec::new();
@@ -98,7 +99,7 @@ impl RollCall {
         own.target.keys().copied().filter(is_foreign).collect()
     }
 
-    /// Returns whether the leader may take a step. Only new members and promotions have to wait.
+    /// Returns whether the leader may take a step. Only new members and promotions must wait.
     pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
         if !current.awaits_voters {
             return true;

@@ -1,7 +1,7 @@
 //! Checks and sets the target, and revokes the keys that it drops.
 //!
 //! A revocation takes effect as soon as it is in a log, which is why an entry revokes only keys that an earlier,
-//! committed membership has given up for good. Otherwise an entry that is never committed could lock a server out.
+//! committed membership gave up for good. Otherwise an entry that is never committed could lock a server out.
 
 use raft_cluster::Pid;
 
@@ -9,7 +9,7 @@ use crate::machine::Sessions;
 use crate::membership::{Address, Key, Membership, Servers, listed_voters};
 use crate::status::ReconfigureError;
 
-/// Checks a new target. The caller does this before it sends anything, so a refused change has no effect.
+/// Checks a new target. The caller does this before it sends anything, so a refused change leaves no trace.
 pub(in crate::engine) fn check(
     current: &Membership,
     sessions: &Sessions,
@@ -57,7 +57,7 @@ pub(in crate::engine) fn with_target(current: &Membership, target: Servers) -> M
     next
 }
 
-/// Returns the membership that revokes the keys that the last change has dropped, if there are any.
+/// Returns the membership that revokes the keys dropped by the last change, if there are any.
 pub(super) fn with_revocations(current: &Membership) -> Option<Membership> {
     (!current.former_keys.is_empty()).then(|| successor(current))
 }
@@ -75,7 +75,7 @@ pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     Some(next)
 }
 
-/// Returns the membership with keys from a file for the servers that have none, if there are any.
+/// Returns the membership with keys from a file for the servers that lack keys, if there are any.
 pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Membership> {
     let mut changed = Servers::new();
     for (&pid, address) in &current.target {
@@ -93,7 +93,7 @@ pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Me
     Some(with_target(current, target))
 }
 
-/// Returns the next version of a committed membership. It revokes the keys that this one has dropped.
+/// Returns the next version of a committed membership. It revokes the keys that this one dropped.
 fn successor(current: &Membership) -> Membership {
     let mut next = current.clone();
     next.version = current.version.wrapping_add(1);
@@ -128,7 +128,7 @@ mod tests {
 
     const TWO: Pid = Pid::new(2);
 
-    /// Checks new keys for servers that have "a" and "bc". Server 2 uses `used`, and "r" is revoked.
+    /// Checks new keys for servers whose current keys are "a" and "bc". Server 2 uses `used`, and "r" is revoked.
     fn check_keys(used: Option<&str>, next: &[&str]) -> Result<(), ReconfigureError> {
         let current = Membership { revoked: keys("r"), ..reached(keyed(&["a", "bc"])) };
         let session = SessionId { member: MemberId(2), nonce: 0 };

@@ -95,7 +95,8 @@ impl ProposalFilter {
         assert_eq!(self.index, raft.log().last().index, "the log has all admitted entries");
     }
 
-    /// Applies the next entry to the sessions. Returns `false` if it has no effect, and must not be appended.
+    /// Applies the next entry to the sessions. Returns `false` if it would change nothing, in which case it must not be
+    /// appended.
     fn include(&mut self, payload: &Payload) -> bool {
         let takes_effect = self.sessions.apply(payload);
         if takes_effect {

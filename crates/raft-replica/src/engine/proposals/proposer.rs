@@ -33,7 +33,7 @@ pub(in crate::engine) struct Proposer {
     refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
-    /// This process has the responses up to this sequence number.
+    /// This process received the responses up to this sequence number.
     answered: u64,
     /// The term of the leader that got the last proposal.
     term: Term,
@@ -44,7 +44,7 @@ pub(in crate::engine) struct Proposer {
 #[derive(Debug)]
 enum State {
     Opening(OpenSession),
-    /// The log says that this process has the responses up to `acknowledged`.
+    /// The log says that this process received the responses up to `acknowledged`.
     Open {
         acknowledged: u64,
     },
@@ -226,7 +226,7 @@ mod tests {
     const OWN: SessionId = SessionId { member: MemberId(1), nonce: 7 };
     const OTHER: SessionId = SessionId { nonce: 8, ..OWN };
 
-    /// Returns the table after a session has committed `count` commands.
+    /// Returns the table after a session committed `count` commands.
     fn committed(session: SessionId, count: u64) -> Sessions {
         let mut sessions = Sessions::default();
         sessions.apply(&Payload::Membership(voters(&[1]).into()));

@@ -27,7 +27,7 @@ pub(in crate::engine) struct Compaction {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The next snapshot may begin when the timer has expired.
+    /// The next snapshot may begin when the timer expires.
     Idle(Timer),
     Writing,
 }
@@ -35,7 +35,7 @@ enum State {
 impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // A server that restarts has usually had its head start.
+        // A server that restarts with a snapshot usually took its head start already.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,

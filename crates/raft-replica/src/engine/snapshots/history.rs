@@ -9,7 +9,7 @@ use crate::consensus::Raft;
 use crate::engine::output::ReadJob;
 use crate::id::MemberId;
 
-/// Has at most one read under way for each follower.
+/// Keeps at most one read in flight for each follower.
 #[derive(Debug, Default)]
 pub(super) struct HistoryReader {
     reading: BTreeSet<MemberId>,
@@ -21,7 +21,7 @@ impl HistoryReader {
         !self.reading.is_empty()
     }
 
-    /// Returns how many reads have ended.
+    /// Returns how many reads completed.
     pub(super) fn completed(&self) -> u64 {
         self.completed
     }

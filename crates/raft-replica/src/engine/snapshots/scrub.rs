@@ -25,7 +25,7 @@ pub(super) struct Scrub {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Condition {
     Intact,
-    /// A reader of the file has failed. The cause may be elsewhere, such as on the disk of a follower.
+    /// A reader of the file failed. The cause may be elsewhere, such as on the disk of a follower.
     Suspect,
     Corrupt(String),
 }
@@ -52,7 +52,7 @@ impl Scrub {
         self.pause.tick(elapsed);
     }
 
-    /// Begins with a new file, which its writer has just verified.
+    /// Begins with a new file, which its writer just verified.
     pub(super) fn handle_replaced(&mut self) {
         self.condition = Condition::Intact;
         self.offset = 0;

@@ -35,14 +35,14 @@ pub(super) struct SnapshotSender {
 #[derive(Debug)]
 struct Transfer {
     next: Chunk,
-    /// How many bytes the follower has. The first probe asks for that, so an interrupted transfer resumes.
+    /// How many bytes the follower already stored. The first probe asks for that, so an interrupted transfer resumes.
     received: Option<u64>,
     probe: Timer,
-    /// The time since the follower has stored further bytes, or `None` before its first response.
+    /// The time since the follower last stored further bytes, or `None` before its first response.
     stalled_for: Option<Duration>,
 }
 
-/// How a transfer has ended.
+/// How a transfer ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transferred {
     Intact,
@@ -68,7 +68,7 @@ impl SnapshotSender {
         self.chunks_read < self.chunks_requested
     }
 
-    /// Returns whether a follower has recently stored a further chunk.
+    /// Returns whether a follower recently stored a further chunk.
     pub(super) fn is_advancing(&self) -> bool {
         let limit = self.settings.peer_timeout();
         self.transfers.values().any(|transfer| transfer.has_advanced_within(limit))
@@ -83,7 +83,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Begins a transfer to each of these followers that has none.
+    /// Begins a transfer to each of these followers, unless one is already running.
     pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
         for &id in followers {
             let next = Chunk { snapshot, attempt: 0, offset: 0 };

@@ -6,7 +6,7 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::SnapshotId;
 
-/// How many election timeouts a server waits at least after a trim has failed.
+/// The minimum number of election timeouts that a server waits after a failed trim.
 const RETRY: u32 = 10;
 
 /// How many election timeouts a trim waits for an old read before it tries again.
@@ -15,9 +15,9 @@ const POSTPONEMENT: u32 = 2;
 /// Allows one trim for each snapshot, since only a snapshot frees the space of deleted data.
 #[derive(Debug, Default)]
 pub(super) struct Trim {
-    /// The snapshot of the last trim, unless that has failed.
+    /// The snapshot of the last trim, unless that trim failed.
     last: Option<SnapshotId>,
-    /// The time since the last trim has ended, or since the start.
+    /// The time since the last trim ended, or since the start.
     idle_for: Duration,
     is_running: bool,
     retry: Timer,
@@ -48,7 +48,7 @@ impl Trim {
         self.idle_for = Duration::ZERO;
     }
 
-    /// Records that the trim has not begun, so it stays due.
+    /// Records that the trim did not begin, so it stays due.
     pub(super) fn handle_postponed(&mut self, settings: &Settings) {
         self.last = None;
         self.is_running = false;

@@ -2,7 +2,7 @@
 
 use crate::storage::{DiskSpace, DiskUsage};
 
-/// The number of election timeouts between two trims while the disk has ample space, or one for each
+/// The number of election timeouts between two trims while free space is ample, or one for each
 /// [`TRIMMED_BYTES_PER_TIMEOUT`] of a larger database. The database reuses its free pages, so there is no hurry.
 const MIN_TRIM_INTERVAL: u32 = 1_200;
 const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
@@ -10,7 +10,7 @@ const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 /// A server at `Level::Low` trims this many times as often.
 const LOW_TRIM_FACTOR: u32 = 120;
 
-/// How many election timeouts pass between two trims of a server that has reached its reserve.
+/// How many election timeouts pass between two trims of a server that is down to its reserve.
 const ALMOST_FULL_TRIM_INTERVAL: u32 = 2;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Disk {
     usage: DiskUsage,
     /// The space for the latest snapshot and the entries after it, as measured before the current compaction.
     capacity_bytes: u64,
-    /// The server has reached its reserve when the free space falls to this.
+    /// The server is down to its reserve when the free space falls to this.
     reserved_bytes: u64,
     level: Level,
     lacks_space_for_transfer: bool,
@@ -31,7 +31,7 @@ pub(super) enum Level {
     Ample,
     /// The server will soon reach its reserve if its state grows.
     Low,
-    /// The server has reached its reserve.
+    /// The server is down to its reserve.
     AlmostFull,
 }
 
@@ -40,13 +40,13 @@ pub(super) enum Level {
 pub(super) struct Needs {
     /// The reserve for the log.
     pub reserve: u64,
-    /// The latest snapshot. The next one has to fit beside it.
+    /// The latest snapshot. The next one must fit beside it.
     pub snapshot: u64,
     /// The entries after that snapshot. The state may have grown by the same amount.
     pub entries: u64,
     /// The reserve for the growth of a database.
     pub growth: u64,
-    /// The disk may have two snapshots at present, or obsolete files.
+    /// The disk may currently contain two snapshots, or obsolete files.
     pub is_compacting: bool,
 }
 

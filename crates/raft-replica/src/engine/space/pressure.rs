@@ -20,7 +20,7 @@ pub(in crate::engine) enum Pressure {
     AwaitingCommit,
     /// Only a snapshot can free space for further commands.
     AwaitingSnapshot,
-    /// The log has also used up the part of the reserve that commands cannot take.
+    /// The log also used up the part of the reserve that commands cannot take.
     Exhausted,
     /// The committed entries alone exceed the whole reserve.
     Overflowing,

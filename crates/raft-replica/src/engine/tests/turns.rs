@@ -16,7 +16,7 @@ use crate::storage::Recovered;
 
 const LEADER: MemberId = MemberId(2);
 
-/// Returns member 1 after it has committed the first entry.
+/// Returns member 1 after it committed the first entry.
 fn engine() -> Engine {
     let recovered = Recovered {
         member: MemberId(1),
@@ -73,7 +73,7 @@ fn a_snapshot_that_the_log_has_overtaken_does_not_roll_the_state_back() {
     assert!(engine.poll_output().apply.is_empty());
 }
 
-/// A clone of a running virtual machine has the same session.
+/// A clone of a running virtual machine shares its session.
 #[test]
 fn the_commands_of_a_cloned_process_answer_no_command_of_this_one() {
     let mut engine = engine();

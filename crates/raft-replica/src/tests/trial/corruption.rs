@@ -81,7 +81,7 @@ fn choose_place(disk: &SimulatedDisk, random: &mut Rng) -> Place {
         content.iter().rposition(|byte| *byte != 0).unwrap_or(0)
     };
     let names = disk.names();
-    // A segment without batches contains nothing but its preallocated space.
+    // A segment without batches contains only the record of its size.
     let last_segment = names.iter().rfind(|name| name.ends_with(".log") && last_byte(name) > 64);
     let aims_at_end = random.bool();
     if let Some(name) = last_segment.filter(|_| aims_at_end) {

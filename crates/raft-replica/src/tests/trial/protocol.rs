@@ -61,7 +61,7 @@ struct State {
     /// The last entry on the disk, unless it is compacted.
     durable: Option<LogId>,
     membership: Arc<Membership>,
-    /// The followers that this leader knows about as rolled back, because they lost entries.
+    /// The followers whose loss of entries this leader detected.
     rolled_back: Vec<MemberId>,
     begun_read: ReadNumber,
     confirmed_read: ReadNumber,
