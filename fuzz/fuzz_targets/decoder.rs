@@ -1,7 +1,7 @@
 //! Tests the frame decoder. The first bytes of the input are the header, the rest is the body.
 //!
-//! The decoder must neither panic nor allocate. A frame that decodes must encode to the same bytes, and have
-//! as many envelopes as its header promises.
+//! The decoder must neither panic nor allocate. A frame that decodes must encode to the same bytes, and contain as many
+//! envelopes as its header promises.
 
 #![no_main]
 
@@ -72,11 +72,11 @@ fn check(header: &[u8], body: &[u8]) {
     assert_eq!(lengths.len(), announced);
     let heads = body.len() - lengths.iter().sum::<usize>();
     let is_whole = heads == 0 || (announced * SHORT_HEAD..=announced * LONG_HEAD).contains(&heads);
-    // A fragment has no envelopes.
+    // A fragment yields no envelopes.
     assert!(is_whole || announced == 0, "messages of {lengths:?} in {} bytes", body.len());
 }
 
-/// Returns the header with the true length and number of envelopes. Random inputs rarely have them.
+/// Returns the header with the true length and number of envelopes. Random inputs rarely get them right.
 fn with_true_count(header: &[u8], body: &[u8]) -> Vec<u8> {
     let mut count = 0_u32;
     let mut rest = body;

@@ -20,7 +20,7 @@ const ROWS: TableDefinition<u64, &[u8]> = TableDefinition::new("rows");
 /// The default of `OnDisk`.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// The commands choose from so many keys that the values have at most this size.
+/// The number of keys is chosen so that all values together take at most this size.
 const STATE_BYTES: usize = 128 << 20;
 
 const LOADS: [Load; 3] = [

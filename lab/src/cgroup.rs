@@ -9,7 +9,7 @@ use nix::sys::stat::{major, minor};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A process that has used its CPU time waits for the rest of this period. A short one resembles a slow core.
+/// A process that used up its CPU time waits for the rest of this period. A short one resembles a slow core.
 const CPU_PERIOD_MICROS: f64 = 20_000.0;
 
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub enum Limit {
     },
 }
 
-/// A cgroup of version 1 or 2. Dropping this removes it, so its processes must have ended.
+/// A cgroup of version 1 or 2. Dropping this removes it, so its processes must exit first.
 pub struct Cgroup {
     directory: PathBuf,
 }
@@ -36,7 +36,7 @@ impl Cgroup {
     pub fn create(name: &str, limit: Limit) -> Result<Self> {
         let (parent, settings) = match own_cgroup_v1(limit.controller_v1())? {
             Some(parent) => (parent, limit.settings_v1()),
-            // In version 2, only the root can have both processes and children with limits.
+            // In version 2, only the root can contain both processes and children with limits.
             None => (PathBuf::from(ROOT), limit.settings_v2()),
         };
         let directory = parent.join(name);

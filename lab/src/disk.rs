@@ -112,7 +112,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Flips a bit in each block of the device that has this content. The page cache keeps the old one.
+    /// Flips a bit in each block of the device with this content. The page cache keeps the old one.
     pub fn flip_bit(&self, content: &[u8]) -> Result<()> {
         self.run("sync --file-system root")?;
         let image = File::options().read(true).write(true).open(self.0.path().join("image"))?;

@@ -26,7 +26,7 @@ const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
 
 const REQUEST_LOG: &str = "info,raft_service::requests=debug";
 
-/// The servers are [workers](crate::worker) whose role calls `raft_service::run`. Each has an index, from 0.
+/// The servers are [workers](crate::worker) whose role calls `raft_service::run`. They are indexed from 0.
 pub struct Cluster {
     servers: Vec<Server>,
     role: Value,
@@ -134,7 +134,7 @@ impl Cluster {
         self.take_worker(at)?.kill()
     }
 
-    /// Sends SIGTERM, and waits until the server has ended successfully.
+    /// Sends SIGTERM, and waits until the server exits successfully.
     pub fn terminate(&mut self, at: usize) -> Result<()> {
         let worker = self.take_worker(at)?;
         worker.signal(Signal::SIGTERM)?;

@@ -90,7 +90,7 @@ impl Worker {
         Ok(kill(Pid::from_raw(self.process_id().try_into()?), signal)?)
     }
 
-    /// Kills the worker. Fails if it has already ended, so that a kill cannot hide a failure.
+    /// Kills the worker. Fails if it already exited, so that a kill cannot hide a failure.
     pub fn kill(&mut self) -> Result<()> {
         let status = self.process.kill();
         ensure!(status.signal() == Some(Signal::SIGKILL as i32), "a worker ended with {status}");

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Returns the host of all [free addresses](free_address). On Linux, each process has its own.
+/// Returns the host of all [free addresses](free_address). On Linux, each process gets its own.
 pub fn loopback_host() -> Ipv4Addr {
     if cfg!(target_os = "linux") {
         let [_, high, middle, low] = process::id().to_be_bytes();

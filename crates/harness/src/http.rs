@@ -187,7 +187,7 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// If the server has closed the connection.
+    /// If the server closed the connection.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.get_mut().write_all(bytes)
     }

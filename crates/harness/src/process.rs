@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 
 use crate::wait::{BOUND, poll};
 
-/// A child process. Dropping this kills it, and prints its unread output if the test has failed.
+/// A child process. Dropping this kills it, and prints its unread output if the test failed.
 ///
 /// If the process leads a process group, all signals go to that group, as they do at a terminal.
 pub struct Process {
@@ -24,10 +24,10 @@ pub struct Process {
     leads_group: bool,
 }
 
-/// The exit code of a process, and the lines that the test has not read before.
+/// The exit code of a process, and the lines that the test did not read.
 #[derive(Debug)]
 pub struct Finished {
-    /// The exit code, or `None` if a signal has ended the process.
+    /// The exit code, or `None` if a signal ended the process.
     pub code: Option<i32>,
     /// The rest of the standard output.
     pub stdout: Vec<String>,
@@ -48,7 +48,7 @@ impl Process {
         }
     }
 
-    /// Takes over a child, with the pipes that it still has.
+    /// Takes over a child, along with its remaining pipes.
     pub fn adopt(mut child: Child) -> Self {
         let pid = Pid::from_child(&child);
         Self {
@@ -76,22 +76,22 @@ impl Process {
         send(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Kills the process unless it has ended already, and returns its exit status.
+    /// Kills the process unless it already exited, and returns its exit status.
     pub fn kill(&mut self) -> ExitStatus {
         if self.leads_group {
-            // This fails if the whole group has ended.
+            // This fails if the whole group already exited.
             let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         }
         self.child.kill().unwrap();
         self.child.wait().unwrap()
     }
 
-    /// Returns the exit status if the process has ended.
+    /// Returns the exit status if the process exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().unwrap()
     }
 
-    /// Waits until the process has ended and closed its outputs.
+    /// Waits until the process exits and closes its outputs.
     #[track_caller]
     pub fn finish(&mut self) -> Finished {
         let status = poll("the end of a process", || self.exit_status(), Option::is_some);
@@ -99,7 +99,7 @@ impl Process {
         Finished { code, stdout: self.stdout.rest(), stderr: self.stderr.rest() }
     }
 
-    /// Returns the most memory that the process has ever had resident. This needs Linux.
+    /// Returns the peak resident memory of the process. This needs Linux.
     pub fn peak_mebibytes(&self) -> usize {
         status_field(self.id(), "VmHWM").unwrap() / 1_024
     }
@@ -144,7 +144,7 @@ impl Lines {
         self.until_all(&[text])
     }
 
-    /// Takes lines until each of these texts has appeared, in any order.
+    /// Takes lines until each of these texts appears, in any order.
     #[track_caller]
     pub fn until_all(&self, texts: &[impl AsRef<str> + Debug]) -> Vec<String> {
         let mut lines = Vec::<String>::new();
@@ -166,7 +166,7 @@ impl Lines {
         rest.to_owned()
     }
 
-    /// Takes the lines that have arrived, without waiting.
+    /// Takes the lines received so far, without waiting.
     pub fn unread(&self) -> Vec<String> {
         self.0.try_iter().collect()
     }
@@ -190,7 +190,7 @@ impl Lines {
 ///
 /// # Errors
 ///
-/// If the process has ended, or the system is not Linux.
+/// If the process exited, or the system is not Linux.
 pub fn status_field(process_id: u32, name: &str) -> Result<usize> {
     let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
     let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

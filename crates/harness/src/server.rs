@@ -10,7 +10,7 @@ use crate::wait::poll;
 pub struct Server {
     /// The current process.
     pub process: Process,
-    /// Where the server listens for clients. For `raft-kv`, this has no scheme.
+    /// Where the server listens for clients. For `raft-kv`, this is an address without a scheme.
     pub url: String,
     command: Command,
 }
@@ -24,7 +24,7 @@ impl Server {
         Self { process, url, command }
     }
 
-    /// Kills the process unless it has ended already, starts a new one, and waits until that listens.
+    /// Kills the process unless it already exited, starts a new one, and waits until it listens.
     #[track_caller]
     pub fn restart(&mut self) {
         self.process.kill();

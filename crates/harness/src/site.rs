@@ -145,7 +145,7 @@ impl Site {
         command
     }
 
-    /// Returns the command for one server of `raft-kv` or of a service, with its key if it has one.
+    /// Returns the command for one server of `raft-kv` or of a service, with its key, if any.
     pub fn server_command(
         &self,
         program: impl AsRef<OsStr>,

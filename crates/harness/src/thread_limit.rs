@@ -33,7 +33,7 @@ impl ThreadLimit {
         command.env("THREAD_LIMIT", self.0.path("limit"));
     }
 
-    /// Sets how many threads a process may have beside its main thread. Threads that run already continue.
+    /// Sets how many threads a process may run in addition to its main thread. Threads that run already continue.
     pub fn set(&self, threads: usize) {
         let new = self.0.write("limit.new", threads.to_string());
         fs::rename(new, self.0.path("limit")).unwrap();

@@ -18,7 +18,7 @@ use crate::threads;
 /// The stdout of a child.
 pub enum Output {
     Line(Pid, String),
-    /// The child has exited, and all its output has been forwarded.
+    /// The child exited, and all its output was forwarded.
     Closed(Pid),
 }
 
@@ -61,7 +61,7 @@ impl Child {
             for line in lines(stdout) {
                 output.send(Output::Line(pid, line))?;
             }
-            // The panic hook has reported any panic.
+            // The panic hook already reported any panic.
             let _ = errors.join();
             output.send(Output::Closed(pid))
         })?;
@@ -73,7 +73,7 @@ impl Child {
     }
 
     pub fn send(&mut self, command: &Command) {
-        // This fails if the child has exited, which `Output::Closed` reports.
+        // This fails if the child exited, which `Output::Closed` reports.
         let _ = self.stdin.write_all(serde_json::json!(command).to_string().as_bytes());
     }
 

@@ -35,7 +35,7 @@ impl Stdout {
         self.error.is_some()
     }
 
-    /// Reports the error, unless the reader has closed the pipe, as in `node | head`.
+    /// Reports the error, unless the reader closed the pipe, as in `node | head`.
     pub fn finish(self) -> Exit {
         match self.error {
             Some(error) if error.kind() != ErrorKind::BrokenPipe => {

@@ -18,7 +18,7 @@ use crate::threads;
 pub enum Command {
     /// Sends a typed line.
     Send(Vec<u8>),
-    /// Lets the server stop when its peers have left.
+    /// Lets the server stop after its peers leave.
     CloseOutbox,
     Shutdown,
     Reload,

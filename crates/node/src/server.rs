@@ -1,4 +1,4 @@
-//! `--pid`: runs one server until its peers have left, or until it is shut down.
+//! `--pid`: runs one server until its peers leave, or until it is shut down.
 //!
 //! The main thread prints. A control thread owns the [`Server`], so that messages are still printed
 //! while the shutdown blocks.
@@ -39,11 +39,11 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
             .with_context(|| format!("cannot serve metrics on {address}"))
     };
     let _metrics = args.metrics.map(serve).transpose()?;
-    // This fails only if the server has stopped, and its report says why.
+    // This fails only if the server stopped, and its report says why.
     let _ = outbox.send(Envelope::broadcast(args.message.clone()));
     printer.listening(server.url());
 
-    // A server does not stop by itself while it has an outbox.
+    // A server does not stop by itself while an outbox is open.
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
     read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
     let reloads = files.watch(settings, reload)?;
@@ -82,7 +82,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 }
 
 fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)> {
-    // A supervisor has already printed the warnings.
+    // The supervisor, if there is one, already printed the warnings.
     if !args.supervised {
         for warning in settings.config.warnings() {
             warn(warning);

@@ -33,14 +33,14 @@ pub(crate) struct AddressCache {
 
 struct Host {
     url: Url,
-    /// In the resolver's order of preference. Empty until a lookup has succeeded.
+    /// In the resolver's order of preference. Empty until a lookup succeeds.
     addresses: Vec<SocketAddr>,
-    /// Why the last lookup has failed.
+    /// Why the last lookup failed.
     error: Option<String>,
     state: LookupState,
-    /// When the last lookup has started.
+    /// When the last lookup started.
     looked_up: Option<Duration>,
-    /// Whether an attempt has failed since the last lookup.
+    /// Whether an attempt failed since the last lookup.
     has_failed: bool,
 }
 
@@ -89,7 +89,8 @@ impl AddressCache {
 
     /// Reacts to the failure of all known endpoints, or to the lack of any.
     ///
-    /// Postponed lookups now run on the calling thread. They may block for long, but the call has no better option.
+    /// Postponed lookups now run on the calling thread. They may block for a long time, but the call cannot proceed in
+    /// any other way.
     pub(crate) fn handle_outage(&self, transport: &impl Transport) {
         let mut postponed = Vec::new();
         for (index, host) in self.hosts.lock().iter_mut().enumerate() {
@@ -105,7 +106,7 @@ impl AddressCache {
         }
     }
 
-    /// Explains for each url without an address why it has none.
+    /// Returns the reason for each url that is still without an address.
     pub(crate) fn failures(&self) -> Vec<Failure> {
         let hosts = self.hosts.lock();
         hosts.iter().filter(|host| host.addresses.is_empty()).map(Host::failure).collect()

@@ -19,7 +19,7 @@ use crate::timeouts::{self, CallTimer, ResponseTimes};
 use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Timing, Transport};
 use crate::url::Url;
 
-/// The longest pause after all servers have failed. It adds to the time of a failover.
+/// The longest pause after a round in which all servers failed. It adds to the time of a failover.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// For how long a server holds a long poll.
@@ -90,7 +90,7 @@ impl<T: Transport> Caller<T> {
         self.retry(&Request::Query { body }, self.deadline(), |_| {})
     }
 
-    /// Waits at one server until the answer has another digest, or the wait ends. Makes only one attempt.
+    /// Waits at one server until the digest of the answer changes, or the wait ends. Makes only one attempt.
     pub(crate) fn long_poll(&self, body: &[u8], unless: &str) -> Reply {
         let request = Request::LongPoll { body, unless, wait: LONG_POLL_WAIT };
         let timeouts = timeouts::for_long_poll(&request, LONG_POLL_WAIT, self.timeout);
@@ -130,7 +130,7 @@ impl<T: Transport> Caller<T> {
         reading.estimate(self.transport.now()).map(RequestId::at)
     }
 
-    /// Tries all endpoints in rounds, until there is a result or the deadline has passed. `observe` sees every reply.
+    /// Tries all endpoints in rounds, until there is a result or the deadline passes. `observe` sees every reply.
     fn retry(
         &self,
         request: &Request<'_>,
@@ -164,7 +164,7 @@ impl<T: Transport> Caller<T> {
                 Reply::Problem(problem) => return Err(Error::Service(problem)),
                 Reply::NotSent(reason) | Reply::Lost(reason) => reason,
             };
-            // If the deadline has cut this attempt short, an earlier one explains more.
+            // If the deadline cut this attempt short, the reason of an earlier one is more informative.
             if self.time_until(deadline).is_some() || !reasons.contains_key(&endpoint) {
                 reasons.insert(endpoint, reason);
             }
@@ -189,7 +189,7 @@ impl<T: Transport> Caller<T> {
                 if let (Some(time), Timing::Responded(delay)) =
                     (success.cluster_time, attempt.timing)
                 {
-                    // The time is in the header, and a large body may have taken long after that.
+                    // The time is in the header, and downloading a large body can take long after that.
                     let download = now.saturating_sub(started + delay);
                     let received = self.transport.now();
                     let reading = ClockReading { cluster_time: time + download, received };

@@ -27,16 +27,16 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Calls a service. The four types are those of its `StateMachine` and its `Service`.
 ///
-/// Any number of threads can use a client at once. Clones are cheap, and share the connections.
-/// The [crate's documentation](crate) has an example.
+/// Any number of threads can use a client at once. Clones are cheap, and share the connections. See the [crate's
+/// documentation](crate) for an example.
 ///
 /// Keep a client instead of creating one for each command. It takes the cluster's time for its ids from the responses of the
 /// last 10 s, so the local clock may be wrong. Without a recent response, it must first ask a server.
 ///
 /// # Failover
 ///
-/// A call begins at the leader if its `public_url` is one of the client's urls, and otherwise at the server that answered
-/// last. After a failure, it tries the next server at once. When all have failed, it pauses for at most 250 ms.
+/// A call begins at the leader if its `public_url` is one of the client's urls, and otherwise at the server that
+/// answered last. After a failure, it tries the next server at once. If all of them fail, it pauses for at most 250 ms.
 ///
 /// # Timeouts
 ///
@@ -57,9 +57,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// Addresses are cached. While the client is in use, a background thread looks each name up again every 30 s, or every
 /// second while attempts fail. Calls do not wait for that, and keep the known addresses if it fails. The first call
-/// after a long pause may therefore reach an address that has passed to another machine, which only `https` detects.
+/// after a long pause may therefore reach an address that now belongs to another machine, which only `https` detects.
 ///
-/// If the process cannot start a thread, a call does the lookup itself once all known addresses have failed. Slow name
+/// If the process cannot start a thread, a call does the lookup itself after all known addresses fail. Slow name
 /// servers can then make it exceed its timeout.
 pub struct Client<Command, Response, Query, Answer> {
     caller: Arc<Caller<Http>>,
@@ -95,11 +95,11 @@ pub enum BuildError {
     /// The list of urls is empty.
     #[error("the client needs the url of at least one server")]
     NoUrls,
-    /// This url does not begin with `http://` or `https://` and a host, or it has an invalid port, a user, a
-    /// query, a fragment, or more than 2,048 bytes.
+    /// This url does not begin with `http://` or `https://` and a host, or it contains an invalid port, a user, a query
+    /// or a fragment, or it is longer than 2,048 bytes.
     #[error("the url {0:?} must have the form http://HOST:PORT or https://HOST:PORT")]
     InvalidUrl(String),
-    /// The token is empty, or it has a character other than visible ASCII.
+    /// The token is empty, or it contains a character other than visible ASCII.
     #[error("the token must consist of visible ASCII characters, without spaces or line breaks")]
     InvalidToken,
     /// A root certificate is not an X.509 certificate in PEM.
@@ -171,7 +171,7 @@ where
     ///
     /// # Errors
     ///
-    /// [`NotApplied`](ProposeError::NotApplied) if each attempt is known to have had no effect. Otherwise
+    /// [`NotApplied`](ProposeError::NotApplied) if it is certain that no attempt took effect. Otherwise
     /// [`Unknown`](ProposeError::Unknown), with the id.
     pub fn propose(&self, command: &Command) -> Result<Response, ProposeError> {
         self.caller.propose(command)
@@ -179,8 +179,8 @@ where
 
     /// Works like [`propose`](Self::propose), with an id from [`new_id`](Self::new_id) or from an error.
     ///
-    /// If the service has already applied the command, this returns the first response. The earlier call may have
-    /// been in another process. It must have sent the same command.
+    /// If the service already applied the command, this returns the first response. The earlier call can come from
+    /// another process. Both calls must send the same command.
     ///
     /// # Errors
     ///
@@ -210,7 +210,7 @@ where
     ///
     /// It may skip answers, but it never goes back to an earlier state, even after a failover.
     ///
-    /// After [`Error::TimedOut`], the watch continues. Its next answer is the current one, even if that has not changed.
+    /// After [`Error::TimedOut`], the watch continues. Its next answer is the current one, even if it is unchanged.
     /// After any other error, it ends.
     ///
     /// The watch leaves a killed server at once. It needs about 16 s to notice a frozen or cut-off one.

@@ -25,7 +25,7 @@ impl ClockReading {
     /// Returns the cluster's time since 1970, unless the reading is too old.
     pub(crate) fn estimate(&self, now: Now) -> Option<Duration> {
         let age = now.monotonic.saturating_sub(self.received.monotonic);
-        // Only the wall clock shows that the machine was suspended. If it has jumped, a new reading does no harm.
+        // Only the wall clock shows that the machine was suspended. If it merely jumped, a new reading does no harm.
         let wall_age = now.wall.duration_since(self.received.wall);
         let clocks_agree = wall_age.is_ok_and(|wall_age| wall_age.abs_diff(age) < MAX_DISAGREEMENT);
         if age >= MAX_AGE || !clocks_agree {

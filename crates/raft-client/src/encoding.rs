@@ -8,7 +8,7 @@ use crate::error::Error;
 /// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not overflow the stack.
 const MAX_DEPTH: usize = 128;
 
-/// Encodes a value in MessagePack. Fields have names, so a later version of the service can add some.
+/// Encodes a value in MessagePack. Fields are encoded by name, so a later version of the service can add some.
 pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
     rmp_serde::to_vec_named(value).map_err(|error| Error::Encode(error.into()))
 }

@@ -4,25 +4,25 @@ use std::fmt;
 
 use serde::Deserialize;
 
-/// Why a call has no result.
+/// Why a call failed.
 ///
 /// For a command, this is only the cause. [`ProposeError`](crate::ProposeError) says whether it may have been applied.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No server has given a result within the [timeout](crate::Builder::timeout). A later call may succeed.
+    /// No server returned a result within the [timeout](crate::Builder::timeout). A later call may succeed.
     #[error("no server has given a result in time{}", list(.failures))]
     TimedOut {
-        /// The last failure at each address that the client has tried, and each name that it could not resolve.
+        /// The last failure at each address that the client tried, and each name that it could not resolve.
         failures: Vec<Failure>,
     },
-    /// The service has responded with an error that an immediate retry does not cure.
+    /// The service responded with an error that an immediate retry does not cure.
     #[error(transparent)]
     Service(Problem),
-    /// The `Serialize` implementation of the command or query has failed.
+    /// The `Serialize` implementation of the command or query failed.
     #[error("cannot encode the request")]
     Encode(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The result does not have the type that the client expects.
+    /// The result is not of the type that the client expects.
     #[error("cannot decode the result; check that the client has the same types as the service")]
     Decode(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -43,7 +43,7 @@ pub struct Problem {
     this_attempt_applied: Option<String>,
 }
 
-/// An attempt or a name lookup that has failed.
+/// A failed attempt or name lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {
@@ -61,7 +61,7 @@ impl Problem {
 
     /// Returns whether the same request may soon succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        // An id that is ahead of the cluster's time becomes valid when that time has come.
+        // An id that is ahead of the cluster's time becomes valid once that time catches up.
         matches!(self.status, 408 | 429 | 502..=504) || self.is_wrong_clock()
     }
 

@@ -52,8 +52,8 @@ pub(crate) struct Http {
 
 /// A body that can be read only once, and that shows afterwards whether it was.
 ///
-/// It keeps the HTTP library from repeating a request by itself, such as after a pooled connection has failed. It also
-/// means that "not sent" does not depend on the kind of its error: no server can apply a command that was never read.
+/// It keeps the HTTP library from repeating a request by itself, such as after a pooled connection fails. It also means
+/// that "not sent" does not depend on the kind of its error: no server can apply a command that was never read.
 struct OneShotBody<'a> {
     unread: &'a [u8],
     was_read: bool,
@@ -65,7 +65,7 @@ impl Http {
         Self { pools, lookups: Arc::default(), authorization, created: Instant::now() }
     }
 
-    /// Sends a request, and returns when the head of its response has arrived.
+    /// Sends a request, and returns when the head of its response arrives.
     fn post(
         &self,
         url: &Url,
@@ -176,7 +176,7 @@ fn media_type(request: &Request<'_>) -> &'static str {
     if let Request::NewId = request { JSON } else { MESSAGE_PACK }
 }
 
-/// Reads a response. It counts as lost unless it has the form that the service gives it.
+/// Reads a response. It counts as lost unless it looks like a response from the service.
 fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Reply, ureq::Error> {
     let body = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_vec()?;
     let status = response.status();

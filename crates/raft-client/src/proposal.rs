@@ -13,19 +13,19 @@ pub enum ProposeError {
     NotApplied(#[source] Error),
     /// The command may have been applied, or may be applied later. To propose it under a new id could apply it twice.
     ///
-    /// Pass the id to [`propose_once`](crate::Client::propose_once) once the cause is resolved.
-    /// Some causes are permanent, such as an expired id or a response that the service has lost. In
-    /// that case, only a query can show whether the command was applied.
+    /// Pass the id to [`propose_once`](crate::Client::propose_once) once the cause is resolved. Some causes are
+    /// permanent, such as an expired id or a response that the service lost. In that case, only a query can show
+    /// whether the command was applied.
     #[error("the command with the id {id} may have been applied")]
     Unknown {
         /// The id of the command.
         id: RequestId,
-        /// Why the client has given up.
+        /// Why the client gave up.
         source: Error,
     },
 }
 
-/// All attempts with one id. Once a command has an id, only this type makes its errors.
+/// All attempts with one id. Once an id is assigned to a command, only this type creates its errors.
 ///
 /// `is_ambiguous` is never cleared, because a refusal says nothing about an earlier attempt.
 pub(crate) struct Proposal {

@@ -10,7 +10,7 @@ use crate::addresses::Endpoint;
 /// The leader may be reachable for the other servers, and not for this client. Each call would then wait for it first.
 const DISTRUST: Duration = Duration::from_secs(10);
 
-/// What all calls of a client have learned about the endpoints.
+/// The state of the endpoints, as observed by all calls of a client.
 #[derive(Default)]
 pub(crate) struct Routing {
     preferred: Option<Endpoint>,
@@ -18,7 +18,7 @@ pub(crate) struct Routing {
 }
 
 impl Routing {
-    /// Returns the most promising endpoint that a call has not yet tried in its current round.
+    /// Returns the most promising endpoint that a call did not try yet in its current round.
     pub(crate) fn choose(&self, endpoints: &[Endpoint], tried: &[Endpoint]) -> Option<Endpoint> {
         let untried = endpoints.iter().copied().filter(|endpoint| !tried.contains(endpoint));
         untried.min_by_key(|endpoint| {
@@ -29,7 +29,7 @@ impl Routing {
         })
     }
 
-    /// Prefers the leader that the server has named, or else the server itself.
+    /// Prefers the leader that the server named, or else the server itself.
     pub(crate) fn handle_success(
         &mut self,
         endpoint: Endpoint,
@@ -57,7 +57,7 @@ impl Routing {
         }
     }
 
-    /// Returns the endpoint of this url that has gone longest without a failure, unless even that one is distrusted.
+    /// Returns the endpoint of this url with the longest time since a failure, unless even that one is distrusted.
     fn trusted_endpoint(
         &self,
         url: usize,

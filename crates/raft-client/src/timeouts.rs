@@ -17,8 +17,8 @@ use crate::transport::{Attempt, Reply, Request, Timeouts, Timing};
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// A working server responds within 5 s after it has received a request, if only with 503. The exception is a proposed
-/// command that waits behind unusually slow ones, which the further doubling covers.
+/// A working server responds within 5 s of receiving a request, if only with 503. The exception is a proposed command
+/// that waits behind unusually slow ones, which the further doubling covers.
 const WORKING_SERVER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Slow responses suggest a slow link, on which connecting also takes longer, but only up to this time.
@@ -31,7 +31,7 @@ const WINDOW: Duration = Duration::from_secs(30);
 /// The slowest upload that the timeouts allow for.
 const MIN_BYTES_PER_SECOND: usize = 16 << 10;
 
-/// What all calls of a client have learned about response times.
+/// The response times, as observed by all calls of a client.
 #[derive(Default)]
 pub(crate) struct ResponseTimes {
     estimates: BTreeMap<Class, Estimate>,
@@ -40,10 +40,10 @@ pub(crate) struct ResponseTimes {
 /// The timeouts of one call.
 pub(crate) struct CallTimer {
     class: Class,
-    /// The time for the body at the minimum rate. A body that has left the process may still wait in the buffers of
-    /// the network, where its progress is invisible.
+    /// The time for the body at the minimum rate. A body that left the process may still wait in the buffers of the
+    /// network, where its progress is invisible.
     upload: Duration,
-    /// Zero until an attempt of this call has timed out.
+    /// Zero until an attempt of this call times out.
     backed_off: Duration,
     connect: Duration,
     has_connect_timed_out: bool,
@@ -53,7 +53,7 @@ pub(crate) struct CallTimer {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     kind: Kind,
-    /// The binary logarithm of the upload time in seconds. All bodies below 16 KiB have `None`.
+    /// The binary logarithm of the upload time in seconds. It is `None` for all bodies below 16 KiB.
     size: Option<u32>,
 }
 
@@ -117,8 +117,8 @@ impl CallTimer {
         match attempt.timing {
             Timing::Responded(response_time) => {
                 estimate.add_sample(response_time, now);
-                // Karn's problem: a retry may be fast only because the abandoned attempt has done the work. Such a
-                // sample cannot lower a maximum, but it must not end the back-off. Neither must a quick refusal.
+                // Karn's problem: a retry may be fast only because the abandoned attempt did the work. Such a sample
+                // cannot lower a maximum, but it must not end the back-off. Neither must a quick refusal.
                 if self.backed_off.is_zero() && matches!(attempt.reply, Reply::Success(_)) {
                     estimate.backed_off = Duration::ZERO;
                 }
@@ -134,7 +134,7 @@ impl CallTimer {
 
     /// Allows more time for connecting in the next round, if this one needed it.
     ///
-    /// Within a round the timeout stays short, because a name may have many addresses that drop all packets.
+    /// Within a round the timeout stays short, because a name may resolve to many addresses that drop all packets.
     pub(crate) fn finish_round(&mut self) {
         if self.has_connect_timed_out {
             self.connect = MAX_CONNECT_TIMEOUT.min(self.connect * 2);

@@ -27,7 +27,7 @@ pub(crate) trait Transport {
 
     fn take_finished_lookups(&self) -> Vec<FinishedLookup>;
 
-    /// Blocks until a background lookup has finished, or for the timeout.
+    /// Blocks until a background lookup finishes, or the timeout expires.
     fn await_lookup(&self, timeout: Duration);
 
     fn now(&self) -> Now;
@@ -74,7 +74,7 @@ pub(crate) enum Request<'a> {
     Query {
         body: &'a [u8],
     },
-    /// A query that waits until its answer has another digest.
+    /// A query that waits until the digest of its answer changes.
     LongPoll {
         body: &'a [u8],
         unless: &'a str,
@@ -91,7 +91,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// How one attempt has ended.
+/// How one attempt ended.
 pub(crate) struct Attempt {
     pub reply: Reply,
     pub timing: Timing,
@@ -102,20 +102,20 @@ pub(crate) enum Timing {
     /// The response began this long after the start of the attempt.
     Responded(Duration),
     ConnectTimedOut,
-    /// Another timeout has expired.
+    /// Another timeout expired.
     TimedOut,
-    /// The attempt has failed for a reason that says nothing about time.
+    /// The attempt failed for a reason that says nothing about time.
     Failed,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Success(Success),
-    /// The service has responded with an error.
+    /// The service responded with an error.
     Problem(Problem),
-    /// The body has not left this process, for the given reason.
+    /// The body never left this process, for the given reason.
     NotSent(String),
-    /// The request may have arrived, but no response of the service has. A proxy may have responded instead.
+    /// The request may have arrived, but no response came from the service. A proxy may have responded instead.
     Lost(String),
 }
 
@@ -123,7 +123,7 @@ pub(crate) enum Reply {
 pub(crate) struct Success {
     /// The cluster's time since 1970.
     pub cluster_time: Option<Duration>,
-    /// Empty if a long poll has ended without a change.
+    /// Empty if a long poll ended without a change.
     pub body: Vec<u8>,
     /// The digest of an answer.
     pub digest: Option<String>,

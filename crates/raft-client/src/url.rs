@@ -9,9 +9,9 @@ const MAX_BYTES: usize = 2048;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Url {
-    /// Has no trailing slash, so that a path can be appended.
+    /// Never ends with a slash, so that a path can be appended.
     text: String,
-    /// An IPv6 address has no brackets here.
+    /// An IPv6 address is stored without brackets.
     host: String,
     port: u16,
     is_https: bool,

@@ -15,7 +15,7 @@ const ID: &str = "019b7851-5a00-7cc3-98c4-dc0c0c07398f";
 /// Nothing listens at this port.
 const DEAD_URL: &str = "http://127.0.0.1:1";
 
-/// What a server does after it has read a request.
+/// The behaviour of a server after it reads a request.
 enum Step {
     Respond(String),
     RespondAndClose(String),
@@ -57,7 +57,7 @@ impl Server {
     }
 }
 
-/// Reads a request, and returns its head. Returns `None` if the client has closed the connection.
+/// Reads a request, and returns its head. Returns `None` if the client closed the connection.
 fn read_request(stream: &mut BufReader<TcpStream>) -> Option<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {

@@ -49,7 +49,7 @@ struct WhichKeys {
     retire: bool,
 }
 
-/// What the command does.
+/// The task that the options select.
 pub(crate) enum Task<'a> {
     /// Generates a key in this file.
     One(&'a Path),

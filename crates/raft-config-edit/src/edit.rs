@@ -1,7 +1,7 @@
 //! Changes servers in the text of a configuration, and keeps all other bytes.
 //!
-//! Each function returns `None` if the text is not a configuration with these servers. Keys and the names of fields have
-//! no characters that JSON escapes.
+//! Each function returns `None` if the text is not a configuration with these servers. Keys and the names of fields
+//! contain no characters that JSON escapes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +28,7 @@ pub(super) fn with_field(text: &str, pid: Pid, name: &str, json: &str) -> Option
     Some(replaced(text, end..end, &format!(",{space}\"{name}\": {json}")))
 }
 
-/// Adds a server that has only its pid, after the others.
+/// Adds a server whose only field is its pid, after the others.
 pub(super) fn with_server(text: &str, pid: Pid) -> Option<String> {
     let document = Document::parse(text)?;
     let end = range(document.servers.last()?.json, text).end;
@@ -132,7 +132,7 @@ fn replaced(text: &str, range: Range<usize>, by: &str) -> String {
     text
 }
 
-/// Returns the space before a further element: a line break and an indentation, if the first element has them.
+/// Returns the space before a further element: a line break and an indentation, if they precede the first element.
 fn separator(elements: &str) -> &str {
     let length = elements.len() - elements.trim_start().len();
     let space = &elements[..length];
@@ -157,7 +157,7 @@ mod tests {
         without_old_key(text, Pid::new(2))
     }
 
-    /// Returns a configuration in which server 2 has these keys, with unusual spaces and cases.
+    /// Returns a configuration in which server 2 lists these keys, with unusual spaces and cases.
     fn text(keys: &str) -> String {
         let keys = keys.replace("NEW", NEW);
         format!(

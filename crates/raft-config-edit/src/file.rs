@@ -41,7 +41,7 @@ impl<'a> ConfigFile<'a> {
         &self.text
     }
 
-    /// Returns the JSON of a server's field, as the text has it.
+    /// Returns the JSON of a server's field, exactly as it appears in the text.
     pub fn field(&self, pid: Pid, name: &str) -> Option<&str> {
         edit::field_of(&self.text, pid, name)
     }
@@ -51,7 +51,7 @@ impl<'a> ConfigFile<'a> {
         self.edit(pid, |text| edit::with_field(text, pid, name, json))
     }
 
-    /// Adds a server that has only its pid. The earlier edits must have left valid JSON.
+    /// Adds a server whose only field is its pid. The text must still be valid JSON after the earlier edits.
     pub fn add_server(&mut self, pid: Pid) -> Result<()> {
         self.edit(pid, |text| edit::with_server(text, pid))
     }
@@ -67,7 +67,7 @@ impl<'a> ConfigFile<'a> {
         config.with_context(|| format!("{} would be invalid", self.path.display()))
     }
 
-    /// Replaces the file atomically, if the result is valid and the file has not changed since it was read.
+    /// Replaces the file atomically, if the result is valid and the file did not change since it was read.
     pub fn save(self) -> Result<()> {
         self.edited_config()?;
         if self.text == self.original {

@@ -80,7 +80,7 @@ pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
 ///
 /// # Errors
 ///
-/// If the file is unreadable, or has no key.
+/// If the file is unreadable, or contains no key.
 pub fn load(path: &Path, pid: Pid) -> Result<SecretKey, KeyFileError> {
     if path.is_dir() { SecretKey::load(key_path(path, pid)) } else { SecretKey::load(path) }
 }

@@ -2,8 +2,7 @@
 //!
 //! # Invariants
 //!
-//! - Each client has [`OWN_BYTES`] for itself, so a client with small replies never waits for
-//!   another client.
+//! - Each client gets [`OWN_BYTES`] for itself, so a client with small replies never waits for another client.
 //! - Beyond that, all clients together hold at most [`SHARED_BYTES`].
 //! - Clients get shared memory in the order of their arrival, so small reservations cannot starve a large one.
 

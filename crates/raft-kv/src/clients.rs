@@ -31,7 +31,7 @@ pub struct Clients {
     limit: usize,
     /// Becomes `None` when the server stops.
     open: Mutex<Option<Open>>,
-    /// Disconnects when the server stops and all connections have ended.
+    /// Disconnects when the server stops and all connections are closed.
     ended: Receiver<()>,
 }
 
@@ -91,7 +91,7 @@ impl Clients {
         }
     }
 
-    /// Stops waiting for requests, and blocks until those that have arrived are answered.
+    /// Stops waiting for requests, and blocks until those already received are answered.
     pub fn drain(&self, timeout: Duration) -> Result<(), DrainTimedOut> {
         let open = self.open.lock().take();
         if let Some(open) = open {
@@ -107,7 +107,7 @@ impl Clients {
 }
 
 impl Open {
-    /// Frees a place, so that idle connections without a password cannot lock out the clients that have one.
+    /// Frees a slot, so that idle connections without a password cannot lock out the clients that know it.
     fn disconnect_oldest_unauthenticated(&mut self) {
         for (position, client) in self.clients.iter().enumerate() {
             let Some(client) = client.upgrade() else { continue };
@@ -140,7 +140,7 @@ impl Client {
     }
 
     fn shut_down(&self, direction: Shutdown) {
-        // This fails only if the connection has ended already.
+        // This fails only if the connection is already closed.
         let _ = self.stream.shutdown(direction);
     }
 }

@@ -8,10 +8,10 @@ use crate::reply::{MAX_REPLY_BYTES, Reply};
 
 /// A command with a limit for its cost: the bytes of stored values that it returns or copies.
 ///
-/// A short command can have a high cost, which each server pays in `apply`. The cost depends on the
-/// state, so the proposer cannot know it. It first proposes the command as a small one, which has
-/// no effect if it exceeds the limit. The proposer then reserves memory and proposes it again as a
-/// large one. This way, only a few large commands are in flight at a time.
+/// A short command can cause a high cost, which each server pays in `apply`. The cost depends on the state, so the
+/// proposer cannot know it. It first proposes the command as a small one, which has no effect if it exceeds the limit.
+/// The proposer then reserves memory and proposes it again as a large one. This way, only a few large commands are in
+/// flight at a time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Proposal {
     Small(Command),
@@ -21,7 +21,7 @@ pub enum Proposal {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
     Single(Operation),
-    /// Executes all operations, unless a watched key has changed.
+    /// Executes all operations, unless a watched key changed.
     Transaction {
         watched: Vec<(Bytes, Version)>,
         operations: Vec<Operation>,
@@ -143,7 +143,7 @@ impl Proposal {
 }
 
 impl Command {
-    /// Returns whether the command can have a [cost](Proposal).
+    /// Returns whether the command can incur a [cost](Proposal).
     pub fn has_cost(&self) -> bool {
         match self {
             Self::Single(operation) => operation.has_cost(),

@@ -155,7 +155,7 @@ impl<'a> Connection<'a> {
     }
 
     fn handle_local(&mut self, request: Local) -> io::Result<()> {
-        // Earlier replies keep their protocol. And if the client has left, this ends its pipeline of slow scans.
+        // Earlier replies keep their protocol. If the client disconnected, this also ends its pipeline of slow scans.
         self.await_in_flight(0)?;
         self.flush()?;
         let reply = match request {
@@ -199,7 +199,7 @@ impl<'a> Connection<'a> {
             return self.submit_costly(command);
         }
         let submitted = InFlight::submit(Proposal::Small(command), self.replica);
-        // If the replica is busy, the next command has a chance only after the earlier ones have ended.
+        // If the replica is busy, the next command can be accepted only after the earlier ones complete.
         let limit = if submitted.pending.is_ok() { MAX_IN_FLIGHT - 1 } else { 0 };
         self.in_flight.push_back(submitted);
         self.await_in_flight(limit)

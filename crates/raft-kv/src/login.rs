@@ -23,7 +23,7 @@ pub struct PasswordFile(pub PathBuf);
 #[derive(PartialEq)]
 pub struct Passwords(Vec<Password>);
 
-/// Has a fixed size, so that the time of a comparison does not show the length.
+/// Stored with a fixed size, so that the duration of a comparison does not reveal the length.
 #[derive(PartialEq)]
 struct Password {
     padded: [u8; secrets::MAX_CHARS],

@@ -16,7 +16,7 @@ use crate::budget::{Account, Reservation};
 use crate::reply::Reply;
 use crate::resp::Protocol;
 
-/// Replies go to the sending thread when they have this size, or when no further request has arrived.
+/// Replies go to the sending thread when they reach this size, or when no further request is waiting.
 const BATCH_BYTES: usize = 32 << 10;
 
 /// The memory that a batch takes in addition to its replies.
@@ -32,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct Output<'a> {
     account: &'a Account<'a>,
-    /// The budget bounds this queue, since each batch has a reservation.
+    /// The budget bounds this queue, since each batch holds a reservation.
     queue: Sender<ReplyBatch<'a>>,
     protocol: Protocol,
     /// The replies of the next batch, and their size.
@@ -61,7 +61,7 @@ impl<'a> Output<'a> {
         thread::Builder::new().spawn_scoped(scope, move || {
             let mut writer = BufWriter::with_capacity(BATCH_BYTES, Socket { stream, account });
             if send_all(batches, &mut writer).is_err() {
-                // This wakes the thread that reads. It fails only if the connection has ended already.
+                // This wakes the thread that reads. It fails only if the connection is already closed.
                 let _ = stream.shutdown(Shutdown::Both);
             }
         })?;
@@ -91,7 +91,7 @@ impl<'a> Output<'a> {
         self.account.has_capacity(self.bytes + BATCH_OVERHEAD_BYTES)
     }
 
-    /// Passes the replies to the sending thread. Blocks until the budget has space for them.
+    /// Passes the replies to the sending thread. Blocks until they fit into the budget.
     pub fn flush(&mut self) -> io::Result<()> {
         if self.replies.is_empty() {
             return Ok(());
@@ -100,12 +100,12 @@ impl<'a> Output<'a> {
         self.flush_with(reservation)
     }
 
-    /// Blocks until the budget has space for a reply that does not exist yet.
+    /// Reserves part of the budget for a reply that does not exist yet, and blocks until that is possible.
     pub fn reserve(&self, bytes: usize) -> Reservation<'a> {
         self.account.reserve(bytes)
     }
 
-    /// Passes the replies to the sending thread, which drops the reservation after it has sent them.
+    /// Passes the replies to the sending thread, which drops the reservation after sending them.
     pub fn flush_with(&mut self, reservation: Reservation<'a>) -> io::Result<()> {
         let mut replies = mem::take(&mut self.replies);
         replies.shrink_to_fit();

@@ -71,7 +71,7 @@ impl Pattern {
     }
 }
 
-/// How many tokens of a pattern have matched how many bytes of a key.
+/// How many tokens of a pattern matched how many bytes of a key.
 #[derive(Clone, Copy)]
 struct Position {
     token: usize,

@@ -22,12 +22,12 @@ pub enum Reply {
     String(Bytes),
     Null,
     Array(Vec<Reply>),
-    /// The reply to `EXEC` if a watched key has changed.
+    /// The reply to `EXEC` if a watched key changed.
     NullArray,
     Map(Vec<(Reply, Reply)>),
 }
 
-/// An error reply. Where Redis has the same error, it has the same text: clients match on it.
+/// An error reply. An error that also exists in Redis uses the same text, because clients match on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
     #[error("ERR unknown command '{name}', with args beginning with: {args}")]

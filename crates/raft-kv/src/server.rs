@@ -18,7 +18,7 @@ use crate::clients::Clients;
 use crate::login::PasswordFile;
 use crate::store::Store;
 
-/// How long a stopping server waits until its clients have their replies.
+/// How long a stopping server waits until its clients receive their replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a failed `accept`. A lack of file descriptors would otherwise cause a busy loop.
@@ -98,7 +98,7 @@ fn follow(passwords: &Arc<Reloadable<PasswordFile>>) -> Result<Reloader> {
 fn listen(address: &str, options: &ClientOptions) -> Result<TcpListener> {
     let listener = TcpListener::bind(address)
         .with_context(|| format!("cannot listen for clients at {address}"))?;
-    // The bound address decides, since the configuration may have a host name.
+    // The bound address decides, since the configuration may contain a host name.
     let is_loopback = listener.local_addr()?.ip().to_canonical().is_loopback();
     ensure!(
         is_loopback || options.password_file.is_some() || options.insecure,

@@ -298,7 +298,7 @@ impl Store {
     /// Returns whether the source exists.
     fn copy(&mut self, transfer: Transfer, allowance: &mut Allowance) -> Result<bool, Error> {
         let Some(value) = self.keys.get(&transfer.from) else { return Ok(false) };
-        // The two keys share the memory, also after a restart, but a snapshot has the value twice.
+        // The two keys share the memory, also after a restart, but a snapshot stores the value twice.
         allowance.pay(value.data.len())?;
         self.keys.insert(transfer.to, value.data.clone(), value.expires);
         Ok(true)

@@ -19,7 +19,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Returns whether the client has sent `MULTI`.
+    /// Returns whether the client sent `MULTI`.
     pub fn is_open(&self) -> bool {
         self.operations.is_some()
     }
@@ -44,7 +44,7 @@ impl Transaction {
         Ok(Reply::Status("QUEUED".into()))
     }
 
-    /// Makes `EXEC` fail, and returns the cause. A client may send `EXEC` before it has seen the error.
+    /// Makes `EXEC` fail, and returns the cause. A client may send `EXEC` before it sees the error.
     pub fn abort(&mut self, cause: Error) -> Error {
         self.is_aborted = true;
         cause

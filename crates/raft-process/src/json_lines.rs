@@ -14,8 +14,8 @@ use tracing_subscriber::registry::LookupSpan;
 /// Writes each event as one object, with its fields, `timestamp`, `level`, `target` and the fields of its `span`.
 pub(crate) struct JsonLines;
 
-/// The members of an object as JSON text, each after a comma. The request log has a line for each request, so this builds
-/// no tree of values.
+/// The members of an object as JSON text, each after a comma. The request log writes a line for each request, so this
+/// builds no tree of values.
 struct Members {
     text: Vec<u8>,
     result: fmt::Result,

@@ -1,4 +1,4 @@
-//! What the server programs of this project share, so that they behave alike under a supervisor.
+//! Code that the server programs of this project share, so that they behave alike under a supervisor.
 //!
 //! This package is a part of `raft-service`, `raft-kv` and `node`. Its API may change in any version.
 //!
@@ -6,7 +6,7 @@
 //!   never block.
 //! - [`ServerOptions`] and [`LogOptions`] are the common part of a replicated server's command line.
 //! - A [`Reloader`] keeps a [`Reloadable`] value, such as a certificate, up to date with its files.
-//! - [`secrets`] has the rules for files with tokens or passwords.
+//! - [`secrets`] defines the rules for files with tokens or passwords.
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
@@ -26,7 +26,7 @@ pub use printer::{Printer, STDERR, STDOUT};
 pub use program::{LogError, LogOptions, main, print_panics};
 pub use reload::{Reloadable, Reloader, Source, Trigger, Watcher, survive_sighup};
 
-/// Any error. The programs have different error types, and this package only prints them.
+/// Any error. The programs use different error types, and this package only prints them.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Returns an error and its causes in one line.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::keys::{MissingKeys, require_keys};
 
-/// The options that every server with a replica has. A program flattens them into its own parser.
+/// The options common to all servers with a replica. A program flattens them into its own parser.
 #[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
 // clap names a group after its struct, and a user's struct may have the same name.
@@ -35,7 +35,7 @@ pub struct ServerOptions {
     insecure_peers: bool,
 }
 
-/// What the options and their files say about one server.
+/// The settings of one server, from the options and the files that they name.
 #[derive(Debug)]
 pub struct ServerSettings {
     /// The settings for the replica.
@@ -66,7 +66,7 @@ pub struct ReplicaSettings {
     pub secret_key: Option<SecretKey>,
 }
 
-/// The addresses in a server's `info`, such as `localhost:8081`. They have not been resolved or checked.
+/// The addresses in a server's `info`, such as `localhost:8081`. They are neither resolved nor checked.
 #[derive(Debug)]
 pub struct Addresses {
     /// The address for clients.
@@ -81,7 +81,7 @@ pub enum SettingsError {
     /// The configuration is unreadable or invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The server is not listed, or has no `info`.
+    /// The server is not listed, or its entry lacks `info`.
     #[error("the configuration has no server {0} with an `info`; see --help")]
     NoInfo(Pid),
     /// A field of the server's `info` is missing, or has the wrong type.

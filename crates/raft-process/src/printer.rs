@@ -27,12 +27,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The standard output of the process.
 pub static STDOUT: Printer = Printer::new("stdout", |bytes| io::stdout().write_all(bytes));
 
-/// The standard error of the process. It has its own thread, so that errors appear while stdout is blocked.
+/// The standard error of the process. It is written by a separate thread, so that errors appear while stdout is
+/// blocked.
 pub static STDERR: Printer = Printer::new("stderr", |bytes| io::stderr().write_all(bytes));
 
 /// An output stream that drops lines rather than block its callers.
 ///
-/// Until [`start`](Self::start) has succeeded, it writes directly. A program can therefore report that it has no thread.
+/// Until [`start`](Self::start) succeeds, it writes directly. A program can therefore report that it cannot start a
+/// thread.
 #[derive(Debug)]
 pub struct Printer {
     name: &'static str,
@@ -47,7 +49,7 @@ pub(crate) struct Details<'a>(&'a Printer);
 
 enum Job {
     Print(Vec<u8>),
-    /// The thread drops this sender when it has printed all earlier lines.
+    /// The thread drops this sender after it prints all earlier lines.
     Drain(Sender<()>),
 }
 

@@ -95,13 +95,14 @@ pub enum LogError {
     /// It is not Unicode.
     #[error("cannot read RUST_LOG")]
     Unreadable(#[source] VarError),
-    /// It has a syntax error.
+    /// It contains a syntax error.
     #[error("RUST_LOG is not a filter, such as raft_replica=warn")]
     Invalid(#[source] ParseError),
 }
 
 impl LogOptions {
-    /// Logs to [`STDOUT`], with the filter in `RUST_LOG`. A subscriber that the program has installed stays in charge.
+    /// Logs to [`STDOUT`], with the filter in `RUST_LOG`. A subscriber that the program installed itself stays in
+    /// place.
     ///
     /// # Errors
     ///

@@ -44,7 +44,7 @@ pub trait Source: Display {
 /// The last accepted content of some files. A [`Watcher`] updates it.
 pub struct Reloadable<S: Source> {
     source: S,
-    /// Readers and the writer only copy or swap the pointer, so a poisoned lock has a whole value too.
+    /// Readers and the writer only copy or swap the pointer, so a poisoned lock still holds a complete value.
     current: RwLock<Arc<S::Value>>,
 }
 
@@ -86,9 +86,9 @@ impl<S: Source> fmt::Debug for Reloadable<S> {
 /// Why the files are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// Some time has passed. A tool may be in the middle of writing the files.
+    /// The polling interval elapsed. A tool may be in the middle of writing the files.
     Poll,
-    /// The process has received SIGHUP, so the files are complete.
+    /// The process received SIGHUP, so the files are complete.
     Signal,
 }
 
@@ -147,7 +147,7 @@ impl<S: Source> Watcher<S> {
     }
 }
 
-/// A thread that reloads files. It has no other job, because a file system can hang. Dropping this ends the thread.
+/// A thread that reloads files. It does nothing else, because a file system can hang. Dropping this ends the thread.
 #[derive(Debug)]
 pub struct Reloader(SigId);
 
@@ -163,7 +163,7 @@ impl Reloader {
         let reloader = Self(pipe::register(SIGHUP, handler)?);
         thread::Builder::new().name("reload".to_owned()).spawn(move || {
             loop {
-                // Each signal writes one byte, and one reload serves all that have arrived.
+                // Each signal writes one byte, and one reload serves all pending signals.
                 match signals.read(&mut [0; 64]) {
                     Ok(0) => return,
                     Ok(_) => reload(Trigger::Signal),

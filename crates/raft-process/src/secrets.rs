@@ -8,7 +8,7 @@ pub const MAX_CHARS: usize = 512;
 
 const ADVICE: &str = "create one with `openssl rand -hex 32`";
 
-/// A line that is neither empty nor a comment. It has no `Debug`, which could leak it.
+/// A line that is neither empty nor a comment. It does not implement `Debug`, which could leak it.
 #[derive(Clone, Copy)]
 pub struct Line<'a> {
     /// The number of the line in its file, from 1.
@@ -20,7 +20,7 @@ pub struct Line<'a> {
 /// Why a file with secrets is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// The file has only comments and empty lines.
+    /// The file contains only comments and empty lines.
     #[error("the file has only comments and empty lines, but needs a secret; {ADVICE}")]
     Missing,
     /// The secret in this line is easy to guess.
@@ -29,7 +29,7 @@ pub enum SecretError {
     /// The secret in this line is too long.
     #[error("the secret in line {0} has more than {MAX_CHARS} characters; {ADVICE}")]
     TooLong(usize),
-    /// The secret in this line has a character that is not visible ASCII.
+    /// The secret in this line contains a character that is not visible ASCII.
     #[error(
         "the secret in line {0} has a space, a control character or a character beyond ASCII; {ADVICE}"
     )]
@@ -40,7 +40,7 @@ pub enum SecretError {
 ///
 /// # Errors
 ///
-/// If the file has no other lines.
+/// If the file contains no other lines.
 pub fn lines(file: &str) -> Result<Vec<Line<'_>>, SecretError> {
     let mut lines = Vec::new();
     for (number, text) in (1..).zip(file.lines()) {
@@ -61,8 +61,8 @@ pub fn lines(file: &str) -> Result<Vec<Line<'_>>, SecretError> {
 ///
 /// # Errors
 ///
-/// If its length is out of range, or if it has a character that is not visible ASCII. An HTTP header cannot carry most of
-/// those, and a line with spaces is probably prose, such as a comment that begins with `//`.
+/// If its length is out of range, or if it contains a character that is not visible ASCII. An HTTP header cannot carry
+/// most of those, and a line with spaces is probably prose, such as a comment that begins with `//`.
 pub fn check(secret: &str, number: usize) -> Result<(), SecretError> {
     if !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(SecretError::InvalidCharacter(number));

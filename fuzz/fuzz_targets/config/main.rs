@@ -59,7 +59,7 @@ fn check_config(config: &Config) {
     assert!(again.warnings().is_empty(), "the round trip has no warnings");
 }
 
-/// Checks that either all servers have keys or none has, and that the keys are unique.
+/// Checks that keys are listed for all servers or for none, and that they are unique.
 fn check_keys(config: &Config) {
     let lists: Vec<&[PublicKey]> =
         config.pids().iter().map(|pid| config.public_keys(*pid)).collect();

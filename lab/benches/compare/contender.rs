@@ -46,7 +46,7 @@ pub struct Endpoint {
 
 pub struct Received {
     pub sender: usize,
-    /// Raw messages have none, because they all share one buffer.
+    /// `None` for raw messages, because they all share one buffer.
     pub number: Option<u64>,
     pub bytes: usize,
 }
@@ -150,7 +150,7 @@ fn dealer(context: &zmq::Context) -> Result<zmq::Socket> {
     Ok(socket)
 }
 
-/// Gives libzmq the two advantages that the library has: a tuned allocator, and one buffer for all messages.
+/// Gives libzmq the library's two advantages: a tuned allocator, and one buffer for all messages.
 fn from_sockets(
     layout: Layout,
     at: usize,

@@ -2,14 +2,13 @@
 
 use std::ptr;
 
-/// Blocks until libzmq has queued the message. libzmq neither copies it nor allocates memory for it.
+/// Blocks until libzmq queues the message. libzmq neither copies it nor allocates memory for it.
 #[allow(unsafe_code, reason = "only libzmq's C interface accepts shared memory")]
 pub fn send(socket: &mut zmq::Socket, message: &'static [u8]) -> zmq::Result<()> {
     let mut frame = zmq_sys::zmq_msg_t::default();
     let data = message.as_ptr().cast_mut().cast();
-    // SAFETY: The bytes are never freed, and libzmq only reads them. No other thread has the
-    // socket. Without a function that frees the bytes, the frame owns nothing, so it need not be
-    // closed.
+    // SAFETY: The bytes are never freed, and libzmq only reads them. No other thread uses the socket. Without a
+    // function that frees the bytes, the frame owns nothing, so it need not be closed.
     unsafe {
         if zmq_sys::zmq_msg_init_data(&mut frame, data, message.len(), None, ptr::null_mut()) < 0
             || zmq_sys::zmq_msg_send(&mut frame, socket.as_mut_ptr(), 0) < 0

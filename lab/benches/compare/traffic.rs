@@ -19,7 +19,7 @@ pub enum Traffic {
     Flood(Layout),
     /// Round trips begin at a fixed rate.
     Paced { per_second: u32 },
-    /// Each round trip begins when the previous one has ended.
+    /// Each round trip begins when the previous one ends.
     PingPong,
 }
 

@@ -50,7 +50,7 @@ pub struct Setup {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     Applied,
-    /// Returns whether this server leads and has answered a write.
+    /// Returns whether this server leads and answered a write.
     WriteIfLeader,
     Run(Load, Duration),
 }

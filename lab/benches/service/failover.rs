@@ -12,7 +12,7 @@ use crate::store::{Client, Put, Role};
 
 const KILLS_PER_ROUND: usize = 3;
 
-/// The kill comes at a random time within this one, so that it has no fixed place between two heartbeats.
+/// The kill comes after a random delay up to this one, so that it is not synchronized with the heartbeats.
 const MAX_DELAY_MILLIS: u64 = 200;
 
 pub struct Failover {
@@ -37,7 +37,7 @@ impl Failover {
         let leader = self.cluster.settle()?;
         let client = Client::new(self.cluster.urls())?;
         let put = Put { key: "key".to_owned(), value: "value".to_owned() };
-        // Afterwards, the client has a connection to the leader, and prefers it.
+        // Afterwards, the client is connected to the leader, and prefers it.
         let revision = client.propose(&put)?;
         thread::sleep(Duration::from_millis(fastrand::u64(..MAX_DELAY_MILLIS)));
 

@@ -33,7 +33,7 @@ const SATURATION_TIME: Duration = Duration::from_secs(3);
 const FULL_LOAD_WARM_UP: Duration = Duration::from_secs(2);
 const FULL_LOAD_TIME: Duration = Duration::from_secs(6);
 
-/// This exceeds the patience of the clients, so the number of waiting requests has stopped growing.
+/// This exceeds the patience of the clients, so the number of waiting requests no longer grows.
 const OVERLOAD_WARM_UP: Duration = Duration::from_secs(10);
 const OVERLOAD_TIME: Duration = Duration::from_secs(18);
 
@@ -54,7 +54,7 @@ struct Measurement {
     overload: LoadReport,
 }
 
-/// Prints each row as soon as it is measured, and fails at the end if one has missed the goal.
+/// Prints each row as soon as it is measured, and fails at the end if one missed the goal.
 pub fn run(options: &Options) -> Result<()> {
     isolate_mounts()?;
     let rows = if options.rows.is_empty() { Row::value_variants() } else { &options.rows };

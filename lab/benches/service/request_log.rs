@@ -21,7 +21,7 @@ pub fn measure(wrk: Wrk, rounds: usize) -> Result<Table> {
     for round in 1..=rounds {
         eprintln!("round {round} of {rounds}");
         for format in formats {
-            // Each turn has a new cluster, so that no side is slowed by a longer history than the others.
+            // Each turn starts a new cluster, so that no side is slowed by a longer history than the others.
             let cluster = match format {
                 Some(format) => Cluster::with_request_log(&Role::Store, format)?,
                 None => Cluster::on_loopback(&Role::Store)?,
@@ -38,7 +38,7 @@ pub fn measure(wrk: Wrk, rounds: usize) -> Result<Table> {
     Ok(table)
 }
 
-/// Fails unless each write has its line, because a server that drops lines would look too fast.
+/// Fails unless each write was logged, because a server that drops lines would look too fast.
 fn check_log(mut cluster: Cluster, leader: usize, writes: u64) -> Result<()> {
     cluster.terminate(leader)?;
     let log = fs::read_to_string(cluster.log_file(leader))?;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub type Client = raft_client::Client<Put, u64, Query, Answer>;
 
-/// What a worker process does.
+/// The role of a worker process.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
     Store,

@@ -1,4 +1,5 @@
-//! Many watchers in one thread. Each has a connection, and sends its next long poll as soon as it has a response.
+//! Many watchers in one thread. Each uses its own connection, and sends its next long poll as soon as it gets a
+//! response.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -35,7 +36,7 @@ pub struct Watchers {
 
 /// The responses to all watchers so far.
 pub struct Responses {
-    /// The answers that have differed from the previous one.
+    /// The answers that differed from the previous one.
     pub answers: usize,
     /// The responses with the status 503.
     pub unavailable: usize,
@@ -69,7 +70,7 @@ impl Watchers {
         Ok(Self { tasks, counters, _runtime: runtime })
     }
 
-    /// Fails if a watcher has ended.
+    /// Fails if a watcher ended.
     pub fn responses(&mut self) -> Result<Responses> {
         if let Some(result) = self.tasks.try_join_next() {
             let Err(error) = result?;

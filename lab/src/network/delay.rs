@@ -1,4 +1,4 @@
-//! A link with a delay between two TUN devices. Not every kernel has `netem`.
+//! A link with a delay between two TUN devices. Not every kernel provides `netem`.
 
 use std::sync::Arc;
 use std::thread;

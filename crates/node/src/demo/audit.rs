@@ -48,7 +48,7 @@ impl Audit {
         }
     }
 
-    /// Returns how many messages a server has not received yet.
+    /// Returns how many messages to a server are still in flight.
     pub fn pending(&self, to: Pid) -> usize {
         let links = self.links.get(&to).into_iter().flat_map(BTreeMap::values);
         links.map(|link| link.sent.len() - link.received).sum()

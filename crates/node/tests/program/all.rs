@@ -157,7 +157,7 @@ fn kill_server(node: &Process, pid: u32) {
     kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
 }
 
-/// Counts the servers that have left in order.
+/// Counts the servers that shut down cleanly.
 fn stopped(stdout: &[String]) -> usize {
     stdout.iter().filter(|line| line.contains("has stopped: ")).count()
 }

@@ -7,7 +7,7 @@ use harness::{Finished, Signal, Site, configuration};
 
 use crate::support::{RunNode, Terminal, supervised};
 
-/// Has the server read its files again, and waits until it reports these changes.
+/// Makes the server reload its files, and waits until it reports these changes.
 fn reload(server: &Terminal, changes: &str) {
     server.node.signal(Signal::HUP);
     await_changes(server, changes);

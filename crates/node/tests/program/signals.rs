@@ -28,7 +28,7 @@ fn a_leaving_server_still_shows_messages_and_ignores_sighup() {
     first.signal(Signal::HUP);
     let _second = site.server(2, &[]);
     first.stdout.until("peer 2 to all: hello there");
-    // Server 1 waits until server 3 has acknowledged its greeting.
+    // Server 1 waits until server 3 acknowledges its greeting.
     let _third = site.server(3, &[]);
     let Finished { code, stdout, .. } = first.finish();
     assert_eq!(code, Some(0), "{stdout:#?}");

@@ -61,7 +61,7 @@ impl RunNode for Site {
     }
 }
 
-/// Runs `node --all --stay` for three servers, until each has the greetings of the others.
+/// Runs `node --all --stay` for three servers, until each receives the greetings of the others.
 pub(crate) fn supervised() -> (Site, Process) {
     let site = Site::of(&[1, 2, 3]);
     let node = site.node(&["--all", "--stay"]);
@@ -71,7 +71,7 @@ pub(crate) fn supervised() -> (Site, Process) {
     (site, node)
 }
 
-/// Waits until the process at the other end has ended.
+/// Waits until the process at the other end exits.
 pub(crate) fn wait_for_the_end_of(mut connection: UnixStream) {
     connection.set_read_timeout(Some(BOUND)).unwrap();
     if let Err(error) = connection.read_to_end(&mut Vec::new()) {

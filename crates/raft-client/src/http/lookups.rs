@@ -1,4 +1,4 @@
-//! Runs the system's resolver on background threads, because it blocks and has no timeout.
+//! Runs the system's resolver on background threads, because it blocks and cannot time out.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -13,7 +13,7 @@ use crate::url::Url;
 
 #[derive(Default)]
 pub(super) struct Lookups {
-    /// Has at most one element for each url, since its next lookup starts only after this one was taken.
+    /// Contains at most one element for each url, since its next lookup starts only after this one was taken.
     finished: Mutex<Vec<FinishedLookup>>,
     has_finished: Condvar,
 }

@@ -24,7 +24,7 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Many load balancers close a connection after 60 s. A request that crosses their close would be ambiguous.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(50);
 
-/// Each connection has two buffers of this size. They also limit the headers.
+/// Each connection uses two buffers of this size. They also limit the headers.
 const BUFFER_BYTES: usize = 32 << 10;
 
 pub(super) struct Pools {

@@ -9,7 +9,7 @@ const GENEROUS: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(10);
 const PATIENT: Timeouts = Timeouts { connect: GENEROUS, response: GENEROUS, total: GENEROUS };
 
-/// This query has an empty body, so its request ends with the head.
+/// The body of this query is empty, so its request ends with the head.
 const QUERY: Request<'_> = Request::Query { body: &[] };
 
 const SUCCESS: &[u8] =
@@ -88,7 +88,7 @@ fn no_response_causes_a_panic_or_a_hang() {
             scope.spawn(|| {
                 let (mut stream, _) = listener.accept().unwrap();
                 read_head(&stream);
-                // The client may close the connection before it has read everything.
+                // The client may close the connection before it reads everything.
                 let _ = stream.write_all(&response);
             });
             let attempt = Http::new(None, &[]).send(&url("http"), address, &QUERY, PATIENT);

@@ -1,4 +1,4 @@
-//! What the result of a command promises.
+//! The guarantees that come with the result of a command.
 
 use serde::{Serialize, Serializer, ser};
 

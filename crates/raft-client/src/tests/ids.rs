@@ -1,4 +1,4 @@
-//! Ids have the cluster's time.
+//! Ids carry the cluster's time.
 
 use super::world::Behaviour::*;
 use super::world::{HOUR, SECOND, TIMEOUT, World};

@@ -9,7 +9,7 @@ use crate::caller::Caller;
 
 const NAME: &str = "service";
 
-/// Returns a client with one url, whose name has the addresses of these servers.
+/// Returns a client with one url, whose name resolves to the addresses of these servers.
 fn client(world: &World, servers: &[usize]) -> Caller<World> {
     world.state().names.insert(NAME, servers.to_vec());
     world.client_of([NAME], TIMEOUT)

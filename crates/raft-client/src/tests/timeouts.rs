@@ -7,7 +7,7 @@ use super::world::{HOUR, MILLISECOND, SECOND, TIMEOUT, World};
 use crate::caller::Caller;
 use crate::watcher::Watcher;
 
-/// Proposes a command of this size, and returns how many attempts it has needed.
+/// Proposes a command of this size, and returns how many attempts it needed.
 fn attempts_for(world: &World, client: &Caller<World>, bytes: usize) -> usize {
     world.state().attempts.clear();
     client.propose::<u64>(&"x".repeat(bytes)).unwrap();

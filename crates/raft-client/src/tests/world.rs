@@ -1,4 +1,4 @@
-//! A network, a service and clocks in virtual time. The service has one counter, and each command adds 1.
+//! A network, a service and clocks in virtual time. The service stores one counter, and each command adds 1.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, VecDeque};
@@ -50,7 +50,7 @@ pub enum Behaviour {
     Frozen,
     /// Applies the command, and closes the connection.
     DropsResponse,
-    /// Responds with 503, and has not proposed the command.
+    /// Responds with 503 without proposing the command.
     Busy,
     /// Responds with 503. It applies the command when it [thaws](State::thaw).
     CutOff,
@@ -237,7 +237,7 @@ impl Transport for World {
 }
 
 impl State {
-    /// Applies the commands that frozen and cut-off servers have kept.
+    /// Applies the commands that frozen and cut-off servers held back.
     pub fn thaw(&mut self) {
         for id in std::mem::take(&mut self.delayed) {
             self.apply(id);

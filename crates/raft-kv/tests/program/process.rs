@@ -8,7 +8,7 @@ use harness::{BOUND, BlockedOutput, Process, Signal, Site, poll};
 
 use crate::support::{Client, PROGRAM, connect, start};
 
-/// Starts server 1 with a blocked stdout and stderr, and waits until it has applied a write.
+/// Starts server 1 with a blocked stdout and stderr, and waits until it applies a write.
 fn start_blocked(site: &Site, output: &BlockedOutput) -> Process {
     let mut server = site.server_command(PROGRAM, 1, &[]);
     let process = Process::spawn(server.stdout(output.stdio()).stderr(output.stdio()));

@@ -27,7 +27,7 @@ enum Request {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<Types>),
     Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, u64),
-    /// The rest of the connection has only appends.
+    /// The rest of the connection carries only appends.
     Stream,
 }
 

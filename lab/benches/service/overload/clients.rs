@@ -32,13 +32,13 @@ struct Shared {
     address: SocketAddr,
     kind: Kind,
     body: Vec<u8>,
-    /// With TLS, each request has a new connection.
+    /// With TLS, each request opens a new connection.
     tls: Option<TlsConnector>,
     idle: Mutex<Vec<TcpStream>>,
     last_failure: Mutex<String>,
 }
 
-/// How many requests have ended in each way per second, and how long they took.
+/// How many requests ended in each way per second, and how long they took.
 #[derive(Clone, Copy, Default)]
 pub struct LoadReport {
     pub served: f64,
@@ -60,9 +60,9 @@ struct Finished {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Outcome {
-    /// A complete response with the status 200 has arrived in time.
+    /// A complete response with the status 200 arrived in time.
     Served,
-    /// The response has another status, or the connection has failed.
+    /// The response has another status, or the connection failed.
     Refused,
     GivenUp,
 }
@@ -83,7 +83,7 @@ impl Clients {
         self.0.last_failure.lock().clone()
     }
 
-    /// Lets each connection send its next request as soon as it has a response. Returns the served ones per second.
+    /// Lets each connection send its next request as soon as it gets a response. Returns the served ones per second.
     ///
     /// The time includes the requests that are in flight at its end, so a partial batch does not distort the rate.
     pub async fn closed_loop(&self, connections: usize, time: Duration) -> f64 {

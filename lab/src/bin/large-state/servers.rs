@@ -30,22 +30,22 @@ pub struct Server {
     peer_address: SocketAddr,
     client_address: SocketAddr,
     program: PathBuf,
-    /// Has the output of the latest process.
+    /// Receives the output of the latest process.
     log: PathBuf,
-    /// The most memory of its own that any process of this server has had, in bytes.
+    /// The peak private memory of any process of this server, in bytes.
     peak_memory: Arc<AtomicU64>,
     process: Option<Process>,
     /// Dropped after the process.
     cgroup: Cgroup,
 }
 
-/// What a process has passed through system calls on files, whether or not the page cache had it.
+/// The bytes that a process passed through system calls on files, including those served by the page cache.
 pub struct Traffic {
     pub read_bytes: u64,
     pub written_bytes: u64,
 }
 
-/// The part of a database that has arrived from the leader.
+/// The part of a database that was received from the leader so far.
 pub struct Incoming {
     /// Differs for each transfer.
     pub name: PathBuf,
@@ -94,7 +94,7 @@ impl Server {
         Ok(())
     }
 
-    /// Sends SIGKILL. Fails if the process has already ended.
+    /// Sends SIGKILL. Fails if the process already exited.
     pub fn kill(&mut self) -> Result<()> {
         self.ensure_running()?;
         self.process = None;
@@ -138,12 +138,12 @@ impl Server {
         Ok(value as i64)
     }
 
-    /// Returns how many checkpoints the current process has taken.
+    /// Returns how many checkpoints the current process took.
     pub fn checkpoints(&self) -> Result<usize> {
         self.count_in_log("a snapshot contains all entries")
     }
 
-    /// Returns how many databases the current process has got from a leader.
+    /// Returns how many databases the current process received from a leader.
     pub fn received_snapshots(&self) -> Result<usize> {
         self.count_in_log("the leader has sent a snapshot")
     }
@@ -174,7 +174,7 @@ impl Server {
 
     /// Prints the end of the log, to explain a failure.
     pub fn print_log(&self) {
-        // A server that has never started has no log.
+        // A server that never started has no log.
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<_> = log.lines().collect();
         let last_lines = &lines[lines.len().saturating_sub(15)..];
@@ -209,7 +209,7 @@ impl Server {
     }
 }
 
-/// Runs until the process has ended. The kernel keeps no peak of the memory without files.
+/// Runs until the process exits. The kernel keeps no peak of the memory without files.
 fn sample_memory(process_id: u32, peak: &AtomicU64) {
     while let Ok(kibibytes) = own_kibibytes(process_id) {
         peak.fetch_max((kibibytes as u64) << 10, Ordering::Relaxed);

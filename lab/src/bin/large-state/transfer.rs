@@ -9,9 +9,9 @@ use crate::servers::Server;
 
 #[derive(Default)]
 pub struct Transfer {
-    /// The files that have been seen. A transfer that begins anew has another one.
+    /// The files seen so far. A transfer that starts over uses a new file.
     pub names: BTreeSet<PathBuf>,
-    /// What the second process has written during the transfer, beyond the growth of the file.
+    /// The bytes that the second process wrote during the transfer, beyond the growth of the file.
     pub repeated_bytes: u64,
 }
 
@@ -45,7 +45,7 @@ impl Transfer {
         server.await_ready()
     }
 
-    /// Returns how many bytes have arrived, if a transfer is under way.
+    /// Returns how many bytes were received, if a transfer is under way.
     fn observe(&mut self, server: &Server) -> Option<u64> {
         let incoming = server.incoming()?;
         self.names.insert(incoming.name);

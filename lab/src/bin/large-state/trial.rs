@@ -246,7 +246,7 @@ impl Trial {
     fn check_memory(&mut self) {
         for server in &self.servers {
             let peak = server.take_peak_memory();
-            // A server that has not started yet has no memory.
+            // A server that was never started uses no memory.
             if peak > 0 {
                 let what = format!("own memory of server {}", server.pid);
                 self.goals.check_bytes(&what, peak, MAX_SERVER_MEMORY);
@@ -264,7 +264,7 @@ impl Trial {
 
 /// Creates the directory beside this program, since `/tmp` may be in memory.
 ///
-/// Its name is fixed, so that a trial deletes what an interrupted one has left.
+/// Its name is fixed, so that a trial deletes what an interrupted one left behind.
 fn create_directory() -> Result<TempDir> {
     const NAME: &str = "large-state-data";
     let program = env::current_exe()?;

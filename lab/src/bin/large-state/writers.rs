@@ -1,4 +1,4 @@
-//! The clients. They know which document each key must have.
+//! The clients. They know which document each key must hold.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -52,7 +52,7 @@ impl Writers {
         self.in_threads(urls, |writer, client| (0..count).map(|_| writer.write(client)).collect())
     }
 
-    /// Writes at a moderate rate until a task has ended. Returns the time of each response.
+    /// Writes at a moderate rate until a task ends. Returns the time of each response.
     pub fn write_during(
         &mut self,
         urls: &[String],
@@ -122,7 +122,7 @@ impl Writer {
     }
 
     fn verify(&self, client: &Client) -> Result<()> {
-        // No later write has overwritten these.
+        // No later write overwrote these.
         let current = self.writes - self.keys..self.writes;
         let samples = (0..SAMPLES).map(|_| fastrand::u64(current.clone()));
         for write in samples.chain([self.writes - 1]) {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// How long the writers use one counter.
 const KEY_NANOS: i64 = 10_000_000;
 
-/// How many paddings the state keeps, so that a snapshot has a few MiB.
+/// How many paddings the state keeps, so that a snapshot takes a few MiB.
 const PADDINGS: usize = 4_096;
 
 /// Identifies a counter.
@@ -28,7 +28,7 @@ pub struct Key(i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Add {
     pub key: Key,
-    /// The process or thread that has proposed the write.
+    /// The process or thread that proposed the write.
     pub writer: u32,
     /// Each writer numbers its writes from 1.
     pub number: u32,

@@ -18,7 +18,7 @@ pub fn now() -> Result<i64> {
     Ok(i64::try_from(time.as_nanos())?)
 }
 
-/// What a writer or a reader reports. The times are from [`now`].
+/// A report from a writer or a reader. The times are from [`now`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Record {
     /// Precedes the proposal, because the process may be killed before the response.
@@ -117,7 +117,7 @@ fn describe(operation: &Operation<Counter>) -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Counter {
     sum: u64,
-    /// The writes without a response that have taken effect.
+    /// The writes that took effect, although they got no response.
     unanswered: BTreeSet<Add>,
 }
 

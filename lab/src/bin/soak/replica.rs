@@ -92,7 +92,7 @@ fn run_round(
         impairments.push(fault.inject(cluster, at, random)?);
         thread::sleep(Duration::from_millis(random.u64(..1_000)));
     }
-    // Some faults last until the other servers have taken a snapshot.
+    // Some faults last until the other servers take a snapshot.
     let max_millis = if random.u8(..10) == 0 { 20_000 } else { 3_000 };
     thread::sleep(Duration::from_millis(random.u64(1_000..max_millis)));
     let longest = cluster.longest_gap()?;

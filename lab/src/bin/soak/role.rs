@@ -1,4 +1,4 @@
-//! What a worker process does.
+//! The role of a worker process.
 
 use serde::{Deserialize, Serialize};
 

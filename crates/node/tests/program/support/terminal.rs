@@ -43,7 +43,7 @@ impl Terminal {
         terminal
     }
 
-    /// Starts servers 1 and 2, and waits until each has received the greeting of the other.
+    /// Starts servers 1 and 2, and waits until each receives the greeting of the other.
     pub(crate) fn two_servers(site: &Site, arguments: &[&str]) -> [Self; 2] {
         let terminals = [1, 2].map(|pid| Self::server(site, pid, arguments));
         terminals[0].node.stdout.until("peer 2 to all: hello there");

@@ -1,7 +1,7 @@
 //! Checks the stream of messages from one peer.
 //!
-//! No message may be repeated or reordered, and every acknowledged one must arrive. Others may be
-//! missing only if the server reports them as missed, or if one server has removed the other.
+//! No message may be repeated or reordered, and every acknowledged one must arrive. Others may be missing only if the
+//! server reports them as missed, or if one server removed the other.
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Epoch {
     /// Numbers the processes of all servers in the order of their starts, from 1.
     pub generation: u32,
-    /// How often the process has removed the peer from its configuration.
+    /// How often the process removed the peer from its configuration.
     pub removals: u32,
 }
 
@@ -31,7 +31,7 @@ pub struct Stamp {
 pub struct Audit {
     previous: Stamp,
     next_sequence: u64,
-    /// How many messages this process and its predecessors have received.
+    /// How many messages this process and its predecessors received.
     arrived: u64,
     /// How many missing messages the server must have reported.
     missing: u64,
@@ -43,7 +43,7 @@ impl Audit {
         self.previous.epoch
     }
 
-    /// Checks the next message. `missed` returns how many messages the server has reported as missed.
+    /// Checks the next message. `missed` returns how many messages the server reported as missed.
     pub fn check(&mut self, stamp: Stamp, own: Epoch, missed: impl Fn() -> u64) -> Result<()> {
         if stamp.epoch.generation > self.epoch().generation {
             self.begin_stream(stamp, own);
@@ -53,7 +53,7 @@ impl Audit {
         ensure!(stamp.acknowledged <= self.arrived, "acknowledged messages did not arrive");
 
         let was_removed = stamp.epoch != self.epoch();
-        // A removal by this server has effects until the peer hears this server again.
+        // A removal by this server can drop messages until the peer hears this server again.
         let has_removed = own.removals > 0 && self.previous.heard != own;
         if stamp.sequence > self.next_sequence && !was_removed && !has_removed {
             self.missing += stamp.sequence - self.next_sequence;

@@ -20,7 +20,7 @@ pub enum Fault {
     Delay,
     LosePackets,
     LimitBandwidth,
-    /// The name of a peer does not resolve, and the server has to reconnect.
+    /// The name of a peer does not resolve, and the server must reconnect.
     FailName,
     /// The server lists a peer by its name instead of its address, or the reverse.
     ChangeUrl,
@@ -65,7 +65,7 @@ impl Fault {
         (*fault, Duration::from_millis(random.u64(millis.clone())))
     }
 
-    /// Returns whether one server cannot have both faults at once.
+    /// Returns whether one server cannot suffer both faults at once.
     pub fn conflicts_with(self, other: Self) -> bool {
         match self {
             Self::Suspend | Self::Kill => matches!(other, Self::Suspend | Self::Kill),

@@ -61,7 +61,7 @@ pub struct Report {
     pub heard: [Epoch; SERVERS],
 }
 
-/// What both threads know about a peer.
+/// The state of a peer that both threads share.
 #[derive(Default)]
 struct Peer {
     audit: Audit,
@@ -69,7 +69,7 @@ struct Peer {
     /// The counts before the last removal, which resets the server's statistics.
     earlier_acknowledged: u64,
     earlier_missed: u64,
-    /// How many messages have returned since the last removal, and how many must.
+    /// How many messages returned since the last removal, and how many must.
     returned: u64,
     must_return: u64,
     events_missed_at_removal: u64,
@@ -101,7 +101,7 @@ struct Producer<'a> {
     peers: &'a [Mutex<Peer>; SERVERS],
     servers: Servers,
     outbox: Sender<Envelope>,
-    /// Each message has a stamp for each server, so that it can be broadcast.
+    /// Each message carries a stamp for each server, so that it can be broadcast.
     stamps: [Stamp; SERVERS],
 }
 
@@ -187,9 +187,9 @@ impl Producer<'_> {
         Ok(())
     }
 
-    /// Waits until all unacknowledged messages to a removed peer have returned.
+    /// Waits until all unacknowledged messages to a removed peer return.
     fn await_returns(&self, at: usize) -> Result<()> {
-        // When this undeliverable message leaves the outbox, all earlier ones have been handled.
+        // When this undeliverable message leaves the outbox, all earlier ones were already handled.
         self.outbox.send(Envelope::to(self.server.pid(), ""))?;
         let outstanding = || {
             // While the channel of events is full, returned messages are only counted.

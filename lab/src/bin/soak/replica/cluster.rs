@@ -24,7 +24,7 @@ use crate::role::Role;
 /// A server has caught up if a write of at most this age is answered. Older ones are answered while it catches up.
 const SETTLED_LAG: Duration = Duration::from_millis(200);
 
-/// The limits for one server. The state has a few MiB.
+/// The limits for one server. The state takes a few MiB.
 const MAX_MEMORY_MIB: usize = 400;
 /// That includes 256 MiB of old entries.
 const MAX_DISK_MIB: u64 = 600;
@@ -220,7 +220,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills all servers, and returns everything that they have recorded.
+    /// Kills all servers, and returns everything that they recorded.
     pub fn into_history(mut self) -> History {
         self.servers.clear();
         mem::take(&mut self.history.lock())

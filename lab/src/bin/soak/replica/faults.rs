@@ -40,7 +40,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns whether another server may have a fault at the same time.
+    /// Returns whether another server may suffer a fault at the same time.
     pub fn can_overlap(self) -> bool {
         !matches!(self, Self::None | Self::KillAll)
     }

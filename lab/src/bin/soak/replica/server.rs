@@ -140,7 +140,7 @@ impl Server {
                 result => result?,
             };
             if submitted.send(Write { add, pending, submitted: Instant::now() }).is_err() {
-                // The server has stopped.
+                // The server stopped.
                 break;
             }
             thread::sleep(WRITE_INTERVAL);
@@ -148,7 +148,7 @@ impl Server {
         Ok(())
     }
 
-    /// Submits a write as soon as the cluster has space for it.
+    /// Submits a write as soon as the cluster can accept it.
     fn submit(&self, add: Add, padding: &Bytes) -> Result<Pending<Added>, ProposeError<Added>> {
         loop {
             match self.replica.submit((add, padding.clone())) {

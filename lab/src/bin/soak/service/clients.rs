@@ -82,8 +82,7 @@ impl Clients {
     pub fn finish(self, server_urls: &[String]) -> Result<History> {
         let shared = self.shared;
         shared.is_stopping.store(true, Ordering::SeqCst);
-        // A watch returns only after a change, so one last writer continues until all threads have
-        // ended.
+        // A watch returns only after a change, so one last writer continues until all threads end.
         let client = Client::new(server_urls)?;
         let mut number = 0;
         while !self.threads.iter().all(JoinHandle::is_finished) {

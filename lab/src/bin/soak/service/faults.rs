@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 pub enum Fault {
     Kill,
     Terminate,
-    /// Suspends the process. Afterwards it proposes commands that their clients have long repeated elsewhere.
+    /// Suspends the process. Afterwards it proposes commands that their clients retried elsewhere long ago.
     Suspend,
     /// Cuts the server off from the other servers, but not from the clients.
     Partition,

@@ -1,4 +1,4 @@
-//! A proxy for each server. It drops some responses, after the server has done its work.
+//! A proxy for each server. It drops some responses, after the server did its work.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const DROP_ONE_IN: u32 = 20;
 
 const BAD_GATEWAY: &[u8] = b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
 
-/// What a proxy does with request ids.
+/// How a proxy treats request ids.
 #[derive(Clone, Copy)]
 pub enum Ids {
     Keep,
