@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 const LEASE: Duration = Duration::from_secs(30);
 
-/// A fencing token. Each holder has a higher one, so a resource can reject a former holder that is still working.
+/// A fencing token. Each holder gets a higher one, so a resource can reject a former holder that is still working.
 type Token = u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

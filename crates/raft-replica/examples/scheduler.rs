@@ -6,8 +6,9 @@
 //! cargo run --release -p raft-replica --example scheduler -- 1
 //! ```
 //!
-//! Type `backup` to run that job, or `report 5` to run one every five seconds. The server prints the whole request, with
-//! its new id. Paste that at another server, as a client would that got no answer. The job is not added again.
+//! Type `backup` to run that job, or `report 5` to run one every five seconds. The server prints the whole request,
+//! with its new id. Paste that at another server, like a client that retries after a timeout. The job is not added
+//! again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -19,16 +20,16 @@ use std::{env, io, thread};
 use raft_replica::{Config, Entry, Pid, ProposeError, Replica, RequestId, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// If a worker has not finished a job within this time, another one gets it.
+/// If a worker does not finish a job within this time, another one gets it.
 const CLAIM: Duration = Duration::from_secs(30);
 
-/// When a timer is due, and the index of the entry that has created it.
+/// When a timer is due, and the index of the entry that created it.
 type TimerId = (SystemTime, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Scheduler {
     ready: VecDeque<String>,
-    /// The jobs that become ready later: recurring ones, and those that a worker has claimed.
+    /// The jobs that become ready later: recurring ones, and those that a worker claimed.
     timers: BTreeMap<TimerId, Job>,
 }
 
@@ -47,7 +48,7 @@ enum Command {
 
 impl StateMachine for Scheduler {
     type Command = Command;
-    /// The job that a worker has claimed.
+    /// The job that a worker claimed.
     type Response = Option<(TimerId, String)>;
 
     fn apply(&mut self, command: Command, entry: &Entry) -> Self::Response {

@@ -36,7 +36,7 @@ struct Set {
 #[derive(Debug, PartialEq)]
 enum Update {
     Changes(Vec<(EventId, Set)>),
-    /// The watcher is further behind than the feed reaches, or a restore has undone a change that it has seen.
+    /// The watcher is further behind than the feed reaches, or a restore undid a change that it already saw.
     Reset(BTreeMap<String, String>),
 }
 

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 thread_local! {
-    /// The buffer that this thread decodes. Serde has no other way to pass it to [`shared::deserialize`].
+    /// The buffer that this thread decodes. Serde offers no other way to pass it to [`shared::deserialize`].
     static SOURCE: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 

@@ -17,7 +17,7 @@ use crate::membership::{Key, Membership, Origin};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct HardState {
     pub term: Term,
-    /// The candidate that has this member's vote in this term.
+    /// The candidate that this member voted for in this term.
     pub vote: Option<MemberId>,
 }
 
@@ -55,7 +55,7 @@ impl Timestamp {
     }
 }
 
-/// An entry of the log. It takes one index for each of its commands, and its id has the last of them.
+/// An entry of the log. It takes one index for each of its commands, and its id names the last of them.
 ///
 /// An entry is never split, so an index in the middle of an entry is never sent, acknowledged,
 /// committed or compacted.
@@ -74,12 +74,12 @@ pub(crate) enum Payload {
     Membership(Arc<Membership>),
     OpenSession(Arc<OpenSession>),
     Command(Command),
-    /// An idle proposer has the responses up to this sequence number.
+    /// An idle proposer received the responses up to this sequence number.
     Acknowledge {
         session: SessionId,
         sequence: u64,
     },
-    /// Marks a session, since a quorum has responded differently than its process.
+    /// Marks a session, since a quorum responded differently from its process.
     MarkDiverged(SessionId),
 }
 
@@ -87,7 +87,7 @@ pub(crate) enum Payload {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct OpenSession {
     pub session: SessionId,
-    /// The current session of the member. If it has another one, the entry changes nothing.
+    /// The current session of the member. If its session is a different one, the entry changes nothing.
     pub replaces: Option<SessionId>,
     /// The public key that the process uses.
     pub key: Option<Key>,
@@ -104,7 +104,7 @@ pub(crate) struct Command {
     pub session: SessionId,
     /// The number of the batch within its session. The first one is 1.
     pub sequence: u64,
-    /// The proposer has the responses up to this sequence number.
+    /// The proposer received the responses up to this sequence number.
     pub acknowledged: u64,
     pub body: CommandBatch,
 }

@@ -15,18 +15,16 @@ use crate::status::{Condition, list};
 pub enum Event {
     /// This server follows another leader now, or leads itself. `None` means that it knows no leader.
     Leader(Option<Pid>),
-    /// The cluster consists of these servers now. A new server is among them once it has the state and a vote.
+    /// The cluster consists of these servers now. A new server is among them once it catches up and becomes a voter.
     Members(Vec<Pid>),
-    /// This server has written a snapshot that contains all entries up to this index.
+    /// This server wrote a snapshot that contains all entries up to this index.
     Snapshot(u64),
-    /// This server was far behind, and has received a snapshot up to this index from the leader.
+    /// This server was far behind, and received a snapshot up to this index from the leader.
     SnapshotReceived(u64),
-    /// A [condition](crate::Status::conditions) has begun. The server checks five times per second,
-    /// so a very brief condition may cause no event. The condition `stopped` closes the channel
-    /// instead of causing an event.
+    /// A [condition](crate::Status::conditions) began. The server checks five times per second, so a very brief
+    /// condition may cause no event. The condition `stopped` closes the channel instead of causing an event.
     ConditionRaised(Condition),
-    /// A condition has ended. If only its details have changed, the next event raises it again with
-    /// the new details.
+    /// A condition ended. If only its details changed, the next event raises it again with the new details.
     ConditionCleared(Condition),
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the state of a service on several servers with the Raft protocol. You implement one trait, and any minority of the
 //! voting servers may fail.
 //!
-//! A [`StateMachine`] is an ordinary struct. Each server has a copy, and applies the same commands in the same order.
+//! A [`StateMachine`] is an ordinary struct. Each server keeps a copy, and applies the same commands in the same order.
 //! The library stores the state with `serde`, and its API is blocking, so you need no async runtime.
 //!
 //! ```
@@ -30,7 +30,7 @@
 //! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
 //!
-//! In a real cluster, each process [loads](Config::load) the same file, and has its own pid and data directory.
+//! In a real cluster, each process [loads](Config::load) the same file, but uses its own pid and data directory.
 //! [`propose`](Replica::propose) and [`read`](Replica::read) work on every server, and from any number of threads.
 //!
 //! [`apply`](StateMachine::apply) must be deterministic, must change nothing but the state, and must not panic.

@@ -1,4 +1,4 @@
-//! The members of a cluster, as its log has them.
+//! The members of a cluster, as its log records them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::request_id::RequestId;
 
-/// The members of a cluster, and the servers that it is configured to have.
+/// The members of a cluster, and the servers that its configuration lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub cluster: ClusterId,
     /// Grows by one with each change.
     pub version: u64,
-    /// The lowest `VERSION` of the programs that have bootstrapped the cluster.
+    /// The lowest `VERSION` of the programs that bootstrapped the cluster.
     pub first_program_version: u32,
-    /// No two members have the same pid.
+    /// No two members share a pid.
     pub members: BTreeMap<MemberId, Member>,
     /// The servers of the last `reconfigure`. The leader makes them the members, step by step.
     pub target: Servers,
@@ -28,23 +28,23 @@ pub(crate) struct Membership {
     /// next change, which revokes the dropped ones. A later leader may replace this change, and may
     /// then use any of these keys.
     pub former_keys: BTreeMap<Pid, BTreeSet<Key>>,
-    /// Keys that a committed change has dropped. They are never accepted again.
+    /// Keys that a committed change dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
-    /// The cluster was restored, and a majority of the listed voters have not been promoted yet.
-    /// Commands and deadlines wait, since too few disks would have them. Reads wait, since the
-    /// others may still run the old cluster.
+    /// The cluster was restored, and still waits for a majority of the listed voters to be promoted. Commands and
+    /// deadlines wait, since too few disks would store them. Reads wait, since the others may still run the old
+    /// cluster.
     pub awaits_voters: bool,
 }
 
-/// Where a restored cluster begins. A bootstrapped cluster has zeros.
+/// Where a restored cluster begins. All fields are zero in a bootstrapped cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// The index of its first membership. Earlier entries come from the backup.
     pub index: Index,
     /// The difference between `Entry::index` and the index in the log.
     pub offset: u64,
-    /// The greatest request id that the restore has dropped. The first entry raises the floor of the ids to it.
+    /// The greatest request id that the restore dropped. The first entry raises the floor of the ids to it.
     pub request_floor: Option<RequestId>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum Suffrage {
     Learner,
 }
 
-/// A list of servers, as a configuration file has it.
+/// A list of servers, as in a configuration file.
 pub(crate) type Servers = BTreeMap<Pid, Address>;
 
 /// The url of a server, the keys that it may use, and its listed role.
@@ -129,7 +129,7 @@ impl Membership {
         2 * self.voters().filter(|&id| condition(id)).count() > self.voters().count()
     }
 
-    /// Returns the greatest value that a majority of the voters has reached.
+    /// Returns the greatest value that a majority of the voters reached.
     pub(crate) fn quorum_value<T: Copy + Default + Ord>(&self, value: impl Fn(MemberId) -> T) -> T {
         let mut values: Vec<T> = self.voters().map(value).collect();
         values.sort_unstable_by(|a, b| b.cmp(a));
@@ -176,18 +176,18 @@ impl Membership {
         self.target.keys().copied().filter(|pid| self.member_at(*pid).is_none())
     }
 
-    /// Returns the listed voters that have not been promoted yet.
+    /// Returns the listed voters that are not promoted yet.
     pub(crate) fn missing_voters(&self) -> impl Iterator<Item = Pid> {
         listed_voters(&self.target)
             .filter(|pid| self.member_at(*pid).is_none_or(|id| !self.is_voter(id)))
     }
 
-    /// Returns whether at most half of the listed voters have been promoted.
+    /// Returns whether at most half of the listed voters are promoted.
     pub(crate) fn lacks_listed_majority(&self) -> bool {
         2 * self.missing_voters().count() >= listed_voters(&self.target).count()
     }
 
-    /// Returns whether the target lists a member with the role that it has.
+    /// Returns whether the target lists a member with its current role.
     pub(crate) fn has_listed_role(&self, id: MemberId) -> bool {
         self.members.get(&id).is_some_and(|member| {
             self.target.get(&member.pid).is_some_and(|listed| listed.suffrage == member.suffrage)
@@ -211,7 +211,7 @@ pub(crate) mod tests {
         pids.iter().map(|&pid| (Pid::new(pid), address(pid))).collect()
     }
 
-    /// Returns a membership that has reached its target. The id of each voter is its pid.
+    /// Returns a membership that matches its target. The id of each voter is its pid.
     pub(crate) fn voters(pids: &[u32]) -> Membership {
         let member = |pid| Member { pid: Pid::new(pid), suffrage: Suffrage::Voter };
         let members = pids.iter().map(|&pid| (MemberId(pid.into()), member(pid))).collect();

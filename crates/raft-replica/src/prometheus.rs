@@ -12,9 +12,9 @@
 //! # }
 //! ```
 //!
-//! The names of the metrics begin with `raft_replica_`. Those of the connections with the other servers begin
-//! with `raft_cluster_`: see [`raft_cluster::prometheus`]. `docs/operating/monitoring.md` in the repository
-//! lists the metrics, and has rules for alerts.
+//! The names of the metrics begin with `raft_replica_`. Those of the connections with the other servers begin with
+//! `raft_cluster_`: see [`raft_cluster::prometheus`]. `docs/operating/monitoring.md` in the repository lists the
+//! metrics, and provides alert rules.
 
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
@@ -58,8 +58,8 @@ pub fn serve<M: Machine>(
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two
 /// would export the same series.
 ///
-/// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per
-/// second from now on, and exports the failure tolerance that it has last found.
+/// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per second
+/// from now on, and exports the most recent failure tolerance.
 pub fn register<M: Machine>(registry: &mut Registry, replica: &Replica<M>) {
     let monitor = replica.monitor.clone();
     let directory = replica.directory.clone();

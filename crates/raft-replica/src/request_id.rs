@@ -9,7 +9,7 @@ use uuid::{NoContext, Uuid, Variant, Version};
 
 use crate::entry::Timestamp;
 
-/// The time of an id has 48 bits, and counts milliseconds. That reaches the year 10889.
+/// The time of an id counts milliseconds in 48 bits. That reaches the year 10889.
 const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 
 /// Identifies a command across all attempts to [propose it once](crate::Replica::propose_once).
@@ -45,7 +45,7 @@ impl RequestId {
     ///
     /// # Panics
     ///
-    /// Panics if the operating system has no random numbers.
+    /// Panics if the operating system cannot provide random numbers.
     #[expect(clippy::new_without_default, reason = "no two ids are equal, so none is the default")]
     pub fn new() -> Self {
         Self::at(Timestamp::wall_clock().to_system_time())
@@ -56,7 +56,7 @@ impl RequestId {
     ///
     /// # Panics
     ///
-    /// Panics if the operating system has no random numbers.
+    /// Panics if the operating system cannot provide random numbers.
     pub fn at(time: SystemTime) -> Self {
         let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
         let time = since_epoch.min(MAX_TIME);

@@ -45,7 +45,7 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The committed members, in the order of their pids.
     pub members: Vec<MemberStatus>,
-    /// The servers that the cluster is configured to have.
+    /// The servers that the cluster's configuration lists.
     pub target: Vec<Pid>,
     /// Everything that an operator may need to know at present, with the most severe conditions first.
     pub conditions: Vec<Condition>,
@@ -57,15 +57,15 @@ pub struct Status {
 pub enum Role {
     /// Belongs to no cluster yet.
     Joining,
-    /// Receives the log, and has no vote.
+    /// Receives the log, but does not vote.
     Learner,
-    /// Applies what the leader has committed.
+    /// Applies the entries that the leader commits.
     Follower,
     /// Campaigns for the leadership.
     Candidate,
     /// Orders the commands.
     Leader,
-    /// Has stopped. All calls fail.
+    /// No longer runs. All calls fail.
     Stopped,
 }
 
@@ -75,7 +75,7 @@ pub enum Role {
 pub struct MemberStatus {
     /// The server.
     pub pid: Pid,
-    /// Whether it counts for a majority. A new member is a learner until it has caught up.
+    /// Whether it counts for a majority. A new member is a learner until it catches up.
     pub voter: bool,
 }
 
@@ -85,12 +85,11 @@ pub struct MemberStatus {
 pub struct PeerStatus {
     /// The other server.
     pub pid: Pid,
-    /// The server has all entries up to this index on its disk.
+    /// All entries up to this index are on the server's disk.
     pub durable: u64,
     /// The time since the server last answered.
     pub since_last_contact: Duration,
-    /// Whether the server needs a snapshot, because the log no longer has the entries that it
-    /// lacks.
+    /// Whether the server needs a snapshot, because the log no longer contains the entries that it lacks.
     pub needs_snapshot: bool,
 }
 

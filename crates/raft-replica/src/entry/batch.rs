@@ -35,7 +35,7 @@ impl CommandBatch {
         size(self.count, &self.bytes)
     }
 
-    /// Returns whether the batch has as many commands as it says.
+    /// Returns whether the batch contains as many commands as it declares.
     pub(crate) fn is_complete(&self) -> bool {
         self.commands().all(|command| !command.is_empty())
     }
@@ -46,7 +46,7 @@ impl CommandBatch {
         (0..self.count()).map(move |_| take_command(&mut rest).unwrap_or(&[]))
     }
 
-    /// Returns how many bytes the commands have.
+    /// Returns the total size of the commands in bytes.
     pub(crate) fn content_size(&self) -> usize {
         self.commands().map(<[u8]>::len).sum()
     }
@@ -97,7 +97,7 @@ impl OpenBatch {
         size(self.count, &self.bytes)
     }
 
-    /// Returns how many bytes the commands have.
+    /// Returns the total size of the commands in bytes.
     pub(crate) fn content_size(&self) -> usize {
         self.bytes.len() - PREFIX * usize::from(self.count.get())
     }

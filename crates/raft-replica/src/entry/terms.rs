@@ -1,4 +1,4 @@
-//! Remembers which entries the committed log has, after the entries themselves have left the memory.
+//! Remembers the ids of committed entries after the entries themselves are dropped from memory.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Index, LogId};
 
-/// How many terms are remembered. A follower that has missed more gets a snapshot.
+/// How many terms are remembered. A follower that missed more gets a snapshot.
 const MAX_TERMS: usize = 1_024;
 
 /// The term of each index in a range of the committed log.
@@ -38,7 +38,7 @@ impl Terms {
     /// Extends the range up to the next entry.
     pub(crate) fn push(&mut self, id: LogId) {
         if self.starts.back().is_none_or(|start| start.term != id.term) {
-            // A decoded range may have any numbers.
+            // A decoded range may contain any numbers.
             let first = self.last.checked_add(1).unwrap_or(id.index);
             self.starts.push_back(LogId { term: id.term, index: first });
         }
@@ -48,7 +48,7 @@ impl Terms {
         self.last = id.index;
     }
 
-    /// Returns the id of the entry that ends at an index, if the range has that index.
+    /// Returns the id of the entry that ends at an index, if the range includes that index.
     pub(crate) fn id(&self, index: Index) -> Option<LogId> {
         if index > self.last {
             return None;
@@ -61,7 +61,7 @@ impl Terms {
         self.id(id.index) == Some(id)
     }
 
-    /// Returns where to look for agreement with another log that has the entry `other`.
+    /// Returns where to look for agreement with another log that contains the entry `other`.
     ///
     /// That is `other` itself, or else the end of the last term that is not later. Both are ends of entries. Other
     /// indexes could lie within an entry.
@@ -104,7 +104,7 @@ mod tests {
         LogId { term: Term(term), index: Index(index) }
     }
 
-    /// Term 1 has the indexes 1 to 4, term 3 has 5 to 8, and term 4 has 9.
+    /// Term 1 covers the indexes 1 to 4, term 3 covers 5 to 8, and term 4 only index 9.
     fn terms() -> Terms {
         let mut terms = Terms::default();
         for id in [at(1, 1), at(1, 4), at(3, 6), at(3, 8), at(4, 9)] {

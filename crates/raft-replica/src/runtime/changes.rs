@@ -23,7 +23,7 @@ pub(crate) struct Changes(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last entry that the state machine has applied.
+    /// The last entry that the state machine applied.
     applied: Index,
     /// The value of `applied` at the last announcement.
     announced: Index,

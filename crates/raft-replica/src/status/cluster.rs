@@ -11,7 +11,7 @@ use super::{Capability, Condition, Role, Status, first_problem, list};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClusterStatus {
-    /// The server that has asked the others.
+    /// The server that asked the others.
     pub pid: Pid,
     /// The status of that server.
     pub local: Status,
@@ -37,18 +37,17 @@ pub struct ServerStatus {
     pub member: bool,
     /// Whether it counts for a majority.
     pub voter: bool,
-    /// How far the server has processed the last entry that was committed before the call. `None`
-    /// means that it has not answered or has not written that entry, or that no leader with a
-    /// majority has answered.
+    /// How far the server got with the last entry that was committed before the call. `None` means that it did not
+    /// answer or did not write that entry, or that no leader with a majority answered.
     pub capability: Option<Capability>,
     /// Whether it can [serve](Capability::Serve).
     pub healthy: bool,
     /// The [`VERSION`](crate::StateMachine::VERSION) of its program. Without a report, it is the last one in the log.
     pub version: Option<u32>,
-    /// How many committed entries it has not applied, if it has answered.
+    /// The number of committed entries that it still needs to apply, if it answered.
     pub lag: Option<u64>,
-    /// The time since any answering server last received a packet from it, or `None` if none of
-    /// them has received one since it started.
+    /// The time since any answering server last received a packet from it, or `None` if none of them received one since
+    /// it started.
     pub since_last_contact: Option<Duration>,
     /// Its answer to this call. Answers to earlier calls are never reused.
     pub report: Option<ServerReport>,
@@ -86,10 +85,10 @@ pub enum CheckError {
     /// This server cannot serve, for this reason.
     #[error("{0}")]
     Problem(Condition),
-    /// No leader with a majority has answered in time.
+    /// No leader with a majority answered in time.
     #[error("no leader with a majority has answered in time")]
     Unconfirmed,
-    /// This server has not caught up with the leader.
+    /// This server is still catching up with the leader.
     #[error("this server has not caught up with the leader")]
     Behind,
     /// This server waits for its promotion, demotion or removal.
@@ -103,7 +102,8 @@ pub enum CheckError {
         "the other voters reach each other only through this server; repair the network between them"
     )]
     OnlyRelay,
-    /// Commands would fail without this server, since these voters have almost full disks or full logs.
+    /// Commands would fail without this server, since the disks of these voters are almost full, or their logs are
+    /// full.
     #[error("commands would fail without this server, since the disk or the log is full on {}; begin there", list(.0))]
     LowOnSpace(Vec<Pid>),
     /// A majority needs all voters, since there are fewer than three.

@@ -4,21 +4,19 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Defines [`ConditionKind`] from one table, so that each variant has a name and is part of `ALL`.
+/// Defines [`ConditionKind`] from one table, so that each variant gets a name and is part of `ALL`.
 macro_rules! condition_kinds {
     ($($(#[$documentation:meta])* $variant:ident = $name:literal,)*) => {
-        /// What a [`Condition`](crate::Condition) is about. Situations with the same remedy have
-        /// the same kind.
+        /// What a [`Condition`](crate::Condition) is about. Situations with the same remedy share a kind.
         ///
-        /// `Display` writes a name such as `disk_low`. That name is the label `kind` in the
-        /// metrics, and has a row with the remedy in the runbook, `docs/operating/conditions.md` in
-        /// the repository.
+        /// `Display` writes a name such as `disk_low`. That name is the label `kind` in the metrics, and the runbook
+        /// gives the remedy for it: see `docs/operating/conditions.md` in the repository.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         #[non_exhaustive]
         pub enum ConditionKind {
             $($(#[$documentation])* $variant,)*
-            /// A server with a later release has reported a kind that this release does not know.
+            /// A server with a later release reported a kind that this release does not know.
             Unknown,
         }
 
@@ -41,19 +39,19 @@ condition_kinds! {
 
     /// This server waits until the leader adds it to the cluster.
     Joining = "joining",
-    /// This server has found no cluster to join, and cannot bootstrap one yet.
+    /// This server found no cluster to join, and cannot bootstrap one yet.
     NoCluster = "no_cluster",
     /// A server runs, but the cluster does not list it.
     NotListed = "not_listed",
-    /// The cluster refuses a server because its program has an old [`VERSION`](crate::StateMachine::VERSION), or the other
-    /// [kind of machine](crate::backup::MachineKind).
+    /// The cluster refuses a server because its program declares an old [`VERSION`](crate::StateMachine::VERSION), or
+    /// runs the other [kind of machine](crate::backup::MachineKind).
     IncompatibleProgram = "incompatible_program",
     /// Two configurations list different servers, urls, keys or cluster names.
     ConfigMismatch = "config_mismatch",
     /// The data directories of two servers belong to different clusters.
     ForeignCluster = "foreign_cluster",
-    /// Some listed voters have no vote yet. After a [restore](crate::backup), the cluster serves only once a majority
-    /// of them has joined.
+    /// Some listed voters cannot vote yet. After a [restore](crate::backup), the cluster serves only once a majority of
+    /// them joins.
     MissingVoters = "missing_voters",
     /// A membership change is under way.
     MembershipChange = "membership_change",
@@ -64,7 +62,7 @@ condition_kinds! {
     Unreachable = "unreachable",
     /// A handshake fails, because one side does not accept the key of the other.
     KeyRejected = "key_rejected",
-    /// A peer runs a release of this library that has no protocol version in common with this one.
+    /// A peer runs a release of this library that shares no protocol version with this one.
     ProtocolMismatch = "protocol_mismatch",
     /// Two processes run with the same pid.
     DuplicatePid = "duplicate_pid",
@@ -79,8 +77,8 @@ condition_kinds! {
     NoLeader = "no_leader",
     /// Commands wait, although there is a leader.
     NoProgress = "no_progress",
-    /// A packet has shown a violation of Raft's safety in the last ten seconds, so answered commands may be lost.
-    /// The usual cause is an old or copied data directory.
+    /// A packet revealed a violation of Raft's safety in the last ten seconds, so answered commands may be lost. The
+    /// usual cause is an old or copied data directory.
     SafetyViolation = "safety_violation",
     /// The [time of the log](crate::Entry::time) is more than 5 s ahead of the clocks of a majority.
     TimeAhead = "time_ahead",
@@ -89,11 +87,11 @@ condition_kinds! {
 
     /// The free space on this server's disk is close to its reserve.
     DiskLow = "disk_low",
-    /// This server's disk has only its reserve left.
+    /// This server's disk is full except for its reserved space.
     DiskAlmostFull = "disk_almost_full",
-    /// This server's disk has no space for a second copy of its database, which it needs if it falls far behind.
+    /// This server's disk lacks the space for a second copy of its database, which it needs if it falls far behind.
     NoSpaceForTransfer = "no_space_for_transfer",
-    /// The log has reached its limit, because snapshots fail or take too long.
+    /// The log is at its limit, because snapshots fail or take too long.
     LogFull = "log_full",
     /// Too few voters have free space, so commands fail with [`NoSpace`](crate::ProposeError::NoSpace) unless they
     /// [free space](crate::StateMachine::frees_space).
@@ -107,7 +105,7 @@ condition_kinds! {
 
     // The state machine and its snapshots
 
-    /// Servers have responded differently to the same command, so `apply` is not deterministic.
+    /// Servers responded differently to the same command, so `apply` is not deterministic.
     ///
     /// If a quorum agrees, the cluster marks the server that differs. Until its process ends, that server fails new
     /// commands and linearizable reads, and hands over its leadership. It still votes, and keeps its data.
@@ -118,13 +116,13 @@ condition_kinds! {
     LoadingSnapshot = "loading_snapshot",
     /// Commands wait for a slow snapshot.
     SnapshotOverdue = "snapshot_overdue",
-    /// The last snapshot [has failed](crate::State#failed-snapshots), so the log grows until one succeeds. Or a database
+    /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one succeeds. Or a database
     /// could not return its free pages to the file system.
     SnapshotFailed = "snapshot_failed",
     /// The last snapshot was not decoded, because a second state might not have fit in memory.
     SnapshotUnchecked = "snapshot_unchecked",
-    /// The last snapshot has turned `Some(None)` or `Some(())` into `None`, so a server that loads
-    /// it has a different state.
+    /// The last snapshot turned `Some(None)` or `Some(())` into `None`, so a server that loads it ends up with a
+    /// different state.
     SnapshotChangesValue = "snapshot_changes_value",
     /// A snapshot could not be sent or received. The servers keep trying.
     TransferFailed = "transfer_failed",

@@ -13,7 +13,7 @@ use super::Condition;
 pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,
-    /// Why the change would have to wait after these steps, or `None` if they complete it.
+    /// Why the change would wait after these steps, or `None` if they complete it.
     pub waiting: Option<Condition>,
     /// The voters that the change removes or demotes, in order, even if it waits before these
     /// steps. A listed voter is included even while it joins or rejoins.
@@ -40,15 +40,15 @@ pub enum Step {
     Remove(Pid),
 }
 
-/// Why the members of the cluster have not changed.
+/// Why the members of the cluster did not change.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReconfigureError {
-    /// The change has not finished in time. It continues, unless there was no leader to begin it.
+    /// The change did not finish in time. It continues, unless there was no leader to begin it.
     /// [`Replica::status`](crate::Replica::status) shows why it is waiting.
     #[error("the members have not changed in time")]
     TimedOut,
-    /// Another call, on any server, has replaced this one. Some of its steps may have happened.
+    /// Another call, on any server, replaced this one. Some of its steps may have happened.
     #[error("another change of the members has replaced this one")]
     Superseded,
     /// The cluster's list of servers differs from the list that the change is [based
@@ -60,7 +60,7 @@ pub enum ReconfigureError {
         "the new configuration has none of the members; keep one of them, and replace it later"
     )]
     NoMemberStays,
-    /// All servers have `"voter": false`. Nothing was changed.
+    /// The configuration gives all servers `"voter": false`. Nothing was changed.
     #[error("the new configuration has no voter; remove `\"voter\": false` from a server")]
     NoVoters,
     /// The configuration drops the key that this member uses, so it would be locked out. Nothing was changed.
@@ -72,12 +72,12 @@ pub enum ReconfigureError {
     /// A key of this server was revoked, or belongs to another server. Nothing was changed.
     #[error("a key of server {0} was revoked, or belongs to another server; generate a new one")]
     KeyReused(Pid),
-    /// The configuration has another cluster name, or switches keys on or off. Nothing was changed.
+    /// The configuration specifies a different cluster name, or switches keys on or off. Nothing was changed.
     #[error(
         "the new configuration has another cluster name, or switches keys on or off; check the file"
     )]
     OtherCluster,
-    /// This server has stopped, for example because the change has removed it.
+    /// This server stopped, for example because the change removed it.
     #[error("the server has stopped")]
     Stopped,
 }

@@ -108,7 +108,7 @@ impl<M: Machine> Cluster<M> {
         Self::with_program(file, seed, settings, Program::new(machine))
     }
 
-    /// Starts servers with a program that has the commands and responses of `M`.
+    /// Starts servers with a program that uses the commands and responses of `M`.
     pub(crate) fn with_program(
         file: &Servers,
         seed: u64,
@@ -172,7 +172,7 @@ impl<M: Machine> Cluster<M> {
     ///
     /// # Panics
     ///
-    /// Panics if its disk has no usable data.
+    /// Panics if its disk contains no usable data.
     pub fn start(&mut self, pid: Pid) {
         if self.process(pid).is_none() {
             self.repair_disk(pid);
@@ -214,7 +214,7 @@ impl<M: Machine> Cluster<M> {
     /// the cluster stops again.
     ///
     /// Create the cluster with the latest version, since it takes the commands and responses from that. To begin with
-    /// an older one, deploy it on a server before any time has passed.
+    /// an older one, deploy it on a server before any time passes.
     pub fn deploy<V: Machine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
         self.kill(pid);
         self.server(pid).program = Some(Program::new(machine));

@@ -8,7 +8,7 @@ use raft_cluster::Pid;
 
 use crate::engine::packet::{Content, Packet};
 
-/// Decides when a packet arrives. Each direction of a link has two ordered lanes.
+/// Decides when a packet arrives. Each direction of a link consists of two ordered lanes.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     /// The broken links, each in one direction.
@@ -31,7 +31,7 @@ pub(crate) struct Network {
 
 #[derive(Debug, Default)]
 struct Lanes {
-    /// When the last bulk packet has left the sender.
+    /// When the last bulk packet leaves the sender.
     idle_at: Duration,
     /// When the last packet arrives, on the urgent lane and on the bulk lane.
     last_arrivals: [Duration; 2],

@@ -41,7 +41,7 @@ impl Worker {
         [Self::Log, Self::Apply, Self::Snapshots, Self::Reader, Self::LogMaintenance];
 }
 
-/// Why a process has ended.
+/// Why a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Killed,
@@ -50,7 +50,7 @@ pub(crate) enum Exit {
     MachineFailed(String),
 }
 
-/// Waits for the next turn of the engine. Calls have the numbers of their tickets.
+/// Waits for the next turn of the engine. A call is identified by the number of its ticket.
 #[derive(Debug)]
 pub(crate) enum Input {
     Packet(Pid, Bytes),
@@ -72,19 +72,19 @@ pub(crate) struct Process {
     pub peers: Servers,
     /// When the connection to each peer with a changed url is made.
     pub connecting_until: BTreeMap<Pid, Duration>,
-    /// The links that the transport has not reported as down, with the start numbers of the peers.
+    /// The links that the transport did not report as down, with the start numbers of the peers.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
     pub commands: Commands,
     pub reads: Reads,
-    /// Has a notification if these need a turn of the engine.
+    /// Receives a notification when these need a turn of the engine.
     pub signal: Receiver<()>,
     /// Stands for the start of the virtual time.
     epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<InquiryId, InquiryResult>,
-    /// The last entry that the state machine has applied.
+    /// The last entry that the state machine applied.
     pub applied: Index,
     /// When the engine needs its next turn.
     pub next_turn: Duration,
@@ -222,7 +222,7 @@ impl Process {
         output
     }
 
-    /// Lets an idle worker begin its next job. Returns whether it has one.
+    /// Lets an idle worker begin its next job. Returns whether there is one.
     pub(crate) fn begin_work(&mut self, worker: Worker) -> bool {
         if self.is_busy[worker as usize] {
             return false;
@@ -306,7 +306,8 @@ impl Process {
             Worker::Reader => {
                 let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
                 if let ReadJob::Entries { committed, .. } = &mut job {
-                    // Even the last segment can have compacted entries. Scenarios without a history rely on snapshots.
+                    // Even the last segment can contain compacted entries. Scenarios without a history rely on
+                    // snapshots.
                     if self.parts.engine.settings().history_bytes == 0 {
                         *committed = Terms::default();
                     }
@@ -323,7 +324,7 @@ impl Process {
         Ok(Some(report))
     }
 
-    /// Completes the writes after the engine has stopped.
+    /// Completes the writes after the engine stops.
     pub(crate) fn finish(&mut self) -> Result<(), Exit> {
         loop {
             let work = self.end_work(Worker::Log)?;

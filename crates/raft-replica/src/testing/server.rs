@@ -38,11 +38,11 @@ pub(crate) struct Server {
     /// How long the engine takes to wake up. The inputs of that time share a turn.
     pub turn_delay: Duration,
     pub process: Option<Box<Process>>,
-    /// How many processes have started.
+    /// How many processes were started.
     pub starts: u64,
     /// The events of all processes.
     pub events: Vec<Event>,
-    /// Why each process has ended.
+    /// Why each process ended.
     pub exits: Vec<Exit>,
     pub suspended_until: Duration,
     /// The earliest turn in the agenda.

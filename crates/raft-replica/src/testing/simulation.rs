@@ -58,7 +58,7 @@ use crate::machine::StateMachine;
 ///
 /// It always checks that:
 ///
-/// - all copies have equal states, responses and deadlines;
+/// - all copies agree on their states, responses and deadlines;
 /// - a snapshot restores the whole state, into a new machine and into a used one;
 /// - `on_deadline` handles everything that is due;
 /// - the wall clock has no effect;
@@ -82,8 +82,8 @@ use crate::machine::StateMachine;
 /// | an `Option` | `None`, or `Some` with one of the above |
 ///
 /// If your program refuses bad values before it proposes them, pass that function to [`check`](Self::check). Your
-/// invariants need not hold for variants. If the test hangs or runs out of memory, a variant has probably reached a loop
-/// or an allocation without a limit, which would stop the servers too.
+/// invariants need not hold for variants. If the test hangs or runs out of memory, a variant probably reached a loop or
+/// an allocation without a limit, which would stop the servers too.
 #[must_use = "a simulation does nothing until you call `run`"]
 pub struct Simulation<M: StateMachine> {
     subject: Subject<M>,
@@ -133,7 +133,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Repeats the selected commands, as a client does that got no answer. Each may change the state only once.
+    /// Repeats the selected commands, like a client that retries after a timeout. Each may change the state only once.
     ///
     /// Commands with a [request id](crate::Replica::propose_once) need no such check: `apply` sees them only once.
     ///
@@ -165,13 +165,13 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Sets how many entries each log has. The default is 50.
+    /// Sets how many entries each log contains. The default is 50.
     pub fn entries(mut self, count: usize) -> Self {
         self.entries = count;
         self
     }
 
-    /// Runs the simulation. It takes at least a second, since it replays the logs after the wall clock has advanced.
+    /// Runs the simulation. It takes at least a second, since it replays the logs after the wall clock advances.
     ///
     /// # Errors
     ///
@@ -189,7 +189,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
                 if reproduce(&log, finding.check, |log| self.replay(log)).is_some() {
                     return Err(FailedLog { log, finding }.shrink(seed, |log| self.replay(log)));
                 }
-                // Perhaps a second has just ended. The check of the clock can shrink that.
+                // Perhaps a second just ended. The check of the clock can shrink that.
                 unrepeatable.get_or_insert(Failure::new(seed, &log, finding));
             } else {
                 extremes.search(seed, &log)?;

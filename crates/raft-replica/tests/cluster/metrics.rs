@@ -25,7 +25,7 @@ fn the_metrics_are_documented_and_on_the_dashboard() {
     std::fs::write(unfinished, [0; 42]).unwrap();
     let mut registry = prometheus_client::registry::Registry::default();
     prometheus::register(&mut registry, &server);
-    // The server measures a response after it has woken the caller.
+    // The server measures a response after it wakes the caller.
     wait_for_status(&server, |_| export(&registry).contains("response_seconds_count 1"));
     let exported = export(&registry);
     for line in [

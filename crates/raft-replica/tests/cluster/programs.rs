@@ -91,7 +91,7 @@ fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
 
 /// Returns the files without the notes and the empty spare segment. Opening a directory renews these.
 fn data(directory: &Path) -> Vec<Vec<u8>> {
-    /// An empty segment has only its size, in its first bytes.
+    /// An empty segment contains only its size, in its first bytes.
     const SIZE_RECORD: usize = 32;
     let mut files = contents(directory);
     files.retain(|path, _| !path.to_string_lossy().ends_with("notes"));

@@ -49,7 +49,7 @@ fn a_deep_state_survives_its_snapshot_a_shutdown_and_a_restart() {
     }
 }
 
-/// Has a check that panics.
+/// A state machine whose check panics.
 struct Picky;
 
 impl StateMachine for Picky {

@@ -34,7 +34,7 @@ impl<M: Machine> Cluster<M> {
         self.results.get(&call.ticket.number).copied()
     }
 
-    /// Lets time pass until a call has its result. Returns `None` if its process ends before.
+    /// Lets time pass until a call completes. Returns `None` if its process ends first.
     pub(crate) fn wait_for_result(&mut self, call: CallTicket) -> Option<Result<(), CallError>> {
         self.run_until(2 * TIMEOUT, |cluster| {
             cluster.result(call).is_some() || !cluster.can_answer(call.ticket)
@@ -56,7 +56,7 @@ impl<M: Machine> Cluster<M> {
         self.process(pid).unwrap().answers[&inquiry].clone()
     }
 
-    /// Asks a server for a snapshot, if it runs and has committed an entry. Returns the index that it will reach.
+    /// Asks a server for a snapshot, if it runs and knows of a committed entry. Returns the index that it will reach.
     pub(crate) fn request_snapshot(&mut self, pid: Pid) -> Option<Index> {
         self.wake(pid);
         self.server(pid).process.as_mut()?.parts.engine.snapshot()
@@ -87,7 +87,7 @@ impl<M: Machine> Cluster<M> {
         &self.servers[&pid].disk
     }
 
-    /// Returns the voters and learners according to the server that has committed most.
+    /// Returns the voters and learners according to the server with the highest commit index.
     pub(crate) fn members(&self) -> Vec<Pid> {
         let Some((_, raft)) = self.rafts().max_by_key(|(_, raft)| raft.commit()) else {
             return Vec::new();
@@ -127,7 +127,7 @@ impl<M: Machine> Cluster<M> {
         conditions.filter(|it| it.kind == kind).flat_map(|it| it.servers).collect()
     }
 
-    /// Returns the conditions of this kind that all processes of a server have raised.
+    /// Returns the conditions of this kind that all processes of a server raised.
     pub(crate) fn raised(&self, pid: Pid, kind: ConditionKind) -> Vec<&Condition> {
         let conditions = self.events(pid).iter().filter_map(|event| match event {
             Event::ConditionRaised(condition) => Some(condition),

@@ -42,7 +42,8 @@ impl<M: Machine> Cluster<M> {
     ///
     /// # Panics
     ///
-    /// Panics if the server does not run or has too many waiting commands, or if the command does not survive encoding.
+    /// Panics if the server does not run, if too many of its commands are waiting, or if the command does not survive
+    /// encoding.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
         let space_use = SpaceUse::of::<M>(&command);
@@ -74,7 +75,7 @@ impl<M: Machine> Cluster<M> {
         self.enqueue(server, command, space_use)
     }
 
-    /// Returns a new request id. Unlike [`RequestId::new`], it has the virtual time, and follows from the seed.
+    /// Returns a new request id. Unlike [`RequestId::new`], it uses the virtual time and is derived from the seed.
     pub fn request_id(&mut self) -> RequestId {
         let mut random = [0; 10];
         self.random.fill(&mut random);
@@ -101,7 +102,7 @@ impl<M: Machine> Cluster<M> {
         into_result(self.outcome(ticket)?).ok()
     }
 
-    /// Returns the error that has arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded) or
+    /// Returns the error that arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded) or
     /// [`NoSpace`](ProposeError::NoSpace).
     pub fn error(&self, ticket: Ticket) -> Option<ProposeError<M::Response>> {
         match self.refusal(ticket) {
@@ -110,7 +111,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Returns why a command has never left its server. Such a command has no outcome.
+    /// Returns why a command never left its server. Such a command has no outcome.
     pub(crate) fn refusal(&self, ticket: Ticket) -> Option<Refusal> {
         self.claims.get(&ticket.number)?.refusal()
     }

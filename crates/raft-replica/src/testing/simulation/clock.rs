@@ -60,7 +60,7 @@ impl Sample {
     fn replay<M: Comparable>(&self, mut machine: M, start: SystemTime) -> Option<(M, Vec<Effect>)> {
         let effects =
             catch(|| self.log.iter().map(|step| apply(&mut machine, step, start)).collect());
-        // The generated log has passed all checks. A moved or shrunk one may break the assumptions of its commands.
+        // The generated log passed all checks. A moved or shrunk one may break the assumptions of its commands.
         effects.ok().map(|effects| (machine, effects))
     }
 }
@@ -71,7 +71,7 @@ pub(super) fn check<M: Comparable>(
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     let mut failed = round(machine, samples, PAUSE);
-    // A sample may have failed only because the replays of the others have lengthened its pause.
+    // A sample may have failed only because the replays of the others lengthened its pause.
     let pause = begun.elapsed();
     for reduce in [Sample::prefixes, Sample::excerpts] {
         failed.truncate(MAX_FAILURES);
@@ -85,7 +85,7 @@ pub(super) fn check<M: Comparable>(
         .map_or(Ok(()), |(sample, finding)| Err(Failure::new(sample.seed, &sample.log, finding)))
 }
 
-/// Returns the samples that have another result after the pause.
+/// Returns the samples whose result differs after the pause.
 #[expect(clippy::disallowed_methods, reason = "this looks for the effects of the wall clock")]
 fn round<M: Comparable>(
     machine: &dyn Fn() -> M,

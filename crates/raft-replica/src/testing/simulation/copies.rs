@@ -22,12 +22,12 @@ pub(super) struct Copies<'a, M> {
     subject: &'a Subject<M>,
     /// Applies each entry, and never loads a snapshot.
     original: M,
-    /// Begins each entry as a new machine that has loaded a snapshot.
+    /// Begins each entry as a new machine that is restored from a snapshot.
     restarted: M,
     /// Applies nothing, and loads each snapshot.
     lagging: M,
     old: Option<Box<dyn OldVersion<M>>>,
-    /// The requests that have changed the state.
+    /// The requests that changed the state.
     effective: BTreeSet<usize>,
 }
 

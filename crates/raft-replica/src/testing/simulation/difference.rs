@@ -5,8 +5,8 @@ use std::fmt::Debug;
 /// How many lines are shown for each value.
 const MAX_LINES: usize = 20;
 
-/// Returns the parts that only one of the values has, so the order of a `HashMap` adds no noise. If they differ only
-/// in their order, returns both values.
+/// Returns the parts that only one of the values contains, so the order of a `HashMap` adds no noise. If they differ
+/// only in their order, returns both values.
 pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
     let mut only_left = leaves(left);
     let mut only_right = leaves(right);

@@ -24,8 +24,8 @@ const MAX_BATCH: usize = 8;
 
 /// Applies random commands to two copies of a [`DiskMachine`], with the real database on a simulated disk.
 ///
-/// One copy has a transaction for each entry. The other copy groups entries at random, takes
-/// checkpoints, and often returns to the last checkpoint, as a server does after a crash.
+/// One copy uses one transaction for each entry. The other copy groups entries at random, takes checkpoints, and often
+/// returns to the last checkpoint, as a server does after a crash.
 ///
 /// ```
 /// use raft_replica::OnDisk;
@@ -53,7 +53,7 @@ const MAX_BATCH: usize = 8;
 ///
 /// It always checks that:
 ///
-/// - both copies have equal responses and deadlines, and equal rows in the [declared tables](OnDisk::table);
+/// - both copies agree on their responses and deadlines, and on the rows in the [declared tables](OnDisk::table);
 /// - `on_deadline` handles everything that is due;
 /// - commands and responses survive encoding, and nothing fails or panics;
 /// - no [extreme variant](super::Simulation#extreme-variants) of a command fails or panics.
@@ -75,7 +75,7 @@ pub struct DiskSimulation<D: DiskMachine> {
 type NewCommand<C> = dyn Fn(&ReadTransaction, &mut Rng) -> C;
 type Invariant = dyn Fn(&ReadTransaction) -> Result<bool, redb::Error>;
 
-/// What an entry has done to the first copy.
+/// What an entry did to the first copy.
 struct Expected {
     effect: Effect,
     rows: Vec<String>,
@@ -133,7 +133,7 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         self
     }
 
-    /// Sets how many entries each log has. The default is 50.
+    /// Sets how many entries each log contains. The default is 50.
     pub fn entries(mut self, count: usize) -> Self {
         self.entries = count;
         self

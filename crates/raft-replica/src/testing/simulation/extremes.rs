@@ -36,7 +36,7 @@ type Admit<'a> = dyn Fn(&[u8]) -> Result<Option<Rc<Request>>, Finding> + 'a;
 type Replay<'a> = dyn Fn(&[Step]) -> Option<FailedLog> + 'a;
 
 impl Extremes<'_> {
-    /// Tries variants of a log that has passed all checks.
+    /// Tries variants of a log that passed all checks.
     pub(super) fn search(&self, seed: u64, log: &[Step]) -> Result<(), Failure> {
         let mut random = Rng::with_seed(seed).fork();
         for one_in in ONE_IN {

@@ -22,7 +22,7 @@ use super::difference::difference;
 pub struct Failure {
     /// The seed of the log.
     pub seed: u64,
-    /// The check that has failed, in words.
+    /// The check that failed, in words.
     pub check: String,
     /// The shrunk log: the time and the command of each entry.
     pub entries: Vec<String>,

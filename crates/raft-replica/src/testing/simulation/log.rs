@@ -13,7 +13,7 @@ use crate::entry::CommandBatch;
 use crate::machine::{Entry, Machine};
 use crate::testing::server::EPOCH;
 
-/// Each log has one of these limits for the time between two entries, in milliseconds.
+/// Each log uses one of these limits for the time between two entries, in milliseconds.
 const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
 
 /// The log does not jump to a deadline that is further away.
@@ -22,7 +22,7 @@ const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
 /// A client repeats a command within this time, and within this many entries.
 const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
 
-/// The log of a failure that no entry has caused.
+/// The log of a failure that no entry caused.
 pub(super) const NO_ENTRIES: &[Step] = &[];
 
 /// An entry of the log. It stays the same when others are removed.
@@ -96,7 +96,7 @@ pub(super) fn replace_request(log: &mut [Step], position: usize, request: Rc<Req
 pub(super) struct Generator {
     random: Rng,
     pace: u64,
-    /// An old server refuses new commands until the log has this length.
+    /// An old server refuses new commands until the log reaches this length.
     upgraded_at: usize,
     last: Step,
 }
@@ -112,7 +112,7 @@ impl Generator {
         }
     }
 
-    /// Returns the entry after a log, whose state has this deadline.
+    /// Returns the next entry for a log. `deadline` belongs to the state at the end of that log.
     pub(super) fn next<M: Machine<Command: Debug>>(
         &mut self,
         log: &[Step],

@@ -3,7 +3,7 @@
 use super::failure::{Check, Failure, Finding};
 use super::log::{self, Step};
 
-/// How often a shrunk log is tried. Two instances of a `HashMap` can have the same order by chance.
+/// How often a shrunk log is tried. Two instances of a `HashMap` can iterate in the same order by chance.
 const ATTEMPTS: usize = 16;
 
 /// A log whose last entry fails a check.

@@ -19,7 +19,7 @@ pub(super) struct DiskCopy<'a> {
     program: &'a dyn Program,
     disk: SimulatedDisk,
     database: Database,
-    /// How many entries of the log the database has.
+    /// How many entries of the log were applied to the database.
     applied: usize,
 }
 

@@ -131,7 +131,7 @@ fn integer(random: &mut Rng) -> Value {
 }
 
 fn text(random: &mut Rng) -> String {
-    // `€` has three bytes, so cutting such a text at a byte usually panics.
+    // `€` takes three bytes, so cutting such a text at a byte usually panics.
     match random.u8(..16) {
         0..4 => String::new(),
         4..6 => " ".to_owned(),
