@@ -95,7 +95,7 @@ pub(crate) trait Outlet: Send {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionEvent {
     Made,
-    /// The other side has closed the connection, or the system has.
+    /// The other side or the operating system closed the connection.
     Lost,
     /// There is no connection, or it does not lead to the peer.
     Failed(ConnectionFailure),
@@ -103,7 +103,7 @@ pub(crate) enum ConnectionEvent {
 
 /// Receives the frames of all peers. After an error, the inlet can receive nothing more.
 pub(crate) trait Inlet: Send {
-    /// Returns the next frame, or `None` if none has arrived.
+    /// Returns the next frame, or `None` if none is waiting.
     fn receive(&mut self) -> io::Result<Option<Received>>;
 
     /// Returns the address from which the last frame came, if it is known.
@@ -111,14 +111,13 @@ pub(crate) trait Inlet: Send {
         None
     }
 
-    /// Returns the next connection that the inlet has rejected.
+    /// Returns the next connection that the inlet rejected.
     fn poll_rejection(&mut self) -> Option<Rejected> {
         None
     }
 
-    /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or
-    /// `timeout` is over. Call it only after [`receive`](Self::receive) and
-    /// [`poll_rejection`](Self::poll_rejection) have returned `None`.
+    /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or `timeout` is over. Call it
+    /// only after [`receive`](Self::receive) and [`poll_rejection`](Self::poll_rejection) both return `None`.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
     /// Sets the keys of the cluster. From now on, the inlet returns no frame that was sent with
@@ -142,11 +141,11 @@ pub(crate) trait Waker: Send {
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) frame: Result<Frame, DecodeError>,
-    /// The peer whose key the connection has. `None` if the cluster has no keys.
+    /// The peer whose key authenticated the connection. `None` if the cluster has no keys.
     pub(crate) authenticated: Option<Pid>,
 }
 
-/// A connection that the inlet has closed.
+/// A connection that the inlet closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rejected {
     pub(crate) reason: Rejection,

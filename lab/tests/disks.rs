@@ -1,6 +1,7 @@
 //! Runs the example `documents` on real file systems whose devices fail writes and flip bits.
 //!
-//! Each test mounts its own disk, so it needs root. It builds the programs, unless `PROGRAMS` is a directory that has them.
+//! Each test mounts its own disk, so it needs root. It builds the programs, unless `PROGRAMS` is a directory that
+//! contains them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -167,7 +168,7 @@ impl Cluster {
     fn flip_bit(&mut self, key: u32) -> Result<PathBuf> {
         self.server(1).process.kill();
         let database = self.database(1)?;
-        // The first block of the page has a header, so the log has no equal block.
+        // The first block of the page starts with a header, so no block of the log is equal to it.
         let content = fs::read(&database)?;
         let word = word(key, 1);
         let has_word = |block: &&[u8]| block.windows(word.len()).any(|it| it == word.as_bytes());
@@ -186,8 +187,8 @@ impl Cluster {
         }
     }
 
-    /// Queries the documents in turn, until each of these servers has stopped, and was started again. A query may fail,
-    /// but no answer may be wrong.
+    /// Queries the documents in turn, until each of these servers stops and is restarted. A query may fail, but no
+    /// answer may be wrong.
     #[track_caller]
     fn query_until_restarted(&mut self, pids: &[u32], keys: Range<u32>, version: u32) {
         let mut keys = keys.cycle();

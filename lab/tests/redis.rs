@@ -1,7 +1,7 @@
 //! Sends the same random requests to `raft-kv` and to `redis-server` 7, and compares the replies.
 //!
-//! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run.
-//! The test builds `raft-kv`, unless `PROGRAMS` is a directory that has it.
+//! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run. The test builds `raft-kv`,
+//! unless `PROGRAMS` is a directory that contains it.
 
 use std::collections::BTreeSet;
 use std::env;

@@ -20,7 +20,7 @@ use crate::threads::shared::Shared;
 use crate::trace::{Scope, log};
 use crate::transport::Dialer;
 
-/// The changes that a [reconfiguration](crate::Server::reconfigure) has made.
+/// The changes that a [reconfiguration](crate::Server::reconfigure) made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changes {
@@ -28,13 +28,12 @@ pub struct Changes {
     pub added: Vec<Pid>,
     /// The servers that are no longer peers.
     pub removed: Vec<Pid>,
-    /// The peers with another url or other keys. It contains this server too, if its own url or keys
-    /// have changed.
+    /// The peers with another url or other keys. It contains this server too, if its own url or keys changed.
     pub changed: Vec<Pid>,
 }
 
 impl Changes {
-    /// Returns `true` if nothing has changed.
+    /// Returns `true` if nothing changed.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.removed.is_empty() && self.changed.is_empty()
     }
@@ -156,7 +155,7 @@ impl Membership {
         Changes { added, removed: removed.copied().collect(), changed }
     }
 
-    /// Passes the change to the threads, and blocks until both have applied it.
+    /// Passes the change to the threads, and blocks until both apply it.
     fn apply(
         &self,
         old: &Config,
@@ -168,8 +167,8 @@ impl Membership {
         let before = old.peers_of(self.own);
         let after = new.peers_of(self.own);
         let counters = &self.shared.counters;
-        // New peers need counters before their first frame arrives. Removed ones need them until
-        // the threads have removed them.
+        // New peers need counters before their first frame arrives. Removed ones need them until the threads remove
+        // them.
         let gone = changes.removed.iter().copied();
         let all: Vec<_> = after.iter().copied().chain(gone).collect();
         counters.list(&all);

@@ -18,14 +18,13 @@ use crate::trace::{Scope, log};
 pub(super) struct Threads {
     output: JoinHandle<Vec<PeerReport>>,
     input: JoinHandle<io::Result<Ending>>,
-    /// The process that started them. A child process that it forks has a copy of the handle, but
-    /// not the threads.
+    /// The process that started them. A child process that it forks inherits a copy of the handle, but not the threads.
     process: u32,
 }
 
 /// The results of both threads.
 pub(super) struct Joined {
-    /// The envelopes that each peer has not acknowledged.
+    /// The unacknowledged envelopes of each peer.
     pub(super) peers: Vec<PeerReport>,
     /// Why the inbox ended, or why the input thread failed.
     pub(super) ending: io::Result<Ending>,
@@ -60,11 +59,10 @@ impl Threads {
         self.process == process::id()
     }
 
-    /// Waits until both threads have ended. Returns an error if they belong to the parent of this
-    /// process.
+    /// Waits until both threads end. Returns an error if they belong to the parent of this process.
     pub(super) fn join(self) -> thread::Result<Joined> {
         if self.are_in_this_process() {
-            // Wait for the second thread even if the first one has panicked.
+            // Wait for the second thread even if the first one panicked.
             let output = self.output.join();
             let input = self.input.join();
             return Ok(Joined { peers: output?, ending: input? });

@@ -66,8 +66,7 @@ pub enum StartError {
         /// The largest possible capacity, in envelopes.
         most: usize,
     },
-    /// The configuration has public keys, but the server got no [secret
-    /// key](crate::Builder::secret_key).
+    /// The configuration lists public keys, but the server got no [secret key](crate::Builder::secret_key).
     #[error(
         "server {pid} needs the secret key that belongs to its public key in the configuration"
     )]
@@ -75,7 +74,7 @@ pub enum StartError {
         /// The server.
         pid: Pid,
     },
-    /// The server got a secret key, but the configuration has no public keys.
+    /// The server got a secret key, but the configuration lists no public keys.
     #[error(
         "server {pid} has a secret key, but the configuration has no public keys: add the public \
          key of every server, or start without a key and without encryption"
@@ -95,10 +94,10 @@ pub enum StartError {
         pid: Pid,
         /// The public key that belongs to the secret key.
         actual: PublicKey,
-        /// The server that has this public key in the configuration, if any.
+        /// The server that is listed with this public key in the configuration, if any.
         owner: Option<Pid>,
     },
-    /// The configuration has keys, but the library was built without the feature `tls`.
+    /// The configuration lists keys, but the library was built without the feature `tls`.
     #[error("the configuration has keys, which need the feature `tls`: build this program with it")]
     NoTls,
     /// The system could not provide the sockets or threads for the server.
@@ -109,8 +108,8 @@ pub enum StartError {
     },
 }
 
-/// An unknown owner does not prove that the key is unlisted. A replica, for example, starts with a
-/// configuration that has only its own entry.
+/// An unknown owner does not prove that the key is unlisted. A replica, for example, starts with a configuration that
+/// contains only its own entry.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

@@ -39,13 +39,13 @@ pub(crate) struct Connector {
     reconnect_grace: Duration,
     /// How many attempts and connections in a row did not reach the peer.
     failures: u32,
-    /// How many connections in a row the peer has not confirmed at all. Each doubles the timeout:
-    /// the link may just be slow, and then a new connection only sends the same frames again.
+    /// How many connections in a row the peer never confirmed. Each doubles the timeout: the link may just be slow, and
+    /// then a new connection only sends the same frames again.
     silent: u32,
     /// The time limits of the next attempt. Each unanswered attempt doubles them, until the peer
     /// confirms a connection.
     timeouts: Timeouts,
-    /// Whether the other side has closed the last connection. Only then do refusals indicate a crash.
+    /// Whether the other side closed the last connection. Only then do refusals indicate a crash.
     was_closed: bool,
     /// When the peer began to refuse connections, if it had closed one before.
     refuses_since: Option<Duration>,
@@ -101,8 +101,8 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // A peer that has just connected to this server can be reached, too. The last attempt may
-            // still wait for DNS. The peer may also have moved, so its old address gets little time.
+            // A peer that just connected to this server can be reached, too. The last attempt may still wait for DNS.
+            // The peer may also have moved, so its old address gets little time.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {

@@ -19,7 +19,7 @@ use crate::link::frame::Frame;
 use crate::link::wire;
 use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
 
-/// What a server passes to the network for one peer.
+/// Something that a server passes to the network for one peer.
 #[derive(Clone, Debug)]
 pub(crate) enum Sent {
     Frame(Frame),
@@ -29,7 +29,7 @@ pub(crate) enum Sent {
 
 /// Sends frames to one peer.
 pub(crate) struct MemoryOutlet {
-    /// Passes them to the network. Returns an error if the network has ended.
+    /// Passes them to the network. Returns an error if the network ended.
     send: Box<dyn FnMut(Sent) -> io::Result<()> + Send>,
     events: Receiver<ConnectionEvent>,
 }
@@ -98,7 +98,7 @@ impl Outlet for MemoryOutlet {
     fn connect(&mut self, _timeouts: Timeouts) {
         // The events of the last connection no longer matter.
         while self.events.try_recv().is_ok() {}
-        // A network that has ended delivers nothing anyway.
+        // A network that ended delivers nothing anyway.
         let _ = (self.send)(Sent::Connect);
     }
 
@@ -157,7 +157,7 @@ impl MemoryInlet {
 }
 
 impl Arrivals {
-    /// Delivers a frame. The frame is lost if the server has ended.
+    /// Delivers a frame. The frame is lost if the server ended.
     pub(crate) fn put(&self, frame: Frame) {
         let _ = self.frames.send(Received { frame: Ok(frame), authenticated: None });
     }

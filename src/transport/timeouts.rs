@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How long a server waits for the handshake of a connection that it has accepted.
+/// How long a server waits for the handshake of an accepted connection.
 ///
 /// The other end gives up first. Otherwise it would see a closed connection, and mistake a slow
 /// peer for a dead one.

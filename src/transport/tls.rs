@@ -70,7 +70,7 @@ fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the key of the other side, once the handshake has proved it.
+/// Returns the key of the other side, after the handshake proves it.
 fn proven_key(tls: &CommonState) -> Option<PublicKey> {
     if tls.is_handshaking() {
         return None;

@@ -32,9 +32,8 @@ use crate::link::Limits;
 use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::{Binding, Dialer, Outlet};
 
-/// How many peers share one context of libzmq. A context has space for 1,023 sockets, and the crate
-/// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
-/// replaced.
+/// How many peers share one context of libzmq. A context is limited to 1,023 sockets, and the crate `zmq` cannot change
+/// that. Each peer needs one socket, and a few more while its connection is replaced.
 const PEERS_PER_CONTEXT: usize = 256;
 
 /// Listens on `endpoint`.
@@ -96,7 +95,7 @@ mod tests {
     /// The longest wait for an event.
     const BOUND: Duration = Duration::from_secs(60);
 
-    /// Connects to this url. The receiver gets a signal when the attempt has ended.
+    /// Connects to this url. The receiver gets a signal when the attempt ends.
     fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
         let (notify, notified) = bounded(1);
         let launcher = Launcher::new(notify).unwrap();
@@ -132,10 +131,10 @@ mod tests {
     #[test]
     fn failed_attempts_have_a_cause() {
         let failed = |cause| Some(ConnectionEvent::Failed(cause));
-        // A label has at most 63 letters, so this lookup fails without a query.
+        // A label may contain at most 63 letters, so this lookup fails without a query.
         let name = format!("tcp://{}.invalid:80", "a".repeat(64));
         assert_eq!(result(&name), failed(ConnectionFailure::Name));
-        // The port of a closed listener would not do: another test may start a program that has a copy.
+        // The port of a closed listener would not do: another test may start a program that inherits a copy.
         assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
         assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

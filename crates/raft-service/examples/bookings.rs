@@ -1,4 +1,4 @@
-//! A booking service that never sells a seat twice. This file has only its business logic.
+//! A booking service that never sells a seat twice. This file contains only its business logic.
 //!
 //! ```sh
 //! cargo run -p raft-service --example bookings -- --local 3
@@ -31,7 +31,7 @@ enum Command {
     Cancel { item: String, booking: String },
 }
 
-/// Each receipt has the stock after its command.
+/// Each receipt reports the stock after its command.
 #[derive(Debug, Serialize, Deserialize)]
 enum Receipt {
     Restocked { stock: u64 },

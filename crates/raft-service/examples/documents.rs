@@ -1,4 +1,4 @@
-//! A store of documents that may be larger than the memory. This file has only its business logic.
+//! A store of documents that may be larger than the memory. This file contains only its business logic.
 //!
 //! ```sh
 //! cargo run -p raft-service --features openapi,redb --example documents -- --local 3
@@ -18,7 +18,7 @@ const DOCUMENTS: TableDefinition<&str, &str> = TableDefinition::new("documents")
 
 const MAX_KEY_BYTES: usize = 1_024;
 
-/// A page ends once it has this many documents, or this many bytes of keys and values.
+/// A page ends once it contains this many documents, or this many bytes of keys and values.
 const PAGE_DOCUMENTS: usize = 1_000;
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -60,7 +60,7 @@ enum Answer {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct Page {
     documents: BTreeMap<String, String>,
-    /// The `from` of the next page, if the range has more documents.
+    /// The `from` of the next page, if the range contains more documents.
     next: Option<String>,
 }
 

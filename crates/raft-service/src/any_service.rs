@@ -1,4 +1,4 @@
-//! What the two kinds of service have in common.
+//! The interface that both kinds of service share.
 
 use raft_replica::Machine;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use crate::service::Service;
 #[expect(private_bounds, reason = "this seals the trait")]
 pub trait AnyService: Machine + Methods {}
 
-/// Calls the methods that the user has written.
+/// Calls the methods that the user implements.
 pub(crate) trait Methods: Machine {
     type Query: Serialize + DeserializeOwned;
     type Answer: Serialize;
@@ -69,7 +69,7 @@ mod on_disk {
 
         fn query(tx: &ReadTransaction, query: &D::Query) -> Result<D::Answer, Failure> {
             D::query(tx, query).map_err(|error| {
-                // The error can name a file, so only the log has it.
+                // The error can name a file, so it goes only to the log.
                 tracing::warn!("a query cannot read the database: {error}");
                 let detail = "this server cannot read its database, and its log says why; try another server";
                 Failure::new(Code::Unavailable, detail)

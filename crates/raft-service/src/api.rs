@@ -51,7 +51,7 @@ use crate::metrics::Metrics;
 const RAFT_LEADER: HeaderName = HeaderName::from_static("raft-leader");
 const RAFT_TIME: HeaderName = HeaderName::from_static("raft-time");
 
-/// The HTTP API of a service, for a program that has an axum application and a replica of its own.
+/// The HTTP API of a service, for a program that runs its own axum application and replica.
 ///
 /// ```no_run
 /// # use std::sync::Arc;
@@ -85,7 +85,7 @@ pub struct Api {
     access: Arc<Access>,
 }
 
-/// What a [`Program`](crate::Program) adds to its API.
+/// The settings that a [`Program`](crate::Program) adds to its API.
 #[derive(Default)]
 pub(crate) struct ApiSettings {
     pub origins: Vec<String>,
@@ -105,7 +105,7 @@ struct Shared {
 impl Api {
     /// Starts the threads that run your code for the requests. They end once the API and its routers are dropped.
     ///
-    /// `config` has the `public_url`s for the header `Raft-Leader`. Web pages of their origins may call the API.
+    /// `config` supplies the `public_url`s for the header `Raft-Leader`. Web pages of their origins may call the API.
     ///
     /// # Errors
     ///
@@ -157,7 +157,7 @@ impl Api {
         self.shared.handlers.stop.request();
     }
 
-    /// Returns the routes for all other paths. They are left out if the program has routes of its own.
+    /// Returns the routes for all other paths. They are left out if the program adds its own routes.
     pub(crate) fn remaining_routes(&self) -> Router {
         self.routes(&[Endpoint::Root]).fallback(not_found)
     }

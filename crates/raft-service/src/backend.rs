@@ -61,7 +61,7 @@ pub(crate) type Submitted =
 #[derive(Debug)]
 pub(crate) struct Committed<T> {
     pub response: T,
-    /// The `Entry::index`, unless this server has taken the response from a snapshot.
+    /// The `Entry::index`, unless this server took the response from a snapshot.
     pub index: Option<u64>,
 }
 
@@ -107,8 +107,7 @@ impl<S: AnyService> Backend for Replica<S> {
         catch_panic(|| {
             let decoded = query.decode()?;
             let read = || self.read_local(|view| catch_panic(|| S::query(view, &decoded)));
-            // `read_local` itself panics once `apply` has panicked. This query is not to blame in
-            // that case.
+            // `read_local` itself panics after a panic in `apply`. This query is not to blame in that case.
             let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
                 return Err(Failure::stopping());
             };
@@ -173,7 +172,7 @@ fn encode_answer(answer: &impl Serialize, format: Format) -> Result<Evaluation, 
     Ok(Evaluation { digest, bytes })
 }
 
-/// Runs the user's code. It has no mutable access to the state, so a panic leaves nothing half changed.
+/// Runs the user's code. It cannot modify the state, so a panic leaves nothing half changed.
 fn catch_panic<T>(run: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
         Err(Failure::new(

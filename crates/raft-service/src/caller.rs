@@ -42,7 +42,7 @@ impl Caller {
     /// The caller of a server without tokens.
     pub(crate) const ANYONE: Self = Self(Identity::Anyone);
 
-    /// The caller whose token has no name.
+    /// The caller with an unnamed token.
     pub(crate) const UNNAMED: Self = Self(Identity::Unnamed);
 
     /// Returns the caller whose token has this name, for example to test your rules.
@@ -58,7 +58,7 @@ impl Caller {
         self.0 == Identity::Anyone || self.name() == Some(name)
     }
 
-    /// Returns the name of the caller's token. Returns `None` if the token has no name, or if the server has no tokens.
+    /// Returns the name of the caller's token. Returns `None` if the token is unnamed, or if the server uses no tokens.
     pub fn name(&self) -> Option<&str> {
         match &self.0 {
             Identity::Named(name) => Some(name),

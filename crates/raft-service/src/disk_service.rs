@@ -9,7 +9,7 @@ use crate::caller::Caller;
 
 /// A [`DiskMachine`] that other programs can call. Its state may be larger than memory.
 ///
-/// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). `docs/writing/on-disk.md` in the repository has an
+/// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). See `docs/writing/on-disk.md` in the repository for an
 /// example. All methods run on ordinary threads, several at a time. A panic in one of them fails only its request.
 pub trait DiskService: DiskMachine {
     /// A question about the state, usually an enum.
@@ -21,7 +21,7 @@ pub trait DiskService: DiskMachine {
     /// Answers a query. The result may depend only on the rows and the query, because watchers share it.
     ///
     /// This may block on the disk, and the server applies commands meanwhile. The whole answer is in memory, so limit
-    /// how many rows it can have.
+    /// how many rows it can contain.
     ///
     /// # Errors
     ///

@@ -9,7 +9,7 @@ use serde::Serialize;
 /// The most characters of a detail. The errors of decoders quote their input.
 const MAX_DETAIL: usize = 512;
 
-/// Why a request has failed.
+/// Why a request failed.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub code: Code,
@@ -41,7 +41,7 @@ pub(crate) enum Code {
     NoSpace,
 }
 
-/// Whether this attempt has applied its command. It says nothing about earlier attempts.
+/// Whether this attempt applied its command. It says nothing about earlier attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Applied {
@@ -51,7 +51,7 @@ pub(crate) enum Applied {
 }
 
 impl Failure {
-    /// Returns a failure of a request that has proposed nothing.
+    /// Returns a failure of a request that proposed nothing.
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
         let detail = detail.to_string().chars().take(MAX_DETAIL).collect();
         Self { code, detail, applied: Applied::No }

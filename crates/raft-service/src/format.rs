@@ -47,7 +47,7 @@ impl Format {
 }
 
 impl Payload {
-    /// Decodes one value that fills the whole body. It must have no unknown field, and only finite numbers.
+    /// Decodes one value that fills the whole body. It must not contain unknown fields or non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
         let value = self.decode_any_numbers()?;
         if !finite::has_only_finite_numbers(&value) {
@@ -144,7 +144,7 @@ mod tests {
         Inner(Box<Tree>),
     }
 
-    /// Returns a tree whose encoding has this depth.
+    /// Returns a tree whose encoding is nested this deep.
     fn tree(depth: usize, name: &str) -> Tree {
         let leaf = Tree::Leaf { name: name.to_owned() };
         (2..depth).fold(leaf, |inner, _| Tree::Inner(inner.into()))

@@ -25,8 +25,9 @@ const MAX_MONITORING_CONNECTIONS: u32 = 64;
 /// The file descriptors that clients must leave to the replica and to the address for monitoring.
 const RESERVED_FILES: u32 = 512;
 
-/// How long a stopping server waits for its workers, for the requests that have arrived, and for clients that read their
-/// responses. With the default drain, this fits into the 30 s after which systemd and Kubernetes kill a server.
+/// How long a stopping server waits for its workers, for the requests that it already received, and for clients that
+/// read their responses. With the default drain, this fits into the 30 s after which systemd and Kubernetes kill a
+/// server.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Frontend {
@@ -71,7 +72,7 @@ impl Frontend {
     }
 
     /// Serves until a signal arrives, the replica stops or a worker panics, and after SIGTERM for the time of the
-    /// `drain`. Then it answers the requests that have arrived, and waits for the workers.
+    /// `drain`. Then it answers the requests that it already received, and waits for the workers.
     pub(crate) fn serve(mut self, api: &Api, router: Router, workers: &Workers, drain: Duration) {
         self.runtime.block_on(async {
             let stop = Stop::default();

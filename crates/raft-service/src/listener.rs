@@ -77,7 +77,7 @@ impl Listener {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Serves until the stop. Then it answers the requests that have begun, and returns when all connections are closed.
+    /// Serves until the stop. Then it answers the requests in progress, and returns when all connections are closed.
     pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
         let table = Table::new(metrics.clone());
         let protocol = Protocol { tls: self.tls, router, metrics, stop: stop.clone() };

@@ -53,7 +53,7 @@ pub(crate) fn run<S: AnyService>(
         // A worker would deliver the outbox of the real cluster again.
         extensions.workers.clear();
     }
-    // A page must reach all servers, also if the browser has loaded it from `localhost` instead of the `public_url`.
+    // A page must reach all servers, even if the browser loaded it from `localhost` instead of the `public_url`.
     for settings in &plan {
         let address = settings.http.socket.local_addr().context("cannot find a free port")?;
         extensions.api.origins.push(format!("http://localhost:{}", address.port()));
@@ -77,7 +77,7 @@ pub(crate) fn run<S: AnyService>(
             replica.shutdown();
         }
     };
-    // Nothing restarts a failed server, and the process can only report its error when the others have stopped.
+    // Nothing restarts a failed server, and the process can only report its error after the others stop.
     let serve = |server: Server<S>| server.serve(&extensions).inspect_err(|_| stop_all());
 
     thread::scope(|scope| {
@@ -110,8 +110,8 @@ fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Resul
     Ok(())
 }
 
-/// Waits until a server has the whole state, however large the backup is. Returns `false` if the server stops first, for
-/// example at a panic or a signal.
+/// Waits until a server holds the whole state, however large the backup is. Returns `false` if the server stops first,
+/// for example at a panic or a signal.
 fn catches_up<S: AnyService>(replica: &Replica<S>) -> bool {
     loop {
         match replica.read(|_| ()) {

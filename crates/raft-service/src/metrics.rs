@@ -23,7 +23,7 @@ pub(crate) struct Metrics {
     pub handshake_failures: Counter,
     pub watchers: Gauge,
     pub watch_evaluations: Counter,
-    /// This is a family without labels, so that a server without TLS has no such series.
+    /// This is a family without labels, so that a server without TLS exports no such series.
     pub certificate_expiry: Family<[Label; 0], Gauge>,
     pub reload_failed: Family<[Label; 1], Gauge>,
 }
@@ -108,7 +108,7 @@ mod tests {
     /// The table of the metrics, and the alert rules.
     const PAGE: &str = include_str!("../tests/docs/monitoring.md");
 
-    /// Returns a scrape in which each metric has a series.
+    /// Returns a scrape with a series for each metric.
     fn scrape() -> String {
         let metrics = Metrics::default();
         metrics.count_response("/v1/query", "ok");
@@ -124,7 +124,7 @@ mod tests {
         scrape
     }
 
-    /// Returns the names of the metrics in a text. A histogram has three series with one name.
+    /// Returns the names of the metrics in a text. A histogram consists of three series with one name.
     fn names(text: &str) -> BTreeSet<&str> {
         let mut names = BTreeSet::new();
         // The comments of a scrape name each counter without its `_total`.
@@ -154,7 +154,7 @@ mod tests {
             rows.filter_map(|row| row.split(" | ").nth(1)?.strip_prefix('`')?.strip_suffix('`'));
         let (_, rule) = PAGE.split_once("code=~\"").unwrap();
         let (errors, _) = rule.split_once('"').unwrap();
-        // An overload has an alert of its own.
+        // An overload raises a separate alert.
         let counted: BTreeSet<_> = errors.split('|').chain(["busy"]).collect();
         assert_eq!(counted, documented.collect());
     }

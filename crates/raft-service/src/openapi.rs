@@ -7,7 +7,7 @@ use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema};
 use serde_json::{Map, Value, json};
 
-/// Where the document has its named schemas.
+/// Where the document keeps its named schemas.
 const SCHEMAS: &str = "/components/schemas";
 
 /// The schemas of the user's four types, and the named schemas that they refer to.

@@ -49,9 +49,9 @@ struct NoOptions {}
 
 /// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM or SIGINT.
 ///
-/// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
-/// For a state on disk, it returns an `OnDisk`. The [crate's documentation](crate) has an example, and `--help` lists
-/// the options. [`Program`] adds workers, routes and further options.
+/// `new_state` returns the state before the first command. That must be the same on all servers and at every start. For
+/// a state on disk, it returns an `OnDisk`. See the [crate's documentation](crate) for an example, and `--help` for the
+/// options. [`Program`] adds workers, routes and further options.
 ///
 /// This installs a panic hook that never waits for a full pipe. A panic that fails only its request
 /// goes to the log, and all other panics go to stderr. A program that needs its own hook uses
@@ -103,8 +103,8 @@ impl<S: AnyService> Program<S> {
         Self { new_state: Box::new(new_state), extensions: Extensions::default() }
     }
 
-    /// Calls `work` on a thread of each server, for effects that `apply` must not have, such as sending mail.
-    /// [`Worker`] has an example. `name` identifies the thread in messages.
+    /// Calls `work` on a thread of each server, for side effects that do not belong in `apply`, such as sending mail.
+    /// See [`Worker`] for an example. `name` identifies the thread in messages.
     ///
     /// If `work` returns, the server continues without it. **If it panics, the server stops** with the exit code 1.
     pub fn worker(mut self, name: &str, work: impl Fn(&Worker<S>) + Send + Sync + 'static) -> Self {
@@ -121,9 +121,9 @@ impl<S: AnyService> Program<S> {
     }
 
     /// Lets web pages of an origin, such as `https://shop.example.com`, call the API through CORS. They still need a
-    /// token if the server has any. The origins of the servers' `public_url`s are always allowed.
+    /// token if the server requires one. The origins of the servers' `public_url`s are always allowed.
     ///
-    /// There are no wildcards, and the program refuses to start if `origin` has a path or lacks its scheme.
+    /// There are no wildcards, and the program refuses to start if `origin` contains a path or lacks its scheme.
     pub fn allow_origin(mut self, origin: impl Into<String>) -> Self {
         self.extensions.api.origins.push(origin.into());
         self
@@ -165,16 +165,16 @@ impl<S: AnyService> Program<S> {
         Self::run_with_options(|NoOptions {}| Ok(self))
     }
 
-    /// Reads a command line that also has the options `Own`, and runs the program that `build` makes from them.
+    /// Reads a command line that also accepts the options `Own`, and runs the program that `build` makes from them.
     ///
-    /// The options also work with `--local`. The log has started when `build` is called. If it fails, for example
+    /// The options also work with `--local`. Logging is already set up when `build` is called. If it fails, for example
     /// because a file is missing, the program prints the error and exits with 1.
     pub fn run_with_options<Own: clap::Args>(
         build: impl FnOnce(Own) -> Result<Self, Box<dyn std::error::Error + Send + Sync>>,
     ) -> ExitCode {
         raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
             log_panics_of_requests();
-            // With `--local`, warnings about servers that have not started yet would hide the commands.
+            // With `--local`, warnings about servers that are still starting would hide the commands.
             let filter = if args.local.is_some() { "error" } else { "info" };
             args.log.start(filter).context("cannot start the log")?;
             let program = build(args.own)?;
@@ -205,7 +205,7 @@ impl<S: AnyService> fmt::Debug for Program<S> {
 mod tests {
     use super::*;
 
-    /// Has the name of one of this package's structs.
+    /// Shares its name with one of this package's structs.
     #[derive(clap::Args)]
     struct Options {
         #[arg(long)]

@@ -16,10 +16,10 @@ use crate::frontend::Frontend;
 use crate::options::{Options, Settings};
 use crate::worker::{WorkerSpec, Workers};
 
-/// A replica with its HTTP API, for a program that has a `main` of its own.
+/// A replica with its HTTP API, for a program with its own `main`.
 ///
 /// Use this if your program installs its own log or panic hook, or has subcommands. Otherwise prefer
-/// [`Program`](crate::Program), which also has `--local`.
+/// [`Program`](crate::Program), which also offers `--local`.
 ///
 /// ```no_run
 /// use clap::Parser;
@@ -41,7 +41,7 @@ use crate::worker::{WorkerSpec, Workers};
 /// # }
 /// ```
 ///
-/// The server has a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
+/// The server runs a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
 /// installs the subscriber.
 #[must_use = "a server answers no request until `run`"]
 pub struct Server<S: AnyService> {
@@ -53,7 +53,7 @@ pub struct Server<S: AnyService> {
     _reloader: Reloader,
 }
 
-/// What a [`Program`](crate::Program) adds to each of its servers.
+/// The parts that a [`Program`](crate::Program) adds to each of its servers.
 pub(crate) struct Extensions<S: AnyService> {
     pub workers: Vec<WorkerSpec<S>>,
     pub routes: Vec<Box<Routes<S>>>,
@@ -102,13 +102,13 @@ impl<S: AnyService> Server<S> {
         self.frontend.url()
     }
 
-    /// Returns the `public_url` of each server that has one, for example to tell a web page where it can fail over.
+    /// Returns the `public_url` of each server that lists one, for example to tell a web page where it can fail over.
     pub fn public_urls(&self) -> Vec<String> {
         self.api.public_urls()
     }
 
-    /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM has ended. Then it answers the
-    /// requests that have arrived, ends the watches, hands over the leadership, and stops the replica.
+    /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM is over. Then it answers the
+    /// requests that it already received, ends the watches, hands over the leadership, and stops the replica.
     ///
     /// # Errors
     ///
@@ -129,7 +129,7 @@ impl<S: AnyService> Server<S> {
     ///
     /// # Panics
     ///
-    /// Panics if a route has a path of the [API](Api::router).
+    /// Panics if a route uses a path of the [API](Api::router).
     pub fn run_with(self, routes: Router) -> Result<(), Error> {
         self.serve_beside(&Workers::default(), routes)
     }

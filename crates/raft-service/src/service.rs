@@ -36,7 +36,7 @@ pub trait Service: StateMachine {
         Ok(())
     }
 
-    /// Returns whether a caller may send a command. If not, it gets the status 403. [`Caller`] has an example.
+    /// Returns whether a caller may send a command. If not, it gets the status 403. See [`Caller`] for an example.
     ///
     /// The server that received the request calls this before [`check`](Self::check). By default, every token without `read`
     /// may send every command.

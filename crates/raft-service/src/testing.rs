@@ -1,7 +1,8 @@
 //! Tests a service without threads, sockets and disks. Enable the feature `testing` in your `[dev-dependencies]`.
 //!
-//! This module has all of [`raft_replica::testing`]. Its two functions create simulations that know the `check` of your
-//! service, so that they try only those [extreme variants](Simulation#extreme-variants) that a client can get past it.
+//! This module re-exports all of [`raft_replica::testing`]. Its two functions create simulations that know the `check`
+//! of your service, so that they try only those [extreme variants](Simulation#extreme-variants) that a client can get
+//! past it.
 
 use std::fmt::Debug;
 

@@ -16,7 +16,7 @@ use crate::api::Leader;
 use crate::error::{Context, Error};
 use crate::stop::Stop;
 
-/// The handle of a [worker](crate::Program::worker), a thread on each server that may have effects on the world.
+/// The handle of a [worker](crate::Program::worker), a thread on each server that may cause side effects.
 ///
 /// The usual worker delivers an *outbox*. `apply` pushes each mail to a [`Feed`](raft_replica::Feed), and the worker on
 /// the leader sends it and then proposes a command that removes it:
@@ -67,9 +67,9 @@ use crate::stop::Stop;
 ///
 /// # Stopping
 ///
-/// A stopping server tells its workers after the [drain](crate::Options::drain), and keeps its replica running for up to
-/// 20 s until they have returned. A worker can therefore finish and acknowledge its current delivery. The methods of
-/// this type stop waiting at that moment, but those of the replica do not.
+/// A stopping server tells its workers after the [drain](crate::Options::drain), and keeps its replica running for up
+/// to 20 s until they return. A worker can therefore finish and acknowledge its current delivery. The methods of this
+/// type stop waiting at that moment, but those of the replica do not.
 pub struct Worker<S: AnyService> {
     pid: Pid,
     replica: Arc<Replica<S>>,
@@ -114,7 +114,7 @@ impl<S: AnyService> Worker<S> {
             tokio::select! {
                 biased;
                 () = self.leader.wait_until(|leader| leader != Some(self.pid)) => {}
-                // After an error, this server has stopped or diverged, and is about to give up its leadership.
+                // After an error, this server either stopped or diverged, and is about to give up its leadership.
                 Ok(found) = self.replica.wait_for_async(&mut find) => return found,
             }
         }
@@ -127,7 +127,7 @@ impl<S: AnyService> fmt::Debug for Worker<S> {
     }
 }
 
-/// A worker as the user has described it. Each server of the process starts a thread from it.
+/// A worker as the user described it. Each server of the process starts a thread from it.
 pub(crate) struct WorkerSpec<S: AnyService> {
     pub name: String,
     pub work: Arc<Work<S>>,
@@ -140,7 +140,7 @@ type Work<S> = dyn Fn(&Worker<S>) + Send + Sync;
 pub(crate) struct Workers {
     /// A worker that panics requests this too, which stops the server.
     pub stop: Stop,
-    /// The name of the first worker that has panicked.
+    /// The name of the first worker that panicked.
     panicked: Arc<OnceLock<String>>,
     /// Each thread holds a receiver until it ends.
     running: watch::Sender<()>,
@@ -171,7 +171,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Waits until all workers have returned.
+    /// Waits until all workers return.
     pub(crate) async fn finished(&self) {
         self.running.closed().await;
     }

@@ -22,7 +22,7 @@ const SYNC_BYTES: usize = 8 << 20;
 /// The beginning of the year 10000, in seconds since 1970. RFC 3339 ends there.
 const END_OF_RFC_3339: u64 = 253_402_300_800;
 
-/// What to do with the directory of a stopped server that is no longer a member.
+/// How to treat the directory of a stopped server that is no longer a member.
 #[derive(Clone, Copy)]
 pub enum Stale {
     Refuse,
@@ -157,7 +157,7 @@ pub fn open(from: &Location) -> Result<File> {
     Ok(file)
 }
 
-/// Returns a standard stream as a file, which has no buffer for lines.
+/// Returns a standard stream as a file, which is not line-buffered.
 fn duplicate(stream: impl AsFd) -> io::Result<File> {
     let descriptor = stream.as_fd().try_clone_to_owned()?;
     Ok(File::from(descriptor))

@@ -46,7 +46,7 @@ pub fn steps_to_json(plan: &Plan) -> Value {
     plan.steps.iter().map(ToString::to_string).collect()
 }
 
-/// Gives the cluster a new list, if it still has `base`. Does not wait for the steps.
+/// Gives the cluster a new list, if its current list is still `base`. Does not wait for the steps.
 pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
     let _progress = spinner("changing the list of servers");
     client.reconfigure_from(base, config, Until::Listed).map_err(|error| explain(error, client))

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::change;
 use crate::output::{Outcome, servers, warn};
 
-/// The fields of a server that the log does not have.
+/// The fields of a server that the log does not store.
 const LOCAL_FIELDS: [&str; 2] = ["listen", "info"];
 
 pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {

@@ -19,7 +19,7 @@ const MAX_DEPTH: usize = 128;
 pub fn print(args: &Args, source: Option<&Location>, from: Option<u64>) -> Result<()> {
     let result = source::read(args, source, Stale::Allow, |backup| print_backup(backup, from));
     match result {
-        // A reader such as `head` has seen enough.
+        // A reader such as `head` closed the pipe.
         Err(error) if error.downcast_ref().is_some_and(is_broken_pipe) => Ok(()),
         result => result,
     }
@@ -47,7 +47,7 @@ fn print_backup(backup: impl Read, from: Option<u64>) -> Result<()> {
 
 fn line(logged: &LoggedCommand) -> String {
     let index = logged.index;
-    // The library refuses a backup whose times have no such notation.
+    // The library refuses a backup with times that this format cannot represent.
     let time = humantime::format_rfc3339_micros(logged.time);
     let request_id = json!(logged.request_id);
     let content = content(&logged.command);

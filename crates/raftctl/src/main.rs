@@ -115,7 +115,7 @@ fn print(args: &Args, outcome: &Outcome) -> Result<()> {
         return Ok(());
     }
     match writeln!(io::stdout(), "{text}") {
-        // A reader such as `head` may have seen enough.
+        // A reader such as `head` may close the pipe early.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result.context("cannot write to stdout"),
     }

@@ -1,8 +1,7 @@
 //! `member`: changes one server in the cluster's list, and in a configuration file.
 //!
-//! The edit of the file is checked first, and saved only after the cluster has committed the list,
-//! so a refused change leaves the file untouched. If the command is interrupted between the commit
-//! and the save, running it again edits the file.
+//! The edit of the file is checked first, and saved only after the cluster commits the list, so a refused change leaves
+//! the file untouched. If the command is interrupted between the commit and the save, running it again edits the file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -64,7 +63,7 @@ fn change_file_only(change: &Change, path: &Path) -> Result<Outcome> {
     Ok(Outcome::new(text, json!({"steps": []})))
 }
 
-/// Returns the list after a change. A change that the list has already leaves it as it is.
+/// Returns the list after a change. If the list already reflects the change, it stays as it is.
 fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
     let pid = change.pid();
     let mut list = base.clone();
@@ -109,7 +108,7 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
     server.with_context(|| format!("server {pid} is not listed; `member add` adds it"))
 }
 
-/// Edits the file of `--config`, if there is one. Reads it again, since the change may have taken long.
+/// Edits the file of `--config`, if there is one. Reads it again, since the change can take a long time.
 fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
     let advice = "the cluster has the new list, but the file has not; repeat the command";
@@ -178,7 +177,7 @@ impl Change {
         }
     }
 
-    /// Returns the new url, as the operator has spelled it.
+    /// Returns the new url, as the operator spelled it.
     fn url(&self) -> Option<&str> {
         match self {
             Self::Add { url, .. } => Some(url),

@@ -15,7 +15,7 @@ use tempfile::{NamedTempFile, TempPath};
 
 const TEMPORARY_PREFIX: &str = "unfinished-backup-";
 
-/// What happens to a file that has the name already.
+/// How to treat an existing file of the same name.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Existing {
     Keep,
@@ -66,9 +66,9 @@ impl NewFile {
         &self.file
     }
 
-    /// Gives the file its name, durably. The caller has synced its content.
+    /// Gives the file its name, durably. The caller must sync its content first.
     ///
-    /// The system call itself refuses an existing file, so a file that has appeared meanwhile is safe too.
+    /// The system call itself refuses an existing file, so a file that appeared meanwhile is safe too.
     pub fn publish(self) -> io::Result<()> {
         check_destination(&self.path, self.existing)?;
         match (&self.name, self.existing) {
@@ -112,7 +112,7 @@ impl TemporaryName {
         thread::Builder::new().spawn(move || {
             if let Some(signal) = signals.forever().next() {
                 drop(shared);
-                // A shell reports the same status for a process that a signal has ended.
+                // A shell reports the same status for a process that a signal ended.
                 process::exit(128 + signal);
             }
         })?;

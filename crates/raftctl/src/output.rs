@@ -54,7 +54,7 @@ pub fn ask(refusal: &str) -> Result<()> {
 
 /// Makes text from a file safe for a terminal, by writing each dangerous character as JSON does, such as `\u001b`.
 ///
-/// A line of JSON keeps its meaning, since it can have these characters only in its strings.
+/// A line of JSON keeps its meaning, since these characters can occur only in its strings.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -11,7 +11,7 @@ use crate::args::Args;
 use crate::change;
 use crate::output::{Outcome, ask, note, warn};
 
-/// Whether the operator has agreed that voters lose their vote.
+/// Whether the operator agreed that voters lose their vote.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Consent {
     Given,

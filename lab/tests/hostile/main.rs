@@ -186,7 +186,7 @@ fn flood(attack: fn(TcpStream) -> Option<TcpStream>) -> Result<()> {
     }
     let _open = attackers.map(|attacker| attacker.join().unwrap());
     assert_echoes(&victim.start_late_peer()?.0, 0..100);
-    // The late peer may still have its connections.
+    // The late peer may still hold its connections.
     let max_descriptors = victim.initial.descriptors + 4;
     victim.await_report(|report| report.descriptors <= max_descriptors)?;
     victim.assert_unharmed(128).map(drop)

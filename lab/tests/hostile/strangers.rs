@@ -22,7 +22,7 @@ const OPEN_CONNECTIONS: usize = 2_000;
 struct Flood {
     target: SocketAddr,
     per_second: u32,
-    /// From how many addresses they come. No peer has one of them.
+    /// From how many addresses they come. None of them belongs to a peer.
     addresses: u32,
     /// The bytes that each connection sends.
     bytes: Vec<u8>,
@@ -71,7 +71,7 @@ impl Flood {
         socket.set_linger(Some(Duration::ZERO))?;
         socket.set_nonblocking(true)?;
         socket.bind(&SocketAddr::from((source, 0)).into())?;
-        // On loopback, the connection is made at once, or the server has no space. The flood goes on anyway.
+        // On loopback, the connection is made at once, or the server's backlog is full. The flood goes on anyway.
         let _ = socket.connect(&self.target.into());
         let _ = socket.send(&self.bytes);
         Ok(socket)

@@ -204,7 +204,7 @@ fn a_connection_that_loses_large_packets_is_reported() -> Result<()> {
     Ok(())
 }
 
-/// The servers start while the kernel still checks whether another machine has the same address.
+/// The servers start while the kernel still checks whether another machine uses the same address.
 #[test]
 fn new_global_and_link_local_ipv6_addresses_work() -> Result<()> {
     for (prefix, scope) in [("fd00", ""), ("fe80", "%eth0")] {

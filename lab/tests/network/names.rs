@@ -56,7 +56,7 @@ fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
     })
 }
 
-/// After a peer has ended, no attempt to connect looks up its name.
+/// After a peer ends, no attempt to connect looks up its name.
 #[test]
 fn with_keys_no_flood_displaces_a_peer_that_restarts_at_another_address() -> Result<()> {
     with_hosts(|hosts| {

@@ -14,7 +14,7 @@ use socket2::SockRef;
 
 use crate::{Running, exchange, servers_at};
 
-/// `occupy` holds the port of server 2 until server 1 has connected. Its result stays open.
+/// `occupy` holds the port of server 2 until server 1 connects. Its result stays open.
 fn assert_delivered_after<T>(occupy: impl FnOnce(SocketAddr) -> Result<T>) -> Result<()> {
     let addresses = [free_address(), free_address()];
     let servers = servers_at(addresses);

@@ -54,13 +54,13 @@ fn start_prometheus(site: &Site) -> Process {
     prometheus
 }
 
-/// Returns the series that an expression currently has.
+/// Returns the series that an expression currently yields.
 fn evaluate(expression: &str) -> Vec<Value> {
     let data = call("query", &[("query", expression)]);
     data["result"].as_array().unwrap().clone()
 }
 
-/// Returns the rules whose evaluation has failed, or has not happened yet.
+/// Returns the rules whose evaluation failed, or is still pending.
 fn unhealthy_rules() -> Vec<Value> {
     let data = call("rules", &[]);
     let groups = data["groups"].as_array().unwrap();

@@ -27,7 +27,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Starts the servers, and runs a test on the fourth machine, in a thread that has its own mounts.
+    /// Starts the servers, and runs a test on the fourth machine, in a thread with its own mounts.
     pub fn run(test: impl FnOnce(&mut Self) + Send) {
         let program = bookings().unwrap();
         let isolated = || {
@@ -110,7 +110,7 @@ pub fn authorized(request: Request) -> Request {
     request.header("authorization", format!("Bearer {TOKEN}"))
 }
 
-/// Returns a command that adds one seat. It has no idempotency key, so a repetition shows in the stock.
+/// Returns a command that adds one seat. It carries no idempotency key, so a retry shows in the stock.
 pub fn restock() -> Request {
     authorized(command(&json!({"Restock": {"item": "seat", "count": 1}})))
 }

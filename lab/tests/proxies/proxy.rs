@@ -47,7 +47,7 @@ pub fn start_nginx(site: &Site) -> Process {
     await_listening(Process::spawn(&mut nginx))
 }
 
-/// Starts haproxy with further sections, and waits until all three servers have passed a check.
+/// Starts haproxy with further sections, and waits until all three servers pass a check.
 pub fn start_haproxy(site: &Site, sections: &str) -> Process {
     install(site);
     let defaults = fs::read_to_string("/etc/haproxy/haproxy.cfg").unwrap();
@@ -57,7 +57,7 @@ pub fn start_haproxy(site: &Site, sections: &str) -> Process {
     haproxy
 }
 
-/// Waits until the servers of a backend of haproxy have these states and results of their latest check.
+/// Waits until the servers of a backend of haproxy show these states and results of their latest check.
 #[track_caller]
 pub fn await_checks(backend: &str, wanted: [&str; 3]) {
     poll(&format!("the checks of {backend}"), || checks(backend), |checks| *checks == wanted);

@@ -52,7 +52,7 @@ fn the_default_wait_of_a_watch_ends_before_the_proxy_times_out() {
         let path = format!("/v1/query?unless={}", current.header("etag").trim_matches('"'));
         let response = authorized(post(&path, stock_query().to_string())).send(PROXY);
         assert_eq!(response.status, 204, "{response:?}");
-        // The proxy has not hidden a timeout by asking another server.
+        // The proxy did not hide a timeout by asking another server.
         assert_eq!(deployment.total(r#"raft_service_responses_total{path="/v1/query""#), 2);
     });
 }

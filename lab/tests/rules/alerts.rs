@@ -22,7 +22,7 @@ struct Case {
 }
 
 const SERVERS: &[Case] = &[
-    // All scrapes fail. A job that has never scraped a cluster raises no alert.
+    // All scrapes fail. A job that never scraped a cluster raises no alert.
     Case {
         alert: "RaftClusterAllServersDown",
         fires: &["up{}: 1x5 0x14", "raft_cluster_server_info{}: 1x5 stale"],
@@ -177,7 +177,7 @@ const REPLICAS: &[Case] = &[
     },
 ];
 
-/// The tests begin in 1970, so a backup from three hours earlier has a negative time.
+/// The tests begin in 1970, so a backup from three hours earlier gets a negative timestamp.
 const BACKUPS: &[Case] = &[
     // One machine with a recent backup is enough.
     Case {

@@ -99,7 +99,7 @@ fn a_move_to_disk_keeps_each_job_under_its_id() {
     });
 }
 
-/// Runs a test with a cluster of the program `jobs`, which has answered some writes.
+/// Runs a test with a cluster of the program `jobs`, after it answered some writes.
 fn with_queue(test: impl FnOnce(&Site, &Load)) {
     let prepare = format!(
         r#""$GENERATE" jobs 8080 '--insecure --tokens clients/tokens --drain 0'
@@ -113,7 +113,7 @@ fn with_queue(test: impl FnOnce(&Site, &Load)) {
     });
 }
 
-/// Waits until a server has panicked, and returns the index in its message.
+/// Waits until a server panics, and returns the index in its message.
 fn index_of_panic(site: &Site) -> String {
     let logs = || site.run("for pid in $(pids); do ssh server-$pid journalctl -u $name; done");
     let logs = poll("a panic", logs, |logs| logs.contains("has panicked at entry "));
@@ -134,7 +134,7 @@ fn client(token: &str) -> Client {
     Client::builder(urls).token(token).build().unwrap()
 }
 
-/// Repeats a command under one id until it has a response, or until that id has expired.
+/// Repeats a command under one id until it gets a response, or until that id expires.
 fn propose_until_final(client: &Client, command: &Command) -> Result<u64, ProposeError> {
     let mut result = client.propose(command);
     while let Err(ProposeError::Unknown { id, source }) = &result {

@@ -50,7 +50,7 @@ fn status_names_a_full_disk() {
         site.run("ssh server-3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
         site.follow("First start");
         site.run("ssh server-3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
-        // The log has preallocated some space.
+        // The log preallocated some space.
         fill(48 << 20);
         let _load = Load::start();
         await_diagnosis(site, "write_failed on server 3: cannot write the log");

@@ -74,7 +74,7 @@ pub fn fill(bytes: usize) {
     }
 }
 
-/// Stores values until the cluster has refused them for a while. A short refusal only waits for a snapshot.
+/// Stores values until the cluster keeps refusing them for a while. A short refusal only waits for a snapshot.
 pub fn fill_until_refused(prefix: &str) {
     const REFUSALS: u32 = 50;
     let mut client = Client::connect(1).unwrap();
@@ -97,8 +97,7 @@ pub fn fill_until_refused(prefix: &str) {
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a server at its first address, or at its new address after the runbook has moved
-    /// it.
+    /// Connects to a server at its first address, or at its new address after the runbook moved it.
     pub fn connect(pid: u32) -> io::Result<Self> {
         let connect = |subnet| TcpStream::connect(format!("10.0.{subnet}.{pid}:6379"));
         let stream = connect(0).or_else(|_| connect(1))?;

@@ -1,6 +1,6 @@
 //! Runs the shell blocks of the runbook in `docs/operating/` against `raft-kv`, while clients write.
 //!
-//! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory that has them.
+//! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory that contains them.
 
 mod changes;
 mod diagnosis;
@@ -34,7 +34,7 @@ fn only_a_restore_loses_answered_writes() {
             trial.follow_and_check(heading);
         }
         trial.follow_and_check("Certificates and tokens");
-        // No command of raft-kv panics, so this only has the same effect: all servers are down.
+        // No command of raft-kv panics, so this only reproduces the effect: all servers are down.
         for pid in 1..=3 {
             site.crash(pid);
         }
@@ -49,7 +49,7 @@ fn only_a_restore_loses_answered_writes() {
         // Each script begins with the first of these. The next tests follow the others.
         trial.followed.extend(["Prepare", "Full disks", "Keys", "Scheduled backups"]);
         trial.followed.extend(changes::HEADINGS);
-        // `Site` has its own version of this one, for any program.
+        // `Site` implements its own version of this one, for any program.
         trial.followed.insert("The working directory");
         assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
     });
@@ -127,7 +127,7 @@ impl<'a> Trial<'a> {
         self.restore();
     }
 
-    /// The last check has read from server 2, so that server has all writes in `answered`.
+    /// The last check read from server 2, so that server holds all writes in `answered`.
     fn lose_the_majority(&mut self) {
         self.site.lose_disk(1);
         self.site.lose_disk(3);

@@ -155,7 +155,7 @@ fn working_directory(program: &Path, prepare: &str) -> TempDir {
     directory
 }
 
-/// Returns each heading of the runbook that has shell blocks, with these blocks as one script.
+/// Returns each heading of the runbook that contains shell blocks, with these blocks as one script.
 pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
     let sections = RUNBOOK.into_iter().flat_map(|page| page.split("\n##"));
     sections.filter_map(|section| {

@@ -1,4 +1,4 @@
-//! Causes the warnings that have a procedure in the runbook.
+//! Causes the warnings that the runbook covers with a procedure.
 
 use harness::poll;
 
@@ -6,8 +6,7 @@ use crate::site::Site;
 
 /// Makes the snapshots of all servers fail until their next start.
 ///
-/// raft-kv has no state that it cannot write, so the test puts broken links at the names of the
-/// next temporary files.
+/// raft-kv can serialize every state, so the test puts broken links at the names of the next temporary files.
 pub fn break_snapshots(site: &Site) {
     site.run(
         r#"for pid in $(pids); do
@@ -33,7 +32,7 @@ pub fn set_clocks_ahead_for_a_while(site: &Site) {
     site.follow("Rolling restart");
 }
 
-/// Waits until each server has a warning of this kind.
+/// Waits until each server reports a warning of this kind.
 pub fn await_warning(site: &Site, kind: &str) {
     for pid in 1..=3 {
         poll(kind, || kinds(site, pid), |kinds| kinds.iter().any(|other| other == kind));

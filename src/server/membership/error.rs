@@ -42,7 +42,7 @@ pub enum ReconfigureError {
         cluster(.current)
     )]
     OtherCluster {
-        /// The name of this server's cluster, if it has one.
+        /// The name of this server's cluster, if any.
         current: Option<String>,
         /// The name in the configuration, if there is one.
         listed: Option<String>,
@@ -59,7 +59,7 @@ pub enum ReconfigureError {
         /// The details.
         source: StartError,
     },
-    /// The server has ended before it applied the whole change.
+    /// The server ended before it applied the whole change.
     #[error("the server has ended")]
     Ended,
 }

@@ -197,7 +197,7 @@ fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
 }
 
-/// Otherwise two distant servers replace their connections in turn, each before the other has one.
+/// Otherwise two distant servers replace their connections in turn, each before the other one is connected.
 #[test]
 fn a_distant_peer_gets_time_to_make_its_own_connection() {
     let mut bench = Bench::new(Remote::Blackhole, 7);
@@ -345,7 +345,7 @@ impl Outlet for Distant {
     fn close(self: Box<Self>, _linger: Duration) {}
 }
 
-/// Polls a connector in steps of 100 ms. Returns when it has made a connection.
+/// Polls a connector in steps of 100 ms. Returns when it connects.
 fn connected_at(
     connector: &mut Connector,
     confirmed_at: Duration,

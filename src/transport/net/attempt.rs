@@ -1,7 +1,7 @@
 //! Makes a connection to a peer.
 //!
-//! An [`Attempt`] looks up the host name, connects to each address in turn, and has an [`Opener`]
-//! complete the handshake. All that takes time, so it runs on a thread of its own.
+//! An [`Attempt`] looks up the host name, connects to each address in turn, and lets an [`Opener`] complete the
+//! handshake. All that takes time, so it runs on a thread of its own.
 
 use std::io;
 use std::iter;
@@ -18,7 +18,7 @@ use crate::stats::ConnectionFailure;
 use crate::trace::log;
 use crate::transport::Timeouts;
 
-/// How many addresses of one name are used at most. No server has more.
+/// How many addresses of one name are used at most. No real server needs more.
 const MAX_ADDRESSES: usize = 64;
 
 /// An attempt to connect to a peer.

@@ -11,11 +11,11 @@ pub(crate) const LISTEN_BACKLOG: i32 = 1_024;
 /// How often to try again to bind to an address.
 const BIND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long to wait for an IPv6 address that the machine does not have yet. After an interface
-/// comes up, the kernel checks for up to two seconds whether another machine has the same address.
+/// How long to wait for an IPv6 address that is not assigned to the machine yet. After an interface comes up, the
+/// kernel checks for up to two seconds whether another machine uses the same address.
 const TENTATIVE: Duration = Duration::from_secs(3);
 
-/// Calls `bind` until the machine has the address of `endpoint`, for some seconds at most.
+/// Calls `bind` until the address of `endpoint` is assigned to the machine, for some seconds at most.
 pub(crate) fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let is_ipv6 = endpoint.starts_with("tcp://[");
     let deadline = Instant::now() + TENTATIVE;

@@ -12,7 +12,7 @@ use crate::stats::ConnectionFailure;
 
 /// Opens the connections to one peer. Its methods run on the thread of an attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
-    /// Notes all addresses that the url of the peer has now.
+    /// Notes all addresses that the url of the peer currently resolves to.
     fn handle_resolved(&self, _candidates: &[Candidate]) {}
 
     /// Completes a handshake within `timeout`. `socket` is blocking, and connected to `candidate`.
@@ -25,7 +25,7 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Box<dyn Connection>, OpenError>;
 }
 
-/// A connection whose handshake has succeeded.
+/// A connection whose handshake succeeded.
 pub(crate) trait Connection: Send {
     /// Does the work that is due. Returns whether the connection still exists.
     fn poll(&mut self, now: Duration) -> bool;

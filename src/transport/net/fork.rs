@@ -1,6 +1,6 @@
 //! Releases the sockets of a server in forked children.
 //!
-//! A child inherits all sockets. If it kept them, the port would stay in use after the server has died.
+//! A child inherits all sockets. If it kept them, the port would stay in use after the server dies.
 //!
 //! libzmq accepts connections on a thread of its own, so the child recognizes the sockets by their
 //! local address. While a server listens, the kernel lets no other TCP socket bind to that address. The child
@@ -17,7 +17,7 @@ use rustix::net::{getsockname, ipproto, sockopt};
 /// The addresses at which the servers of this process listen.
 static LISTENERS: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// While this exists, forked children release a listener and the connections that it has accepted.
+/// While this exists, forked children release a listener and the connections that it accepted.
 ///
 /// Drop it before the listener is closed, because the application may then use the address.
 pub(crate) struct ClosedInChildren {
@@ -75,7 +75,7 @@ extern "C" fn release_sockets() {
     }
 }
 
-/// Returns the local address of a TCP socket. An IPv4 address has its own form, even on an IPv6 socket.
+/// Returns the local address of a TCP socket. An IPv4 address keeps its own form, even on an IPv6 socket.
 fn tcp_address(descriptor: BorrowedFd<'_>) -> Option<SocketAddr> {
     if sockopt::socket_protocol(descriptor) != Ok(Some(ipproto::TCP)) {
         return None;
@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns whether a forked child still has this socket. The child exits before it runs a program.
+    /// Returns whether a forked child still holds this socket. The child exits before it runs a program.
     #[allow(unsafe_code, reason = "only `pre_exec` runs code in a forked child")]
     fn is_kept_in_child(socket: impl AsFd) -> bool {
         let socket = socket.as_fd().try_clone_to_owned().unwrap();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts the bodies that a connection holds, until the kernel has taken them.
+/// Counts the bodies that a connection holds, until the kernel takes them.
 ///
 /// A peer may acknowledge frames that it does not read. That opens the window again and again, and
 /// each time more frames would wait. To bound the memory, a body is [dropped](Self::admits) if it

@@ -20,7 +20,7 @@ const CAPACITY: usize = 256;
 #[derive(Clone)]
 pub(crate) struct Launcher {
     standby: Sender<Job>,
-    /// Wakes the output thread when an attempt has ended.
+    /// Wakes the output thread when an attempt ends.
     notify: Sender<()>,
 }
 
@@ -63,7 +63,7 @@ impl Launcher {
 impl Job {
     fn run(self) {
         let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
-        // The server may have ended, or have started another attempt.
+        // The server may have ended, or started another attempt.
         let _ = self.outcome.send(outcome);
         let _ = self.notify.try_send(());
     }

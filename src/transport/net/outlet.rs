@@ -44,7 +44,7 @@ impl Outlet for NetOutlet {
         if let Some(result) = &self.result {
             let result = match result.try_recv() {
                 Err(TryRecvError::Empty) => return None,
-                // The system has no space for another thread.
+                // The system cannot start another thread.
                 Err(TryRecvError::Disconnected) => Err(ConnectionFailure::Unreachable),
                 Ok(result) => result,
             };

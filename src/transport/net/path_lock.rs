@@ -18,7 +18,7 @@ use rustix::io::Errno;
 pub(crate) struct PathLock(OwnedFd);
 
 impl PathLock {
-    /// Takes the lock. Returns `None` if the url has no path.
+    /// Takes the lock. Returns `None` if the url contains no path.
     ///
     /// # Errors
     ///
@@ -45,8 +45,8 @@ impl PathLock {
 
 impl Drop for PathLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child process that has not called `exec` yet may also
-        // have it open. If unlocking fails, the file is closed anyway.
+        // Closing the file is not enough: a child process that has not called `exec` yet may also hold it open. If
+        // unlocking fails, the file is closed anyway.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
@@ -69,7 +69,7 @@ mod tests {
         let error = PathLock::take(&url).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         assert!(error.to_string().contains("/1.lock`"), "{error}");
-        // A copy of the descriptor, which a child process briefly has, does not keep the lock.
+        // A copy of the descriptor, which a child process briefly holds, does not keep the lock.
         let kept_open = lock.as_ref().unwrap().0.try_clone().unwrap();
         drop(lock);
         assert!(PathLock::take(&url).unwrap().is_some());

@@ -20,7 +20,7 @@ use crate::transport::tls::{Client, PeerAddresses};
 /// Opens the TLS connections to one peer.
 pub(super) struct TlsOpener {
     pub(super) peer: Pid,
-    /// The url from the configuration, which may have a host name.
+    /// The url from the configuration, which may contain a host name.
     pub(super) url: String,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
@@ -61,7 +61,7 @@ impl Opener for TlsOpener {
     }
 }
 
-/// Blocks until each side has accepted the other's key.
+/// Blocks until each side accepts the other's key.
 fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Result<()> {
     let deadline = Instant::now() + timeout;
     socket.set_write_timeout(Some(timeout))?;
@@ -76,7 +76,7 @@ fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Res
         socket.set_read_timeout(Some(left))?;
         let len = stream::read(socket, &mut buffer)?;
         if let Err(error) = client.handle_bytes(&buffer[..len]) {
-            // The alert is a courtesy. The first error says why the handshake has failed.
+            // The alert is a courtesy. The first error says why the handshake failed.
             let _ = send_output(socket, client);
             return Err(error);
         }

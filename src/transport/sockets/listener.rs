@@ -46,7 +46,7 @@ pub(super) struct Accepted {
 impl Listener {
     /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine.
     ///
-    /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
+    /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
     pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
         let lock = PathLock::take(endpoint)?;
         let socket = match endpoint.strip_prefix("ipc://") {
@@ -112,8 +112,8 @@ impl Listener {
     }
 }
 
-/// Binds to a path. Because the caller holds the path's lock, any socket at the path belongs to a
-/// server that has ended.
+/// Binds to a path. Because the caller holds the path's lock, any socket at the path belongs to a server that is no
+/// longer running.
 fn bind_path(path: &str) -> io::Result<Socket> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         fs::remove_file(path)?;
@@ -129,7 +129,7 @@ fn bind_port(endpoint: &str) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Connections of the previous process may still have the port.
+    // Connections of the previous process may still occupy the port.
     socket.set_reuse_address(true)?;
     stream::set_tcp_options(&socket)?;
     bind::when_available(endpoint, || socket.bind(&address.into()))?;

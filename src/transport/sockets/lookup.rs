@@ -1,7 +1,7 @@
 //! Looks up the current addresses of peers.
 //!
-//! An attempt to connect looks up a url too. But a server makes no attempts after a peer has ended, and the
-//! peer may restart at another address. A flood could keep it out for as long as this address is unknown.
+//! An attempt to connect looks up a url too. But a server makes no attempts after a peer ends, and the peer may restart
+//! at another address. A flood could keep it out for as long as this address is unknown.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

@@ -25,7 +25,7 @@ pub(super) fn set_tcp_options(socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads at least one byte. Fails with `UnexpectedEof` if the other side has closed the connection.
+/// Reads at least one byte. Fails with `UnexpectedEof` if the other side closed the connection.
 pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match socket.read(buffer) {

@@ -16,7 +16,7 @@ use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// The size of a frame's body. A socket has space for only a few of them.
+/// The size of a frame's body. Only a few of them fit into a socket's buffer.
 const BODY_BYTES: usize = 100_000;
 
 /// Returns keys with which a server accepts itself as its peer.
@@ -130,7 +130,7 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     assert_eq!(inlet.poll_rejection(), None);
 }
 
-/// The outlet never connects, like that of a peer that has ended.
+/// The outlet never connects, like that of a peer that ended.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let keys = keyring();

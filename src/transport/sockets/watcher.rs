@@ -1,7 +1,7 @@
 //! Lets the input thread watch the sockets of the output thread.
 //!
-//! The output thread waits for channels, so it cannot wait for a socket too. The input thread notices
-//! when an outgoing socket has space again or is closed, and wakes the output thread.
+//! The output thread waits for channels, so it cannot wait for a socket too. The input thread notices when an outgoing
+//! socket becomes writable again or is closed, and wakes the output thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ pub(super) fn token(socket: &impl AsFd) -> Token {
 /// Passes the events of outgoing sockets to the output thread.
 pub(super) struct Watcher {
     registry: Registry,
-    /// For each socket, whether it has an event that the output thread has not taken.
+    /// For each socket, whether an event is waiting for the output thread.
     flags: Mutex<BTreeMap<Token, Arc<AtomicBool>>>,
     /// Wakes the output thread.
     notify: Sender<()>,
@@ -38,7 +38,7 @@ impl Watcher {
     pub(super) fn handle_event(&self, token: Token) {
         if let Some(has_event) = self.flags().get(&token) {
             has_event.store(true, Ordering::SeqCst);
-            // If the channel is full, the output thread has not taken the last signal yet.
+            // If the channel is full, the last signal is still waiting for the output thread.
             let _ = self.notify.try_send(());
         }
     }

@@ -45,13 +45,13 @@ impl Client {
         take_output(&mut self.tls)
     }
 
-    /// Returns whether each side has accepted the other's key.
+    /// Returns whether each side accepted the other's key.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.is_confirmed
     }
 
-    /// Returns whether this error of [`handle_bytes`](Self::handle_bytes) shows that the peer rejects the
-    /// key of this server. Before the peer has proved its identity, anyone could have sent the alert.
+    /// Returns whether this error of [`handle_bytes`](Self::handle_bytes) shows that the peer rejects the key of this
+    /// server. Before the peer proves its identity, anyone could have sent the alert.
     pub(crate) fn is_denial(&self, error: &io::Error) -> bool {
         let cause = error.get_ref().and_then(|error| error.downcast_ref());
         let is_denied = cause == Some(&Error::AlertReceived(AlertDescription::AccessDenied));

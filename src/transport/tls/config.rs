@@ -30,7 +30,7 @@ pub(super) const UNLISTED_KEY: Error =
     reason = "`ring` builds quickly. docs/operating/security.md says that it is not post-quantum"
 )]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    // Every implementation has this suite (RFC 8446, §9.1), and it is as strong as the keys.
+    // Every implementation supports this suite (RFC 8446, §9.1), and it is as strong as the keys.
     let cipher_suites = vec![cipher_suite::TLS13_AES_128_GCM_SHA256];
     // With a choice, an attacker would pick the group that takes the most CPU time.
     let kx_groups = vec![kx_group::X25519];
@@ -61,8 +61,8 @@ pub(super) fn server(keys: &Arc<Keyring>) -> Result<ServerConfig, Error> {
     Ok(config)
 }
 
-/// Implements the methods that both verifier traits have. They check that the other side has the
-/// secret key for the public key that it has presented.
+/// Implements the methods that both verifier traits share. They check that the other side holds the secret key for the
+/// public key that it presented.
 macro_rules! verify_ed25519_signatures {
     () => {
         fn verify_tls12_signature(

@@ -24,7 +24,7 @@ pub(super) fn prefix(body: &[u8]) -> io::Result<[u8; PREFIX_LEN]> {
 #[derive(Debug)]
 pub(crate) struct Deframer {
     max_body: usize,
-    /// The prefix and the header of the current frame, as far as they have arrived.
+    /// The prefix and the header of the current frame, as far as they were received.
     head: Vec<u8>,
     body: Vec<u8>,
 }
@@ -58,7 +58,7 @@ impl Deframer {
     }
 }
 
-/// Moves bytes to the buffer until it has `len` of them. Returns whether there were enough.
+/// Moves bytes to the buffer until it holds `len` of them. Returns whether there were enough.
 fn fill(buffer: &mut Vec<u8>, len: usize, bytes: &mut &[u8]) -> bool {
     let missing = len - buffer.len();
     let (taken, rest) = bytes.split_at(missing.min(bytes.len()));

@@ -23,7 +23,7 @@ pub(super) struct Handshake {
     received_bytes: usize,
 }
 
-/// A peer, and the key that it has proved to have.
+/// A peer, and the key that it authenticated with.
 #[derive(Clone, Copy)]
 pub(super) struct PeerIdentity {
     pub(super) pid: Pid,

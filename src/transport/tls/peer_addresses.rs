@@ -19,7 +19,7 @@ struct Addresses {
     url: Option<String>,
     /// The addresses of the peer's url.
     resolved: Vec<IpAddr>,
-    /// Where the peer has last proved its key. Behind NAT, this differs from the addresses of its url.
+    /// Where the peer last proved its key. Behind NAT, this differs from the addresses of its url.
     authenticated: Option<IpAddr>,
 }
 
@@ -36,7 +36,7 @@ impl PeerAddresses {
         self.lock().entry(peer).or_default().authenticated = address;
     }
 
-    /// Returns whether a peer of this keyring has this address.
+    /// Returns whether this address belongs to a peer of this keyring.
     pub(crate) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
         self.lock().iter().any(|(peer, known)| {
             let has_address =

@@ -39,7 +39,7 @@ fn forged(victim: &SecretKey) -> Arc<CertifiedKey> {
     Arc::new(CertifiedKey::new(victim.certified().cert.clone(), new_key().certified().key.clone()))
 }
 
-/// Encrypts a frame whose body has `len` bytes.
+/// Encrypts a frame whose body is `len` bytes long.
 fn frame(client: &mut ClientConnection, len: usize) -> Vec<u8> {
     let body = vec![7; len];
     let plaintext = [&framing::prefix(&body).unwrap()[..], &[0; HEADER_LEN], &body].concat();
@@ -199,7 +199,7 @@ fn an_unauthenticated_alert_blames_no_key() {
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
     assert!(!client.is_denial(&error));
 
-    // An attacker on the path inserts the alert after the server has proved its identity.
+    // An attacker on the path inserts the alert after the server proves its identity.
     let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
     bench.acceptor.handle_connected(1, None, bench.now);
     let reply = bench.send(1, &client.take_output().unwrap());

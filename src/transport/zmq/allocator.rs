@@ -11,10 +11,9 @@ const LARGE: usize = 4 * 1024 * 1024;
 /// glibc returns blocks of more than 128 KiB to the system, and also larger free areas at the end
 /// of a heap. The kernel then clears every page again.
 ///
-/// glibc adapts its limits: once a process has freed a block, it keeps smaller blocks. It also
-/// keeps up to twice the size of that block at the end of each heap (`M_MMAP_THRESHOLD` in
-/// mallopt(3)). This function frees one large block to raise these limits. If the process has set
-/// these limits itself, they stay.
+/// glibc adapts its limits: once a process frees a block, it keeps smaller blocks. It also keeps up to twice the size
+/// of that block at the end of each heap (`M_MMAP_THRESHOLD` in mallopt(3)). This function frees one large block to
+/// raise these limits. If the process set these limits itself, they stay.
 pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {

@@ -25,7 +25,7 @@ const SEND_HWM: i32 = 1 << 15;
 /// smaller.
 const MAX_RECEIVED: i64 = 4_096;
 
-/// Lets libzmq connect to an address at which a plain socket has just connected.
+/// Lets libzmq connect to an address at which a plain socket just connected.
 ///
 /// libzmq aborts the process when it connects and the system reports an error that it does not
 /// expect. A firewall on another machine is enough to cause one. Also, libzmq would look up host

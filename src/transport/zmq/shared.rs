@@ -49,10 +49,9 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
     // `hint` is alive, wherever `hint` is stored. libzmq only reads them, since the message is
     // sent.
     //
-    // Once the init has succeeded, the message owns `hint`. libzmq calls `release` exactly once,
-    // when it drops its last reference to the message. It does so on this thread or on one of its
-    // own, at the latest when it closes the socket or ends the context. If the process ends first,
-    // it never does.
+    // Once the init succeeds, the message owns `hint`. libzmq calls `release` exactly once, when it drops its last
+    // reference to the message. It does so on this thread or on one of its own, at the latest when it closes the socket
+    // or ends the context. If the process ends first, it never does.
     //
     // A late call is sound: the box borrows nothing, both its parts are `Send`, and `release` uses
     // neither the socket nor the context.

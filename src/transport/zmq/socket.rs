@@ -31,7 +31,7 @@ pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
     uninterrupted(|| socket.recv_msg(0))
 }
 
-/// Repeats a call that a signal has interrupted.
+/// Repeats a call that a signal interrupted.
 fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
     loop {
         match call() {

@@ -1,4 +1,4 @@
-//! What clients send and receive. These comments also appear in the OpenAPI document.
+//! The types that clients send and receive. These comments also appear in the OpenAPI document.
 
 use raft_service::raft_replica::EventId;
 use raft_service::schemars::{self, JsonSchema};
@@ -12,7 +12,7 @@ pub enum Command {
     Claim { team: String, worker: String, lease_seconds: u32 },
     /// Completes a job with the `lease` of its claim.
     Finish { team: String, job: String, lease: String, result: String },
-    /// The webhook has accepted this notification. The servers send this, and the operator may send it to skip one.
+    /// The webhook accepted this notification. The servers send this, and the operator may send it to skip one.
     #[schemars(skip)]
     Notified { through: EventId },
 }
@@ -30,7 +30,7 @@ pub enum Refusal {
     Full,
     /// No job is ready. Watch `HasWork`, and then try again.
     NoWork,
-    /// The lease has ended, and another worker may have the job.
+    /// The lease expired, and another worker may hold the job.
     LeaseLost,
 }
 
@@ -49,7 +49,7 @@ pub enum Answer {
     Jobs(Vec<Job>),
     HasWork(bool),
     Audit(Vec<AuditRecord>),
-    /// The reader has missed changes, or a restore has undone some that it has read.
+    /// The reader missed changes, or a restore undid some that it already read.
     Gone,
 }
 
@@ -70,7 +70,7 @@ pub enum Status {
     Done { worker: String, result: String },
 }
 
-/// A job has got a new status.
+/// The status of a job changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Change {
     pub team: String,

@@ -160,7 +160,7 @@ impl Handlers {
             return Err(Failure::stopping());
         }
         if !self.readiness.is_ready() || self.leader.is_cut_off() {
-            // The cause may name files and addresses, and the client has shown no token.
+            // The cause may name files and addresses, and the client presented no token.
             let detail = "this server is not ready; `raftctl ready` says why";
             return Err(Failure::new(Code::Unavailable, detail));
         }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::error::{Context, Error};
 
-/// A server that has no leader for this long is cut off. A failover usually takes less than a second.
+/// A server that knows of no leader for this long is cut off. A failover usually takes less than a second.
 const MAX_ELECTION_TIME: Duration = Duration::from_secs(3);
 
 /// The `public_url`s of a configuration.
@@ -94,9 +94,9 @@ impl Leader {
         *self.0.borrow() == Contact::CutOff
     }
 
-    /// Waits until this server is cut off, or its replica has stopped.
+    /// Waits until this server is cut off, or its replica stops.
     pub(super) async fn lost(&self) {
-        // The error means that the replica has stopped.
+        // The error means that the replica stopped.
         let _ = self.0.clone().wait_for(|&contact| contact == Contact::CutOff).await;
     }
 

@@ -16,8 +16,8 @@ use crate::failure::{Code, Failure};
 pub(super) struct Origins(Vec<HeaderValue>);
 
 impl Origins {
-    /// Allows the `listed` origins, and those of the cluster's own servers. A page that one server has served can then
-    /// fail over to the others.
+    /// Allows the `listed` origins, and those of the cluster's own servers. A page from one server can then fail over
+    /// to the others.
     pub(super) fn new(listed: &[String], public_urls: &[Uri]) -> Result<Self, Error> {
         let mut origins: Vec<_> = public_urls.iter().filter_map(origin_of).collect();
         for text in listed {
@@ -36,7 +36,7 @@ impl Origins {
         self.0.iter().find(|allowed| *allowed == origin)
     }
 
-    /// Answers the request with which a browser asks whether a page may call. It never has a token.
+    /// Answers the request with which a browser asks whether a page may call. It never carries a token.
     pub(super) fn preflight(&self, headers: &HeaderMap) -> Result<Response, Failure> {
         if self.find(headers).is_none() {
             let detail = "web pages of this origin may not call; see `Program::allow_origin`";

@@ -53,7 +53,7 @@ impl Queries {
         timeout(MAX_QUEUE_TIME, check).await.map_err(|_| Failure::overloaded())?
     }
 
-    /// Waits until this server's copy has every command that was answered before this call.
+    /// Waits until this server's copy includes every command that was answered before this call.
     pub(super) async fn catch_up(&self) -> Result<(), Failure> {
         self.backend.barrier().await.map_err(|_| {
             Failure::new(Code::Unavailable, "this server has stopped or diverged; try another one")

@@ -19,7 +19,7 @@ const PAUSE_WHILE_NOT_READY: Duration = Duration::from_millis(100);
 const MAX_AGE: Duration = Duration::from_secs(4);
 
 /// For how long a ready server may be behind. All servers apply the same log, so a burst of slow commands sets all of
-/// them back together, and a load balancer would have none left.
+/// them back together, and a load balancer would find none ready.
 const MAX_TIME_BEHIND: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ fn keep_checking(
             *checks.lock() = Checks::default();
             return;
         }
-        // One check covers all events that have arrived.
+        // One check covers all events received so far.
         while events.try_recv().is_ok() {}
     }
 }

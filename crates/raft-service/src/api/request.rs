@@ -26,7 +26,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(90);
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
-/// Returns the `Idempotency-Key`. It may have quotes, as the IETF's draft of that header and `/v1/ids` write it.
+/// Returns the `Idempotency-Key`. It may be quoted, as the IETF's draft of that header and `/v1/ids` write it.
 pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failure> {
     let mut keys = headers.get_all("idempotency-key").iter();
     let Some(key) = keys.next() else {
@@ -47,7 +47,7 @@ pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
     let mut wait = DEFAULT_WAIT;
     for parameter in uri.query().unwrap_or_default().split_terminator('&') {
         match parameter.split_once('=') {
-            // A watcher has no digest before its first answer.
+            // A watcher knows no digest before its first answer.
             Some(("unless", "")) => {}
             Some(("unless", tag)) => unless = Some(parse_digest(tag)?),
             Some(("wait", seconds)) => wait = parse_wait(seconds)?,

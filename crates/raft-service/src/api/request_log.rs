@@ -25,7 +25,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct RequestLog(Mutex<WarningLimit>);
 
-/// The line of one request. Dropping it writes it, so the log also has the commands of clients that have disconnected.
+/// The line of one request. Dropping it writes it, so the log also records the commands of clients that disconnected.
 pub(super) struct LogLine<'a> {
     log: &'a RequestLog,
     endpoint: Endpoint,
@@ -64,7 +64,7 @@ impl RequestLog {
 }
 
 impl LogLine<'_> {
-    /// Returns `ok`, or why the request has failed.
+    /// Returns `ok`, or why the request failed.
     pub(super) fn code(&self) -> &'static str {
         match self.status {
             Some(_) => self.failure.map_or("ok", Code::name),
@@ -106,7 +106,8 @@ impl Drop for LogLine<'_> {
 }
 
 impl WarningLimit {
-    /// Counts a refusal. If it gets a warning, returns how many have got none since the previous warning.
+    /// Counts a refusal. If it should be logged as a warning, returns how many warnings were suppressed since the
+    /// previous one.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window_start.is_none_or(|start| now >= start + WINDOW) {
             self.window_start = Some(now);

@@ -21,7 +21,7 @@ pub(super) fn tagged(digest: Digest, response: impl IntoResponse) -> Response {
     ([(ETAG, format!("\"{digest}\""))], response).into_response()
 }
 
-/// Returns the milliseconds since 1970, as a UUIDv7 has them.
+/// Returns the milliseconds since 1970, as in a UUIDv7.
 pub(super) fn unix_millis(time: SystemTime) -> HeaderValue {
     let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX).into()
@@ -37,7 +37,7 @@ pub(super) fn failed_command(failure: &Failure) -> Response {
     problem(failure.code, &details)
 }
 
-/// Returns the problem details of RFC 9457. They have no `type`, so the title is that of the status (§4.2.1).
+/// Returns the problem details of RFC 9457. They omit `type`, so the title is that of the status (§4.2.1).
 fn details(failure: &Failure) -> Value {
     let status = failure.code.status();
     json!({

@@ -1,7 +1,7 @@
 //! Bounds the memory of the responses that clients have not read yet.
 //!
-//! When the budget is exhausted, the server refuses new work and finishes the transfers that have begun. It drops a
-//! response only if the memory is needed and the client has fallen behind the [minimum rate](min_rate).
+//! When the budget is exhausted, the server refuses new work and finishes the transfers in progress. It drops a
+//! response only if the memory is needed and the client lags behind the [minimum rate](min_rate).
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::failure::{Code, Failure};
 use crate::min_rate::{self, MAX_LAG, MAX_PAUSE};
 
-/// The budget is exhausted when the undelivered responses have this many bytes.
+/// The budget is exhausted when the undelivered responses add up to this many bytes.
 pub(super) const BUDGET_BYTES: usize = 32 << 20;
 
 /// The most that one response counts. Otherwise one slow reader of a huge response could keep out everyone else.
@@ -29,7 +29,7 @@ const MAX_CHARGE_BYTES: usize = BUDGET_BYTES / 4;
 /// A connection holds this much of a response by itself, so smaller responses are not counted.
 const CHUNK_BYTES: usize = 8 << 10;
 
-/// Holds the large responses of one path until their clients have read them.
+/// Holds the large responses of one path until their clients read them.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
     usage: Arc<Usage>,
@@ -57,7 +57,7 @@ pub(super) enum Content {
     Large { buffer: Arc<Buffer>, length: usize },
 }
 
-/// Is empty once the response has been dropped.
+/// Empty after the response is dropped.
 type Buffer = Mutex<Option<Stored>>;
 
 #[derive(Debug)]
@@ -117,7 +117,7 @@ impl ResponseBudget {
         }
     }
 
-    /// Drops the responses of stalled clients if the budget is exhausted. Returns whether it has space afterwards.
+    /// Drops the responses of stalled clients if the budget is exhausted. Returns whether there is space afterwards.
     fn find_space(&self) -> bool {
         if self.usage.is_exhausted() {
             self.transfers.lock().drop_stalled(Instant::now());
@@ -163,7 +163,7 @@ impl Stored {
     }
 
     /// Copies the next chunk, and credits the client for having read the previous one. A slice instead of a copy would
-    /// keep the whole response alive after it has been dropped.
+    /// keep the whole response alive after it is dropped.
     fn read(&mut self, start: usize, end: usize) -> Bytes {
         let credited = self.deadline + min_rate::time_for(end - start);
         self.deadline = credited.min(Instant::now() + MAX_PAUSE);
@@ -242,7 +242,7 @@ mod tests {
         (budget, responses)
     }
 
-    /// Reads a response with a pause after each chunk. Returns whether all of it has arrived.
+    /// Reads a response with a pause after each chunk. Returns whether all of it arrived.
     async fn read(content: Content, pause: Duration) -> bool {
         let mut body = Body::from(content);
         while let Some(chunk) = body.frame().await {

@@ -12,7 +12,7 @@ use super::response_budget::{Content, ResponseBudget};
 use crate::failure::{Code, Failure};
 use crate::pool::Pool;
 
-/// Scrapes have their own thread and budget, because the metrics matter most when the server is overloaded.
+/// Scrapes get their own thread and budget, because the metrics matter most when the server is overloaded.
 pub(super) struct Scrapes {
     pool: Pool,
     collector: Arc<Mutex<Collector>>,

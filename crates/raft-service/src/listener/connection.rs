@@ -1,9 +1,8 @@
 //! Serves one connection.
 //!
-//! hyper's buffers are most of a connection's memory, and a client without a token must not hold
-//! thousands of them. A connection is therefore passed to hyper only once the complete head of a
-//! request has arrived. A crowded server also closes a connection after each response that needs no
-//! token.
+//! hyper's buffers are most of a connection's memory, and a client without a token must not hold thousands of them. A
+//! connection is therefore passed to hyper only after the complete head of a request arrives. A crowded server also
+//! closes a connection after each response that needs no token.
 
 use std::io::{self, Cursor};
 use std::pin::pin;
@@ -35,7 +34,7 @@ use crate::stop::Stop;
 /// The size of a connection's buffers, and so the limit of a request's headers. hyper allows no smaller one.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// How many headers a request may have. This is also hyper's limit.
+/// The maximum number of headers in a request. This is also hyper's limit.
 const MAX_HEADERS: usize = 100;
 
 /// With more connections than this, a response that needs no token closes its connection.
@@ -56,7 +55,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// may wait for the handshake.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
-/// What all connections of a listener share.
+/// The state that all connections of a listener share.
 pub(super) struct Protocol {
     pub tls: Option<Handshakes>,
     pub router: Router,
@@ -138,7 +137,7 @@ impl Protocol {
                 .serve_connection(TokioIo::new(stream), service)
         );
         tokio::select! {
-            // The connection goes first, so that it reads a request that has arrived.
+            // The connection goes first, so that it reads a request that already arrived.
             biased;
             result = &mut connection => return result,
             () = self.stop.requested() => {}
@@ -192,7 +191,7 @@ fn is_turned_away(status: StatusCode) -> bool {
     )
 }
 
-/// Reads until hyper has all that it needs to accept or to reject a request.
+/// Reads enough for hyper to accept or reject a request.
 async fn read_head(stream: &mut Box<dyn Stream>) -> io::Result<Vec<u8>> {
     let mut head = Vec::with_capacity(512);
     while head.len() < BUFFER_BYTES && is_incomplete(&head) {

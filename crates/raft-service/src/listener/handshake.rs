@@ -1,8 +1,8 @@
 //! Runs the TLS handshakes on threads of their own.
 //!
-//! A signature with a large RSA key takes milliseconds, and after a failover thousands of clients arrive at once. On the
-//! threads for HTTP, such a storm would delay all requests and probes. And a server that signed for every client in
-//! turn would soon sign only for clients that have already given up.
+//! A signature with a large RSA key takes milliseconds, and after a failover thousands of clients arrive at once. On
+//! the threads for HTTP, such a storm would delay all requests and probes. And a server that signed for every client in
+//! turn would soon sign only for clients that already gave up.
 
 use std::io;
 use std::num::NonZero;

@@ -39,7 +39,7 @@ fn an_id_is_applied_once_at_whichever_server_it_arrives() {
         assert_eq!(cluster.client(url).propose_once(id, &5).unwrap(), 5);
     }
 
-    // The age of an id does not matter while the cluster has forgotten none.
+    // The age of an id does not matter as long as the cluster remembers all ids.
     let from_2001: RequestId = "00e8d4a5-1000-7000-8000-000000000000".parse().unwrap();
     for _ in 0..2 {
         assert_eq!(client.propose_once(from_2001, &6).unwrap(), 11);

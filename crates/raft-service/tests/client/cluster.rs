@@ -82,7 +82,7 @@ impl Cluster {
         Self { urls, certificate, servers, _site: site }
     }
 
-    /// Returns the builder of a client that trusts the servers, and has no token yet.
+    /// Returns the builder of a client that trusts the servers, without a token so far.
     pub fn builder(&self, urls: &[String]) -> Builder {
         Client::builder(urls).root_certificate(self.certificate.as_str())
     }
@@ -104,7 +104,7 @@ impl Drop for RunningServer {
     }
 }
 
-/// Returns the options of a server. Each file has the name of its option.
+/// Returns the options of a server. Each file is named after its option.
 fn options(site: &Site, pid: u32) -> Options {
     let mut arguments = vec!["server".to_owned(), format!("--pid={pid}")];
     arguments.push(format!("--config={}", site.config_file().display()));

@@ -225,7 +225,7 @@ const PYTHON: Language = Language {
 
 const JAVASCRIPT: Language = Language {
     interpreter: "node",
-    // Debian 12 has Node 18, which otherwise lacks the global `crypto`.
+    // Debian 12 ships Node 18, which otherwise lacks the global `crypto`.
     options: &["--experimental-global-webcrypto"],
     library: "raft-client.mjs",
     script: "script.mjs",
@@ -272,7 +272,7 @@ impl Cluster {
         Self { servers, proxies, site }
     }
 
-    /// Starts a client. `settings` may have its `urls`, its `token`, and its timeout in `seconds`.
+    /// Starts a client. `settings` may contain its `urls`, its `token`, and its timeout in `seconds`.
     fn client(&self, language: &Language, mut settings: Value) -> Client {
         let urls: Vec<_> = self.proxies.iter().map(|proxy| &proxy.url).collect();
         let fields = settings.as_object_mut().unwrap();

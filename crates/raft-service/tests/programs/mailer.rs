@@ -25,7 +25,7 @@ struct Outbox(VecDeque<String>);
 #[derive(Serialize, Deserialize, JsonSchema)]
 enum Command {
     Send(String),
-    /// Has a division by zero, which the fuzzer in `lab/` must find.
+    /// Causes a division by zero, which the fuzzer in `lab/` must find.
     Bill {
         cents: u32,
         senders: u32,

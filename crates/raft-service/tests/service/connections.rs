@@ -20,7 +20,7 @@ const TOKEN: &str = "a-token-that-may-write";
 /// The size of the stored document, and of the largest body. It is above each limit for small messages.
 const LARGE_BYTES: usize = 40_000;
 
-/// A flood ends after this many bytes, or when the server has stopped reading.
+/// A flood ends after this many bytes, or when the server stops reading.
 const MAX_FLOOD_BYTES: usize = 16 << 20;
 const FLOOD_PATIENCE: Duration = Duration::from_millis(200);
 
@@ -120,7 +120,7 @@ fn converse(connection: &mut Connection, exchanges: &[Exchange], random: &mut Rn
     for pipeline in exchanges.chunk_by(|_, next| next.bytes.len() < LARGE_BYTES) {
         for exchange in pipeline {
             let (first, second) = exchange.bytes.split_at(random.usize(..exchange.bytes.len()));
-            // A write fails only after the server has answered an earlier request and closed the connection.
+            // A write fails only after the server answered an earlier request and closed the connection.
             let _ = connection.write(first).and_then(|()| connection.write(second));
         }
         for exchange in pipeline {

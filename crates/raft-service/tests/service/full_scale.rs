@@ -31,7 +31,7 @@ impl Target {
         Self { process, url }
     }
 
-    /// Checks that honest clients are served. Returns the most memory that the process has ever had.
+    /// Checks that honest clients are served. Returns the peak memory of the process.
     fn check(&self, situation: &str) -> usize {
         let connections = self.count_connections();
         let begun = Instant::now();
@@ -44,7 +44,7 @@ impl Target {
         peak
     }
 
-    /// Opens groups of stalled connections, and waits until the server has closed them.
+    /// Opens groups of stalled connections, and waits until the server closes them.
     fn survive(&self, attack: &str, groups: &[(usize, &[u8])]) {
         self.survive_with_idle(attack, groups, 0);
     }
@@ -68,7 +68,7 @@ impl Target {
         authorized(get("/metrics")).send(&self.url).metric("raft_service_connections")
     }
 
-    /// Returns a query whose answer has about 100 kB.
+    /// Returns a query whose answer is about 100 kB long.
     fn create_large_answer(&self) -> Value {
         restock("stadium", 1_000).send(&self.url).ok();
         let book = command(&json!({"Book": {"item": "stadium", "customer": "x".repeat(100)}}));

@@ -1,4 +1,4 @@
-//! What proxies and load balancers rely on. `lab/tests/proxies` runs real ones.
+//! The behaviour that proxies and load balancers rely on. `lab/tests/proxies` runs real ones.
 
 use harness::http::{Connection, await_watchers, command, get, post, query, request, watch};
 use harness::{Signal, Site, example, wait_until};

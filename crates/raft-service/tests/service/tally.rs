@@ -37,7 +37,7 @@ pub enum Output {
     Sum(Number),
     All(HashMap<String, u64>),
     Text(String),
-    /// JSON has no such keys.
+    /// JSON cannot represent such keys.
     NoJson(BTreeMap<(u8, u8), u8>),
 }
 

@@ -22,7 +22,7 @@ fn watchers_share_an_evaluation_and_ignore_other_changes() {
 
     let before = metric(url, EVALUATIONS);
     command(&add("b", 1)).send(url).ok();
-    // This is answered after a round that has seen the change.
+    // This is answered after a round that saw the change.
     assert_eq!(watch(&a, first.header("etag"), 0).send(url).status, 204);
     command(&add("a", 2)).send(url).ok();
     for mut watcher in watchers {
@@ -41,7 +41,7 @@ fn a_watcher_that_changes_servers_never_goes_backwards() {
     for (turn, writer) in servers.iter().cycle().take(6).enumerate() {
         command(&add(&turn.to_string(), 1)).send(&writer.url).ok();
         let latest = query(&all).send(&writer.url);
-        // The answer has a `HashMap`, whose order differs in each evaluation.
+        // The answer contains a `HashMap`, whose order differs in each evaluation.
         for server in &servers {
             let response = watch(&all, latest.header("etag"), 0).send(&server.url);
             assert_eq!(response.status, 204);

@@ -145,7 +145,7 @@ mod linux {
     use super::*;
     use crate::support::{expect_end, expect_end_at_terminal};
 
-    /// Starts a backup that waits for a leader, and returns when it has opened its file.
+    /// Starts a backup that waits for a leader, and returns after it opens its file.
     fn begin_backup(site: &Site) -> Process {
         fs::create_dir(site.path("backups")).unwrap();
         let directory = fs::canonicalize(site.path("backups")).unwrap();

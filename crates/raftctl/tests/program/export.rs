@@ -1,4 +1,4 @@
-//! `export`, with the samples of a machine on disk. They have one word in their checkpoint, and one in the log after it.
+//! `export`, with the samples of a machine on disk. They store one word in the checkpoint, and one in the log after it.
 
 use std::fs;
 use std::path::Path;

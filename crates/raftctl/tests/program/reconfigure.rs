@@ -16,7 +16,7 @@ fn reconfigure_shows_its_steps_and_what_it_waits_for() {
     site.until("-d 1 reconfigure config.json --timeout 500ms", 1, "waits for server 2 to start");
     let _two = site.start(2);
     site.expect("-d 1 reconfigure config.json", 0, "The members are as listed");
-    // The plan has the step only if server 2 is healthy.
+    // The plan includes the step only if server 2 is healthy.
     site.until("-d 2 ready", 0, "yes");
     site.list(&[1]);
     site.expect("-d 1 reconfigure config.json --yes", 0, "done: remove server 2");

@@ -21,7 +21,7 @@ impl StateMachine for Counter {
     }
 }
 
-/// What an operator does at a site.
+/// The actions of an operator at a site.
 pub trait Operate {
     fn start(&self, pid: u32) -> Replica<Counter>;
 
@@ -93,7 +93,8 @@ impl Operate for Site {
     }
 }
 
-/// Adds [`BOUND`] to a command for a server, unless it has its own. The default may be too short for a busy machine.
+/// Adds [`BOUND`] to a command for a server, unless it sets its own timeout. The default may be too short for a busy
+/// machine.
 fn with_timeout(args: &str) -> String {
     if args.starts_with("-d ") && !args.contains("--timeout") {
         format!("{args} --timeout {}s", BOUND.as_secs())

@@ -31,8 +31,8 @@ pub(crate) struct Faults {
     pub(crate) rate: Option<u64>,
 }
 
-/// One direction between two servers. It has a random number generator of its own, so the fate of
-/// its frames does not depend on what happens elsewhere.
+/// One direction between two servers. It uses its own random number generator, so the fate of its frames does not
+/// depend on what happens elsewhere.
 pub(crate) struct Line {
     pub(crate) faults: Faults,
     /// When the last frame arrives that later ones must not overtake.

@@ -1,4 +1,4 @@
-//! Does nothing. Only Linux has the system calls for this.
+//! Does nothing. Only Linux provides the system calls for this.
 
 use std::io;
 use std::time::Duration;

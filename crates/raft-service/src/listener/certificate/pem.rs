@@ -1,4 +1,4 @@
-//! Reads certificates and keys in PEM, and says what a file has instead.
+//! Reads certificates and keys in PEM, and reports what a file contains if it is something else.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A proxy that records requests, and replaces some responses after the server has sent them.
+//! A proxy that records requests, and replaces some responses after the server sends them.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read, Write};
