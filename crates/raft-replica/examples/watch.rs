@@ -36,7 +36,7 @@ struct Set {
 #[derive(Debug, PartialEq)]
 enum Update {
     Changes(Vec<(EventId, Set)>),
-    /// The watcher is further behind than the feed reaches, or a restore undid a change that it already saw.
+    /// The watcher is further behind than the feed reaches, or a restore undid a change that it had seen.
     Reset(BTreeMap<String, String>),
 }
 

@@ -197,7 +197,7 @@ impl Raft {
         self.node.committed_membership()
     }
 
-    /// Returns whether this member committed an entry of this term and reached its leader's commit index.
+    /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
     pub(crate) fn is_caught_up(&self) -> bool {
         let has_reached_leader = match &self.role {
             Role::Follower(follower) => {
@@ -323,7 +323,7 @@ impl Raft {
         }
     }
 
-    /// Returns the work that accumulated since the last call.
+    /// Returns the work that has arisen since the last call.
     pub(crate) fn poll_output(&mut self) -> Output {
         if !self.is_bootstrapping() {
             self.request_read_index();
@@ -556,7 +556,7 @@ impl Raft {
         self.node.append(payload, now)
     }
 
-    /// Returns whether this leader committed both the last change (§4.1) and an entry of its own. Without the latter, a
+    /// Returns whether this leader has committed the last change (§4.1) and an entry of its own. Without the latter, a
     /// change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()

@@ -202,7 +202,7 @@ impl Node {
         !self.is_state_durable() || self.writes.stalled_for() >= self.config.election_timeout
     }
 
-    /// Returns whether a snapshot overtook a stalled write.
+    /// Returns whether a snapshot has overtaken a stalled write.
     pub(super) fn is_disk_overtaken(&self) -> bool {
         self.writes.is_behind(self.log.start().index)
             && self.writes.stalled_for() >= self.config.leader_timeout()

@@ -40,7 +40,7 @@ impl Reads {
         self.confirmed
     }
 
-    /// Returns one request for all reads that began since the last request.
+    /// Returns one request for all reads that have begun since the last request.
     pub(super) fn poll_request(&mut self) -> Option<ReadId> {
         if self.requested == self.begun {
             return None;

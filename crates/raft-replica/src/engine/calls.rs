@@ -73,7 +73,7 @@ enum Stage {
     Reading(ReadNumber),
     /// Waits until this read index is committed.
     CatchingUp(Index),
-    /// The call sees all earlier changes, but did not send a request yet.
+    /// The call sees all earlier changes, and has requested nothing yet.
     Ready,
     /// The request to the leader is based on this membership.
     Requested(Arc<Membership>),

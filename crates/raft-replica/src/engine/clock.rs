@@ -21,7 +21,7 @@ const LEAD_HYSTERESIS: Duration = Duration::from_millis(500);
 /// The time that this server gives to new entries.
 ///
 /// It continues from the last entry with the monotonic clock. It jumps forward only to a time that the wall clocks of a
-/// quorum already reached, so a minority of wrong clocks cannot move it.
+/// quorum have reached, so a minority of wrong clocks cannot move it.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     since_epoch: Duration,

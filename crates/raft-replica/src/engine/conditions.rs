@@ -27,7 +27,7 @@ pub(super) struct Conditions {
     incidents: Vec<Incident>,
     /// The conditions that only the runtime can observe.
     external: Vec<Condition>,
-    /// The list that the events described so far.
+    /// The list that the events have described so far.
     reported: Vec<Condition>,
     next_comparison: Timer,
 }
@@ -92,7 +92,7 @@ impl Conditions {
         self.next_comparison.fire(INTERVAL)
     }
 
-    /// Returns an event for each condition that ended or began since the last call.
+    /// Returns an event for each condition that has ended or begun since the last call.
     pub(super) fn compare(&mut self, current: Vec<Condition>) -> Vec<Event> {
         let mut events = Vec::new();
         for earlier in &self.reported {

@@ -31,7 +31,7 @@ pub(super) struct Faults {
 #[derive(Debug, Default)]
 struct Peer {
     link: Link,
-    /// Why the last attempt to connect failed, if one failed since the link was up.
+    /// Why the last attempt to connect failed, if one has failed since the link was up.
     connection: Option<PeerFault>,
     /// The fault of the last packet that arrived since the link was down.
     packet: Option<PeerFault>,

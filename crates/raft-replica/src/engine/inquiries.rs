@@ -35,7 +35,7 @@ pub(super) struct Inquiries {
     settings: Settings,
     last_id: InquiryId,
     open: BTreeMap<InquiryId, Inquiry>,
-    /// A response arrived since the last evaluation. This server responds to each repetition of its requests too.
+    /// A response has arrived since the last evaluation. This server responds to each repetition of its requests too.
     has_news: bool,
 }
 

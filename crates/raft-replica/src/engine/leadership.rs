@@ -45,7 +45,7 @@ pub(super) struct Leadership {
     waited: Duration,
     /// How long this server has been fit, while following a leader without a break.
     followed: Duration,
-    /// How often this server handed over to a preferred leader, or tried to, since the cluster was last stable.
+    /// How often this server has handed over to a preferred leader, or tried to, since the cluster was last stable.
     preferred_attempts: u32,
     /// The commit index at the last two expiries of `next_sample`, the older one first.
     commits: [Index; 2],
@@ -144,7 +144,7 @@ impl Leadership {
         }
     }
 
-    /// Ranks the voters that are fitter than this leader: first those that it did not ask yet, then the fittest, and
+    /// Ranks the voters that are fitter than this leader: first those that it has not asked yet, then the fittest, and
     /// then the one with the most entries.
     fn best_candidate(&self, own: Fitness, raft: &Raft) -> Option<MemberId> {
         let candidates = raft.progress().filter_map(|(id, progress)| {

@@ -3,7 +3,7 @@
 use crate::entry::CommandBatch;
 use crate::machine::SpaceUse;
 
-/// A reason to fail commands that this process did not send yet. A command that may be in a log is never refused.
+/// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// Too many voters wait for slow snapshots.

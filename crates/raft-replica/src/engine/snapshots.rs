@@ -118,7 +118,7 @@ impl Snapshots {
             || raft.log().begins_before_origin()
     }
 
-    /// Returns how many reads for followers completed. As long as this grows, a wait does not count as a stall.
+    /// Returns how many reads for followers have ended. As long as this grows, a wait does not count as a stall.
     pub(super) fn completed_reads(&self) -> u64 {
         self.sender.chunks_read() + self.history.completed()
     }

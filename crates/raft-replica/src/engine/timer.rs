@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// A countdown. The default one is already expired.
+/// A countdown. The default one has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timer(Duration);
 

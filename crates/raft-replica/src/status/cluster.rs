@@ -46,8 +46,8 @@ pub struct ServerStatus {
     pub version: Option<u32>,
     /// The number of committed entries that it still needs to apply, if it answered.
     pub lag: Option<u64>,
-    /// The time since any answering server last received a packet from it, or `None` if none of them received one since
-    /// it started.
+    /// The time since any answering server last received a packet from it, or `None` if none of them has received one
+    /// since it started.
     pub since_last_contact: Option<Duration>,
     /// Its answer to this call. Answers to earlier calls are never reused.
     pub report: Option<ServerReport>,

@@ -50,8 +50,8 @@ condition_kinds! {
     ConfigMismatch = "config_mismatch",
     /// The data directories of two servers belong to different clusters.
     ForeignCluster = "foreign_cluster",
-    /// Some listed voters cannot vote yet. After a [restore](crate::backup), the cluster serves only once a majority of
-    /// them joins.
+    /// Some listed voters have no vote yet. After a [restore](crate::backup), the cluster serves only once a majority
+    /// of them has joined.
     MissingVoters = "missing_voters",
     /// A membership change is under way.
     MembershipChange = "membership_change",

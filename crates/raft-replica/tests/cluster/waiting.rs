@@ -113,7 +113,7 @@ struct Notify(Sender<()>);
 
 impl Wake for Notify {
     fn wake(self: Arc<Self>) {
-        // A task that already ended needs no notification.
+        // A finished task needs no notification.
         let _ = self.0.send(());
     }
 }
@@ -150,7 +150,7 @@ fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
     assert!(matches!(two.barrier().wait(BOUND), Err(ProposeError::Stopped)));
 }
 
-/// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing woke it yet.
+/// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it yet.
 fn block_on<F: Future + Send>(future: F, mut idle: impl FnMut()) -> F::Output {
     let (notify, woken) = unbounded();
     let waker = Waker::from(Arc::new(Notify(notify)));

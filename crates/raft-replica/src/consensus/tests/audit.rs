@@ -6,7 +6,7 @@ use crate::consensus::{Raft, Violation, Write};
 use crate::entry::LogEntry;
 use crate::id::{Index, LogId, MemberId, Term};
 
-/// Everything that the servers of a cluster decided so far.
+/// Everything that the servers of a cluster have ever decided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Audit {
     leaders: BTreeMap<Term, MemberId>,

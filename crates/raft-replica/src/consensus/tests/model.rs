@@ -270,7 +270,7 @@ impl Search {
         }
     }
 
-    /// Returns whether a server committed in the last term, after the reads and changes of the scope.
+    /// Returns whether a server has committed in the last term, after the reads and changes of the scope.
     fn reaches_goal(&self, state: &State) -> bool {
         let Scope { terms, budget, .. } = self.scope;
         state.servers.iter().map(|&number| self.servers.get(number)).any(|server| {

@@ -39,7 +39,8 @@ pub(in crate::engine) struct AddressBook {
     me: Pid,
     file: Servers,
     log: Arc<Membership>,
-    /// Whether this process caught up with the committed entries at least once. From then on, the file adds no keys.
+    /// Whether this process has caught up with the committed entries at least once. From then on, the file adds no
+    /// keys.
     has_caught_up: bool,
     peers: BTreeMap<Pid, Peer>,
     /// The list that was last given to the transport, or `None` before the first one.
@@ -67,8 +68,8 @@ struct Peer {
     /// How long the link has been one-way with this url. Time before the start of the peer must not count, since a
     /// distant peer is heard well before the connection to it is made.
     one_way_for: Duration,
-    /// How many trials failed although the peer was heard, since the link was up. A peer that does not run causes no
-    /// backoff, so it is found quickly when it returns.
+    /// How many trials have failed although the peer was heard, since the link was up. A peer that does not run causes
+    /// no backoff, so it is found quickly when it returns.
     backoff: u32,
 }
 
@@ -216,7 +217,8 @@ impl AddressBook {
         keys.into_iter().collect()
     }
 
-    /// Moves each peer whose url failed on to its next candidate, unless another peer still tries or uses that one.
+    /// Switches each peer to its next candidate if its url failed, unless another peer still tries or uses that
+    /// candidate.
     fn try_other_urls(&mut self) {
         let mut due: Vec<(bool, Pid)> = (self.peers.iter())
             .filter(|(_, peer)| self.has_failed(peer))

@@ -95,8 +95,8 @@ pub(super) fn next_step(
     Ok(Some(next))
 }
 
-/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once they catch up
-/// with the state. Then the other unlisted servers are removed, the leader and the relays last.
+/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once their state
+/// is complete. Then the other unlisted servers are removed, the leader and the relays last.
 ///
 /// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
 fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {

@@ -99,7 +99,7 @@ impl RollCall {
         own.target.keys().copied().filter(is_foreign).collect()
     }
 
-    /// Returns whether the leader may take a step. Only new members and promotions must wait.
+    /// Returns whether the leader may take a step. Only new members and promotions have to wait.
     pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
         if !current.awaits_voters {
             return true;

@@ -35,7 +35,7 @@ enum State {
 impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // A server that restarts with a snapshot usually took its head start already.
+        // A server that restarts with a snapshot has usually used its head start already.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,

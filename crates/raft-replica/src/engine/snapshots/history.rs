@@ -21,7 +21,7 @@ impl HistoryReader {
         !self.reading.is_empty()
     }
 
-    /// Returns how many reads completed.
+    /// Returns how many reads have ended.
     pub(super) fn completed(&self) -> u64 {
         self.completed
     }

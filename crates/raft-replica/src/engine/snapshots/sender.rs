@@ -35,7 +35,7 @@ pub(super) struct SnapshotSender {
 #[derive(Debug)]
 struct Transfer {
     next: Chunk,
-    /// How many bytes the follower already stored. The first probe asks for that, so an interrupted transfer resumes.
+    /// The number of bytes that the follower stores. The first probe asks for that, so an interrupted transfer resumes.
     received: Option<u64>,
     probe: Timer,
     /// The time since the follower last stored further bytes, or `None` before its first response.

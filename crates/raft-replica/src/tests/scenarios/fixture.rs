@@ -150,7 +150,7 @@ impl Scenario {
         assert_eq!(seen, Some(ids.collect()), "{self:#?}");
     }
 
-    /// Returns how many commands a server applied.
+    /// Returns how many commands a server has applied.
     pub(super) fn count(&self, server: Pid) -> usize {
         self.read_local(server, |recorder| recorder.ids.len()).unwrap()
     }

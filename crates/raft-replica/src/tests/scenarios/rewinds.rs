@@ -160,7 +160,7 @@ fn a_cut_before_an_earlier_restore_keeps_its_floor() {
     let (dropped, second) = write_once(&mut cluster, 1);
     let backup = cluster.backup(ONE).unwrap();
     restore(&mut cluster, &backup, before(second)).unwrap();
-    // The server did not run yet, so its log still contains the entries from before the restore.
+    // The server has not run yet, so its log still contains the entries from before the restore.
     let backup = cluster.backup(ONE).unwrap();
 
     assert_eq!(restore(&mut cluster, &backup, before(first)).unwrap(), 1);

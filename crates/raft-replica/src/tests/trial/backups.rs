@@ -27,7 +27,7 @@ pub(super) struct Backup {
     snapshot: Index,
     /// The state after its last entry.
     model: Model,
-    /// The calls of the state machine that a restore must repeat exactly, as far as they already happened.
+    /// The calls of the state machine that a restore must repeat exactly, as far as they have happened.
     calls: BTreeMap<u64, Entry>,
 }
 

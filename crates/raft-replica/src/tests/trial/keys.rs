@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Keys {
-    /// The processes that caught up with all committed entries at least once.
+    /// The processes that have once had all committed entries.
     caught_up: BTreeSet<SessionId>,
 }
 
