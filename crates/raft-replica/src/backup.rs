@@ -42,7 +42,7 @@ use std::path::Path;
 
 use raft_cluster::{Config, Pid};
 
-pub use self::commands::{Commands, LoggedCommand};
+pub use self::commands::{LoggedCommand, LoggedCommands};
 pub use self::error::BackupError;
 #[cfg(feature = "redb")]
 pub use self::export::ExportInfo;
@@ -52,7 +52,7 @@ pub use self::new_cluster::RestoreTime;
 #[cfg(all(test, feature = "testing"))]
 pub(crate) use self::new_cluster::{NewCluster, Prepared};
 pub use self::restore::{PreparedRestore, RestoreOptions};
-pub(crate) use self::source::{Excerpt, Source};
+pub(crate) use self::source::{LogExcerpt, Source};
 pub use crate::id::MachineKind;
 pub use crate::storage::Compacted;
 use crate::storage::{self, Directory};
@@ -159,8 +159,8 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 /// # Errors
 ///
 /// As for [`verify`]. The iterator returns the intact commands first, and then the error.
-pub fn commands<R: Read>(from: R) -> Result<Commands<R>, BackupError> {
-    Commands::new(from)
+pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
+    LoggedCommands::new(from)
 }
 
 /// Exports the database in a backup as a plain [`redb`] file, overwriting the given file. That file

@@ -81,9 +81,10 @@ use self::timer::ElectionTimer;
 pub(crate) use self::violation::Violation;
 use self::voter::{VoteDecision, VoteRequest};
 pub(crate) use self::writes::{Write, WriteNumber};
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 /// The part of one member in the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -50,7 +50,7 @@ use self::conditions::Conditions;
 use self::deadlines::Deadlines;
 use self::divergence::Divergence;
 use self::faults::Faults;
-pub(crate) use self::faults::{Fault, PeerFault, TransportFault};
+pub(crate) use self::faults::{ConnectivityFault, PeerFault, TransportFault};
 use self::inquiries::Inquiries;
 pub(crate) use self::inquiries::Question;
 use self::leadership::Leadership;
@@ -74,15 +74,16 @@ use self::snapshots::Snapshots;
 use self::space::{Space, Work};
 use self::status::StatusSources;
 use self::timer::Timer;
-use crate::backup::Excerpt;
+use crate::backup::LogExcerpt;
 use crate::consensus::{Body, Log, Message, Raft, ReadNumber, Write};
-use crate::entry::{CommandBatch, OpenSession, Payload, Timestamp};
+use crate::entry::{CommandBatch, OpenSession, Payload};
 use crate::event::Event;
 use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Applied, Checksum, Deadline, StoredSnapshot};
 use crate::membership::Servers;
 use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureError, Status};
 use crate::storage::{Recovered, Retention};
+use crate::timestamp::Timestamp;
 
 /// How long an evicted server waits for the mark to reach its disk, in election timeouts.
 const MAX_RETIREMENT: u32 = 20;
@@ -231,8 +232,8 @@ impl Engine {
     }
 
     /// Returns the next entries for a backup.
-    pub(crate) fn excerpt(&self, after: Index) -> Excerpt {
-        Excerpt::new(&self.raft, self.snapshots.compaction().latest_index(), after)
+    pub(crate) fn excerpt(&self, after: Index) -> LogExcerpt {
+        LogExcerpt::new(&self.raft, self.snapshots.compaction().latest_index(), after)
     }
 
     fn availability(&self) -> Availability {

@@ -87,6 +87,7 @@ mod storage;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod timestamp;
 
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;

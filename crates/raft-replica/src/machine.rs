@@ -43,10 +43,10 @@ pub(crate) use self::shared::SharedMachine;
 pub(crate) use self::shared::{Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::{
-    CapturedSnapshot, Header, SnapshotCheck, StoredSnapshot, StoredState,
+    CapturedSnapshot, SnapshotCheck, SnapshotHeader, StoredSnapshot, StoredState,
 };
 #[cfg(feature = "testing")]
-pub(crate) use self::{digest::Digest, excerpt::Excerpt};
+pub(crate) use self::{digest::Digest, excerpt::TextExcerpt};
 use crate::entry::OpenBatch;
 use crate::request_id::RequestId;
 

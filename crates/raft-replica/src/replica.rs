@@ -26,13 +26,14 @@ pub(crate) use self::pending::into_result;
 pub use self::pending::{Pending, ProposeError};
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
-use crate::entry::{OpenBatch, Timestamp};
+use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once};
 use crate::request_id::RequestId;
 use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
+use crate::timestamp::Timestamp;
 
 /// The largest command in bytes.
 pub(crate) const MAX_COMMAND: usize = 8 << 20;

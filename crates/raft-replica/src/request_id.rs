@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use uuid::{NoContext, Uuid, Variant, Version};
 
-use crate::entry::Timestamp;
+use crate::timestamp::Timestamp;
 
 /// The time of an id counts milliseconds in 48 bits. That reaches the year 10889.
 const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);

@@ -58,7 +58,7 @@ pub(crate) use log::wal::Wal;
 pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use simulated::{Fault, SimulatedDisk, SimulatedFiles};
+pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::transfer::{Incoming, Outgoing};
 pub(crate) use snapshots::{Snapshots, Verified};
 

@@ -26,7 +26,7 @@ impl Incoming {
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
             // The model uses the mailbox's stream only.
-            process.turn = StreamId::MAILBOX;
+            process.cursor = StreamId::MAILBOX;
         }
         for replaced in &mut self.replaced {
             replaced.at = now;

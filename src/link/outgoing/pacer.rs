@@ -64,7 +64,7 @@ impl Pacer {
             return None;
         }
 
-        streams.end_turn(stream);
+        streams.rotate_past(stream);
         let start = FrameStart { stream, position: streams[stream].next() };
         let is_resend = start.position < streams[stream].end_of_sent();
         let piece = streams[stream].take_next(max_frame)?;

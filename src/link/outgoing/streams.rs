@@ -1,4 +1,4 @@
-//! The streams of a link, and their turns.
+//! The streams of a link, and the order in which they send.
 
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
@@ -11,17 +11,17 @@ use crate::link::Limits;
 use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
 use crate::stats::PeerStats;
 
-/// The queues of all streams to one peer. Streams with unsent payloads take turns, one frame each.
+/// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame each.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Streams {
     queues: [SendQueue; STREAMS],
     /// The stream that may send next.
-    turn: StreamId,
+    next_stream: StreamId,
 }
 
 impl Streams {
     pub(super) fn new() -> Self {
-        Self { queues: Default::default(), turn: StreamId::MAILBOX }
+        Self { queues: Default::default(), next_stream: StreamId::MAILBOX }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,7 +48,7 @@ impl Streams {
         let is_ready = |stream: &StreamId| {
             self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
         };
-        self.turn.onwards().find(is_ready)
+        self.next_stream.onwards().find(is_ready)
     }
 
     /// Whether a payload of more than `large` bytes must wait because another stream is sending one. This ensures that
@@ -58,9 +58,9 @@ impl Streams {
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
     }
 
-    /// Passes the turn from this stream to the next one.
-    pub(super) fn end_turn(&mut self, stream: StreamId) {
-        self.turn = stream.next();
+    /// Lets the stream after this one send next.
+    pub(super) fn rotate_past(&mut self, stream: StreamId) {
+        self.next_stream = stream.next();
     }
 
     /// Queues a marker in each stream whose dropped envelopes the peer does not know of.
@@ -142,7 +142,7 @@ impl Streams {
 
     /// Empties the streams and resets their counters. Each stream keeps its next sequence.
     pub(super) fn revive(&mut self) {
-        self.turn = StreamId::MAILBOX;
+        self.next_stream = StreamId::MAILBOX;
         for queue in &mut self.queues {
             queue.drop_all(Reason::Removed);
             queue.counts = Counts::default();
@@ -192,7 +192,7 @@ impl Streams {
     /// stream only.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
-        self.turn = StreamId::MAILBOX;
+        self.next_stream = StreamId::MAILBOX;
         self.queues[StreamId::MAILBOX].forget_history(now);
         self.queues[1..].fill(SendQueue::default());
     }

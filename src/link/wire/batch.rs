@@ -201,7 +201,7 @@ pub(crate) fn split(payload: Payload, is_dropped: impl Fn(Delivery, usize) -> bo
 /// Iterates over the envelopes of a payload. Each message is a slice of the body.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelopes {
-    ends: Ends,
+    ends: Addressing,
     /// The only envelope of a payload that is not a batch.
     single: Option<(Head, Bytes)>,
     batch: Reader,
@@ -209,7 +209,7 @@ pub(crate) struct Envelopes {
 
 /// The sender and the receiver of the envelopes.
 #[derive(Clone, Copy, Debug)]
-struct Ends {
+struct Addressing {
     from: Pid,
     incarnation: Incarnation,
     to: Pid,
@@ -238,7 +238,7 @@ impl Envelopes {
         to: Pid,
     ) -> Self {
         let incarnation = Incarnation::of(process);
-        let ends = Ends { from, incarnation, to, returned: false, bound_to: incarnation };
+        let ends = Addressing { from, incarnation, to, returned: false, bound_to: incarnation };
         Self::new(payload, ends)
     }
 
@@ -253,11 +253,11 @@ impl Envelopes {
         let bound_to = bound_to.map_or(incarnation, Incarnation::of);
         Self::new(
             payload,
-            Ends { from: link.own, incarnation, to: link.peer, returned: true, bound_to },
+            Addressing { from: link.own, incarnation, to: link.peer, returned: true, bound_to },
         )
     }
 
-    fn new(payload: Payload, ends: Ends) -> Self {
+    fn new(payload: Payload, ends: Addressing) -> Self {
         let is_fragment = payload.is_fragment();
         let Payload { kind, delivery, body, .. } = payload;
         let length = body.len();
@@ -293,7 +293,7 @@ impl Iterator for Envelopes {
     // Without inlining, each envelope costs a call and two more copies: a fifth of the throughput.
     #[inline(always)]
     fn next(&mut self) -> Option<Envelope> {
-        let Ends { from, incarnation, to: peer, returned, bound_to } = self.ends;
+        let Addressing { from, incarnation, to: peer, returned, bound_to } = self.ends;
         let (head, msg) = match self.single.take() {
             Some(single) => single,
             None => self.batch.next()?,

@@ -30,7 +30,7 @@ const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 const LARGE_BACKLOG: usize = 128 << 20;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
-pub(crate) struct Intake {
+pub(crate) struct OutboxIntake {
     outboxes: Vec<OutboxReceiver>,
     /// Outboxes that the application opens later.
     new_outboxes: Receiver<OutboxReceiver>,
@@ -54,7 +54,7 @@ struct Taken {
     last: usize,
 }
 
-impl Intake {
+impl OutboxIntake {
     pub(crate) fn new(
         shared: &Shared,
         mailbox: Receiver<Envelope>,
@@ -75,7 +75,7 @@ impl Intake {
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
-        // The first outbox finds the most space, so they take turns.
+        // The first outbox finds the most space, so their order rotates.
         let first = self.next_outbox;
         self.next_outbox = first.wrapping_add(1);
         for position in 0..self.outboxes.len() {

@@ -16,7 +16,7 @@ pub(super) struct Stall {
 
 /// A change that the application learns of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum StallChange {
     Stalled,
     Flowing,
 }
@@ -33,14 +33,14 @@ impl Stall {
         blocks_outbox: bool,
         is_up: bool,
         now: Duration,
-    ) -> Option<Change> {
+    ) -> Option<StallChange> {
         if blocks_outbox {
             self.since.get_or_insert(now);
             if !is_up || self.due().is_none_or(|due| now < due) {
                 return None;
             }
             self.reported = true;
-            return Some(Change::Stalled);
+            return Some(StallChange::Stalled);
         }
         self.before = self.blocked(now);
         self.since = None;
@@ -48,7 +48,7 @@ impl Stall {
             return None;
         }
         self.reported = false;
-        Some(Change::Flowing)
+        Some(StallChange::Flowing)
     }
 
     /// Returns when to report the peer if nothing changes.
@@ -87,6 +87,6 @@ mod tests {
         assert_eq!(stall.update(true, false, at(8_000)), None);
         stall.handle_pause(at(500));
         assert_eq!(stall.blocked(at(8_000)), at(999 + 5_500));
-        assert_eq!(stall.update(true, true, at(8_000)), Some(Change::Stalled));
+        assert_eq!(stall.update(true, true, at(8_000)), Some(StallChange::Stalled));
     }
 }

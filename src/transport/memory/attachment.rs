@@ -20,7 +20,7 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
     network.check()?;
     network.with(|network, _| network.listen(address, arrivals))?;
     let (notify, notified) = bounded(1);
-    let address = Address { network: network.clone(), url };
+    let address = Listening { network: network.clone(), url };
     Ok(Binding {
         dialer: Box::new(NetworkDialer { network: network.clone(), own, notify }),
         inlet: Box::new(inlet.listening_at(address)),
@@ -30,12 +30,12 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
 }
 
 /// Stops listening when it is dropped.
-struct Address {
+struct Listening {
     network: Driver,
     url: Arc<str>,
 }
 
-impl Drop for Address {
+impl Drop for Listening {
     fn drop(&mut self) {
         self.network.with(|network, _| network.stop_listening(&self.url));
     }

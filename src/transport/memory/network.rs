@@ -35,7 +35,7 @@ pub(crate) struct Network {
     listeners: BTreeMap<Arc<str>, Arrivals>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// Future events by their time. A number keeps events of the same time in order.
-    events: BTreeMap<(Duration, u64), Event>,
+    events: BTreeMap<(Duration, u64), NetworkEvent>,
     /// The last number that an event or a connection got.
     last_number: u64,
 }
@@ -59,7 +59,7 @@ struct Connection {
     deadline: Option<Duration>,
 }
 
-enum Event {
+enum NetworkEvent {
     Arrival { address: Arc<str>, frame: Frame },
     Deadline(ConnectionId),
 }
@@ -128,7 +128,7 @@ impl Network {
         } else if is_cut {
             let deadline = now + CONNECT_TIMEOUT;
             connection.deadline = Some(deadline);
-            self.schedule(deadline, Event::Deadline(id));
+            self.schedule(deadline, NetworkEvent::Deadline(id));
             return;
         } else {
             ConnectionEvent::Made
@@ -150,7 +150,7 @@ impl Network {
         for at in self.line(route).transmit(bytes, now).into_iter().flatten() {
             let address = Arc::clone(&address);
             let frame = frame.clone();
-            self.schedule(at, Event::Arrival { address, frame });
+            self.schedule(at, NetworkEvent::Arrival { address, frame });
         }
     }
 
@@ -159,10 +159,10 @@ impl Network {
         let line = self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route));
         line.forget_order();
         self.events.retain(|_, event| match event {
-            Event::Arrival { frame, .. } => {
+            NetworkEvent::Arrival { frame, .. } => {
                 Route::of(&frame.header) != route || !line.happens(loss)
             }
-            Event::Deadline(_) => true,
+            NetworkEvent::Deadline(_) => true,
         });
         self.close(|ends| ends.route == route);
     }
@@ -172,7 +172,8 @@ impl Network {
             line.heal();
         }
         let soon = now + HEALED;
-        self.events.retain(|(at, _), event| matches!(event, Event::Deadline(_)) || *at < soon);
+        self.events
+            .retain(|(at, _), event| matches!(event, NetworkEvent::Deadline(_)) || *at < soon);
     }
 
     fn close(&mut self, is_meant: impl Fn(&Ends) -> bool) {
@@ -195,8 +196,8 @@ impl Network {
         while self.poll_timeout().is_some_and(|at| at <= now) {
             let ((at, _), event) = self.events.pop_first()?;
             match event {
-                Event::Deadline(id) => self.expire(id, at),
-                Event::Arrival { address, frame } => {
+                NetworkEvent::Deadline(id) => self.expire(id, at),
+                NetworkEvent::Arrival { address, frame } => {
                     let header = frame.header;
                     if self.is_cut(Route::of(&header), now) {
                         continue;
@@ -225,7 +226,7 @@ impl Network {
         self.lines.get(&route).is_some_and(|line| now < line.faults.cut_until)
     }
 
-    fn schedule(&mut self, at: Duration, event: Event) {
+    fn schedule(&mut self, at: Duration, event: NetworkEvent) {
         let number = self.next_number();
         self.events.insert((at, number), event);
     }

@@ -30,10 +30,10 @@ const WAKER: Token = Token(usize::MAX);
 /// How many events one wait takes. The next wait takes the others.
 const EVENTS_AT_ONCE: usize = 1_024;
 
-/// How many bytes an established connection delivers before the next one has its turn.
+/// How many bytes an established connection delivers before the inlet reads the next one.
 const READ_BYTES: usize = 128 << 10;
 
-/// How many bytes an unauthenticated connection delivers in its turn. A peer needs less.
+/// How many bytes an unauthenticated connection delivers in one time slice. A peer needs less.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 
 /// How often one call reads in search of a frame. A peer may send bytes that never complete one.
@@ -53,7 +53,7 @@ pub(super) struct TlsInlet {
     waker: Arc<mio::Waker>,
     listener: Listener,
     /// Has exactly the connections of the acceptor, once its actions are performed.
-    connections: BTreeMap<Token, Incoming>,
+    connections: BTreeMap<Token, AcceptedSocket>,
     acceptor: Acceptor<Token>,
     lookup: Lookup,
     watcher: Arc<Watcher>,
@@ -62,7 +62,7 @@ pub(super) struct TlsInlet {
     last_address: Option<IpAddr>,
 }
 
-struct Incoming {
+struct AcceptedSocket {
     socket: Socket,
     /// Whether the connection ends after its unread bytes. No further event will show that.
     is_ending: bool,
@@ -129,9 +129,9 @@ impl TlsInlet {
                 log!(debug, "connection", "cannot use a new connection", cause = %error);
             }
         }
-        if let Some(turn) = self.acceptor.poll_handshake(Instant::now()) {
-            self.read(turn.id, HANDSHAKE_READ_BYTES);
-            self.acceptor.end_turn(turn, Instant::now());
+        if let Some(slice) = self.acceptor.poll_handshake(Instant::now()) {
+            self.read(slice.id, HANDSHAKE_READ_BYTES);
+            self.acceptor.end_slice(slice, Instant::now());
         }
     }
 
@@ -140,7 +140,7 @@ impl TlsInlet {
         socket.set_nonblocking(true)?;
         register(&self.poll, &socket)?;
         let id = token(&socket);
-        self.connections.insert(id, Incoming { socket, is_ending: false });
+        self.connections.insert(id, AcceptedSocket { socket, is_ending: false });
         self.acceptor.handle_connected(id, address, now);
         self.perform_actions();
         Ok(())

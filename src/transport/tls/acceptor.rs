@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConnection;
 
-use super::admission::{Origin, PendingConnections, Source, Turn};
+use super::admission::{Origin, PendingConnections, Source, TimeSlice};
 use super::decrypt;
 use super::framing::Deframer;
 use super::handshake::{Handshake, PeerIdentity};
@@ -44,12 +44,12 @@ pub(crate) struct Acceptor<Id> {
     next_lookup: Instant,
     /// All unauthenticated connections.
     admission: PendingConnections<Id>,
-    /// Those of them that have had a turn.
+    /// Those of them that have had a time slice.
     handshakes: BTreeMap<Id, Box<Handshake>>,
-    /// No handshake has a turn before this time.
+    /// No handshake has a time slice before this time.
     opens_at: Instant,
     established: BTreeMap<Id, Established>,
-    /// The established connections that have bytes, in the order of their turns.
+    /// The established connections that have bytes, in the order in which they are read.
     readable: VecDeque<Id>,
     actions: VecDeque<Action<Id>>,
     frames: VecDeque<Decrypted>,
@@ -145,17 +145,17 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     }
 
     /// Returns the unauthenticated connection that the caller reads next, unless handshakes have used up
-    /// their time. The caller then calls [`end_turn`](Self::end_turn).
-    pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<Turn<Id>> {
+    /// their time. The caller then calls [`end_slice`](Self::end_slice).
+    pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         if now < self.opens_at {
             return None;
         }
-        self.admission.poll_turn(now)
+        self.admission.poll_slice(now)
     }
 
-    /// Counts the time that a turn has taken.
-    pub(crate) fn end_turn(&mut self, turn: Turn<Id>, now: Instant) {
-        self.admission.end_turn(turn, now);
+    /// Charges the length of a time slice to its pool.
+    pub(crate) fn end_slice(&mut self, slice: TimeSlice<Id>, now: Instant) {
+        self.admission.end_slice(slice, now);
     }
 
     pub(crate) fn handle_lost(&mut self, id: Id) {

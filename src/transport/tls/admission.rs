@@ -4,7 +4,7 @@
 //! own share of the time, so a flood from elsewhere cannot displace or delay a handshake from a
 //! peer's address.
 //!
-//! Within a pool, the address with the most connections loses a slot first, and gets a turn last. A
+//! Within a pool, the address with the most connections loses a slot first, and is served last. A
 //! flood from a few addresses therefore cannot keep out a peer whose address is unknown.
 
 use std::cmp::Reverse;
@@ -17,8 +17,8 @@ use crate::transport::ACCEPT_TIMEOUT;
 /// A pool may use its share of this time at once, after a rest.
 const BURST: Duration = Duration::from_millis(500);
 
-/// A turn counts as this long at most. If it took longer, the thread did not run meanwhile.
-const LONGEST_TURN: Duration = Duration::from_millis(5);
+/// A time slice counts as this long at most. If it took longer, the thread did not run meanwhile.
+const LONGEST_SLICE: Duration = Duration::from_millis(5);
 
 /// Where a connection comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +28,11 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Returns how long the pool needs to earn a turn of this length.
-    fn cost(self, turn: Duration) -> Duration {
+    /// Returns how long the pool needs to earn a time slice of this length.
+    fn cost(self, slice: Duration) -> Duration {
         match self {
-            Self::PeerAddress => turn * 4,
-            Self::Elsewhere => turn * 10,
+            Self::PeerAddress => slice * 4,
+            Self::Elsewhere => slice * 10,
         }
     }
 }
@@ -46,7 +46,7 @@ pub(super) struct Source {
 
 /// The permission to read from an unauthenticated connection once, and to handle the bytes.
 #[must_use = "its time counts only when it is ended"]
-pub(crate) struct Turn<Id> {
+pub(crate) struct TimeSlice<Id> {
     pub(crate) id: Id,
     origin: Origin,
     began: Instant,
@@ -93,29 +93,29 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         oldest.find(|slot| now >= slot.deadline).map(|slot| slot.id)
     }
 
-    /// Notes that a connection needs a turn.
+    /// Notes that a connection needs a time slice.
     pub(super) fn handle_readable(&mut self, id: Id) {
         if let Some(source) = self.source(id) {
             self.pool(source.origin).mark_readable(source.address, id);
         }
     }
 
-    pub(super) fn poll_turn(&mut self, now: Instant) -> Option<Turn<Id>> {
+    pub(super) fn poll_slice(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         for origin in [Origin::PeerAddress, Origin::Elsewhere] {
             if let Some(id) = self.pool(origin).take_readable(now) {
-                return Some(Turn { id, origin, began: now });
+                return Some(TimeSlice { id, origin, began: now });
             }
         }
         None
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "a turn ends only once")]
-    pub(super) fn end_turn(&mut self, turn: Turn<Id>, now: Instant) {
-        let length = now.saturating_duration_since(turn.began).min(LONGEST_TURN);
-        self.pool(turn.origin).charge(turn.origin.cost(length), turn.began);
+    #[expect(clippy::needless_pass_by_value, reason = "a time slice ends only once")]
+    pub(super) fn end_slice(&mut self, slice: TimeSlice<Id>, now: Instant) {
+        let length = now.saturating_duration_since(slice.began).min(LONGEST_SLICE);
+        self.pool(slice.origin).charge(slice.origin.cost(length), slice.began);
     }
 
-    /// Returns when a connection times out or may have a turn.
+    /// Returns when a connection times out or may have a time slice.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
         due.into_iter().flatten().min()
@@ -135,7 +135,7 @@ struct Pool<Id> {
     queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
-    /// The time that the previous turns account for. It may be up to [`BURST`] ahead: a token bucket.
+    /// The time that the previous time slices account for. It may be up to [`BURST`] ahead: a token bucket.
     paid_until: Instant,
 }
 
@@ -209,12 +209,12 @@ impl<Id: Copy + Ord> Pool<Id> {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.oldest().map(|slot| slot.deadline).min()?;
-        let needs_turn = self.queues.values().flatten().any(|slot| slot.is_readable);
-        if !needs_turn {
+        let needs_slice = self.queues.values().flatten().any(|slot| slot.is_readable);
+        if !needs_slice {
             return Some(deadline);
         }
         // If the machine has only just started, the clock cannot go back so far.
-        let next_turn = self.paid_until.checked_sub(BURST).unwrap_or(self.paid_until);
-        Some(deadline.min(next_turn))
+        let next_slice = self.paid_until.checked_sub(BURST).unwrap_or(self.paid_until);
+        Some(deadline.min(next_slice))
     }
 }

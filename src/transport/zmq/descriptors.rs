@@ -16,7 +16,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, accept_with};
 
-use super::monitor::Monitor;
+use super::monitor::SocketMonitor;
 use crate::trace::log;
 use crate::transport::net::ClosedInChildren;
 
@@ -39,7 +39,7 @@ pub(super) struct Descriptors {
 impl Descriptors {
     /// Duplicates the descriptor of a socket that has just been bound. `monitor` follows that socket.
     #[allow(unsafe_code, reason = "libzmq returns only the number of its descriptor")]
-    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut Monitor) -> io::Result<Self> {
+    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut SocketMonitor) -> io::Result<Self> {
         let number = monitor.await_listening()?;
         // SAFETY: libzmq keeps the descriptor open until the socket is unbound or closed. Neither can
         // happen during this call, because it borrows the socket, and `zmq::Socket` is not `Sync`.

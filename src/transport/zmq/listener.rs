@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::descriptors::Descriptors;
-use super::monitor::Monitor;
+use super::monitor::SocketMonitor;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::event::Rejection;
@@ -30,7 +30,7 @@ const THREADS: usize = 4;
 pub(super) struct Listener {
     _context: Arc<zmq::Context>,
     socket: zmq::Socket,
-    monitor: Monitor,
+    monitor: SocketMonitor,
     /// `None` unless the socket is bound.
     descriptors: Option<Descriptors>,
     waker: ZmqWaker,
@@ -57,7 +57,7 @@ impl Listener {
         socket.set_ipv6(endpoint.starts_with("tcp://[") || endpoint.starts_with("tcp://*"))?;
         socket.set_backlog(bind::LISTEN_BACKLOG)?;
         set_options(&socket)?;
-        let monitor = Monitor::start(&context, &socket)?;
+        let monitor = SocketMonitor::start(&context, &socket)?;
         let lock = PathLock::take(&endpoint)?;
         bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
         // From here on, an error must unbind the socket and stop its monitor, as `drop` does.
@@ -130,7 +130,7 @@ impl Drop for Listener {
     fn drop(&mut self) {
         // If this fails, libzmq releases the address a moment later.
         let _ = self.unbind();
-        Monitor::stop(&self.socket);
+        SocketMonitor::stop(&self.socket);
     }
 }
 

@@ -20,14 +20,14 @@ const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Follows the events of one socket.
-pub(super) struct Monitor {
+pub(super) struct SocketMonitor {
     events: zmq::Socket,
     /// Whether there may be an event. Otherwise reading costs no system call. The file descriptor
     /// of `events` is edge-triggered: it shows new events only after a read has found none.
     is_ready: bool,
 }
 
-impl Monitor {
+impl SocketMonitor {
     /// Starts the monitor of a socket, which must not be bound yet.
     pub(super) fn start(context: &zmq::Context, socket: &zmq::Socket) -> io::Result<Self> {
         socket.monitor(ENDPOINT, EVENTS)?;

@@ -24,7 +24,7 @@ pub struct LoggedCommand {
 }
 
 /// An iterator over the commands of a backup, in the order of the log. It ends after its first error.
-pub struct Commands<R> {
+pub struct LoggedCommands<R> {
     /// `None` after the end of the backup, or after an error.
     backup: Option<Reader<R>>,
     first_index: u64,
@@ -32,7 +32,7 @@ pub struct Commands<R> {
     batch: vec::IntoIter<LoggedCommand>,
 }
 
-impl<R: Read> Commands<R> {
+impl<R: Read> LoggedCommands<R> {
     pub(super) fn new(from: R) -> Result<Self, BackupError> {
         let mut backup = Reader::new(from)?;
         backup.skip_snapshot()?;
@@ -63,7 +63,7 @@ impl<R: Read> Commands<R> {
     }
 }
 
-impl<R: Read> Iterator for Commands<R> {
+impl<R: Read> Iterator for LoggedCommands<R> {
     type Item = Result<LoggedCommand, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -71,9 +71,11 @@ impl<R: Read> Iterator for Commands<R> {
     }
 }
 
-impl<R> fmt::Debug for Commands<R> {
+impl<R> fmt::Debug for LoggedCommands<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Commands").field("first_index", &self.first_index).finish_non_exhaustive()
+        f.debug_struct("LoggedCommands")
+            .field("first_index", &self.first_index)
+            .finish_non_exhaustive()
     }
 }
 

@@ -11,10 +11,11 @@ use std::ops::RangeInclusive;
 
 use super::BackupError;
 use super::validator::CheckedEntry;
-use crate::entry::{LogEntry, Timestamp};
+use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind};
-use crate::machine::{Header, is_from_the_future};
+use crate::machine::{SnapshotHeader, is_from_the_future};
 use crate::request_id::RequestId;
+use crate::timestamp::Timestamp;
 
 /// How much of a backup a restore keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub(super) struct Cutter {
 
 impl Cutter {
     /// Begins after the snapshot, which has this header.
-    pub(super) fn new(extent: Extent, snapshot: &Header, now: Timestamp) -> Self {
+    pub(super) fn new(extent: Extent, snapshot: &SnapshotHeader, now: Timestamp) -> Self {
         let index = snapshot.entry_index(snapshot.last_applied());
         let cut = Cut {
             last_kept: snapshot.last.index,

@@ -6,10 +6,11 @@ use fastrand::Rng;
 
 use super::format::{self, Reader};
 use super::manifest::Manifest;
-use crate::entry::{CommandBatch, LogEntry, Payload, Timestamp};
+use crate::entry::{CommandBatch, LogEntry, Payload};
 use crate::id::{Index, Term};
-use crate::machine::Header;
+use crate::machine::SnapshotHeader;
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 /// The encoding of `u64::MAX`.
 const LARGEST_VARINT: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
@@ -21,7 +22,7 @@ pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
     if random.u8(..4) != 0 {
         forgery.correct_manifest();
     }
-    let mut content = forgery.header.as_ref().map(Header::encode);
+    let mut content = forgery.header.as_ref().map(SnapshotHeader::encode);
     if let Some(content) = &mut content {
         if random.u8(..3) == 0 {
             change_encoded_header(content, random);
@@ -36,7 +37,7 @@ pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
 
 struct Forgery {
     manifest: Manifest,
-    header: Option<Header>,
+    header: Option<SnapshotHeader>,
     state: Vec<u8>,
     entries: Vec<LogEntry>,
 }
@@ -49,7 +50,7 @@ impl Forgery {
             content.extend(block);
         }
         let mut state = &content[..];
-        let header = reader.manifest().snapshot.map(|_| Header::read(&mut state).unwrap());
+        let header = reader.manifest().snapshot.map(|_| SnapshotHeader::read(&mut state).unwrap());
         let checked = std::iter::from_fn(|| reader.next_entry().unwrap());
         let entries = checked.map(|checked| checked.entry).collect();
         Self { manifest: reader.manifest().clone(), header, state: state.to_vec(), entries }
@@ -108,7 +109,7 @@ impl Forgery {
         }
         self.manifest.snapshot = self.header.as_ref().map(|header| header.last);
         self.manifest.snapshot_index =
-            self.header.as_ref().map_or(Index::ZERO, Header::last_applied);
+            self.header.as_ref().map_or(Index::ZERO, SnapshotHeader::last_applied);
         self.manifest.last = end.last;
         self.manifest.time = end.time;
         self.manifest.version = end.sessions.version();

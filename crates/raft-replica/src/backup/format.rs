@@ -18,7 +18,7 @@ use super::{BackupError, BackupInfo};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::id::MachineKind;
-use crate::machine::Header;
+use crate::machine::SnapshotHeader;
 use crate::storage::record::{self, Record};
 use crate::storage::{FrozenCheckpoint, Piece};
 
@@ -116,7 +116,7 @@ impl<R: Read> Reader<R> {
         self.has_blocks = !block.is_empty();
         if let Some(beginning) = &mut self.beginning {
             beginning.extend_from_slice(&block);
-            if Header::fits_in(beginning) || !self.has_blocks {
+            if SnapshotHeader::fits_in(beginning) || !self.has_blocks {
                 self.validator = Validator::after_snapshot(beginning, &self.manifest)?;
                 self.beginning = None;
             }
@@ -142,7 +142,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns the library's state before the next entry. The snapshot must have been read.
-    pub(super) fn state(&self) -> &Header {
+    pub(super) fn state(&self) -> &SnapshotHeader {
         self.validator.state()
     }
 

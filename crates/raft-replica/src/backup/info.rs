@@ -6,9 +6,9 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Manifest;
-use crate::entry::{MAX_TIME_AHEAD, Timestamp};
 use crate::id::{Index, MemberId};
 use crate::membership::Member;
+use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 /// Describes a backup, or the readable part of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use crate::entry::Timestamp;
 use crate::id::{Index, LogId, MachineKind, MemberId};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 /// Says where a backup comes from, and what holds after its last entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -8,17 +8,18 @@ use std::io::{ErrorKind, Read, Write};
 use super::cut::{Cut, Cutter, Extent};
 use super::format::Reader;
 use super::manifest::Manifest;
-use super::{BackupError, BackupInfo, RestoreOptions};
-use crate::entry::{HardState, LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
+use super::{BackupError, BackupInfo};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{ClusterId, LogId, SnapshotId, Term};
-use crate::machine::Header;
+use crate::machine::SnapshotHeader;
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::storage::{Checkpoints, Files, Import, Owner, Snapshots, WriteError};
+use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 /// How many bytes of entries are written at once.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Where [`Entry::time`](crate::Entry::time) continues after a [restore](RestoreOptions::time).
+/// Where [`Entry::time`](crate::Entry::time) continues after a [restore](super::RestoreOptions::time).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RestoreTime {
@@ -44,7 +45,8 @@ pub(crate) struct NewCluster {
     pub first: Owner,
     pub target: Servers,
     pub wall_clock: Timestamp,
-    pub options: RestoreOptions,
+    pub time: RestoreTime,
+    pub extent: Extent,
 }
 
 /// The complete files of a restore, in a directory that still counts as empty.
@@ -70,7 +72,7 @@ impl NewCluster {
     ) -> Result<Prepared<F>, BackupError> {
         self.check(backup.manifest())?;
         let mut import = Import::begin(directory, &self.first)?;
-        match self.options.extent {
+        match self.extent {
             Extent::Everything | Extent::Before(_) => copy_snapshot(&mut backup, &mut import)?,
             Extent::NoState(_) => backup.skip_snapshot()?,
         }
@@ -89,7 +91,7 @@ impl NewCluster {
             }
         }
         let ahead = old.time.ahead_of(self.wall_clock);
-        if self.options.time == RestoreTime::Check && ahead > MAX_TIME_AHEAD {
+        if self.time == RestoreTime::Check && ahead > MAX_TIME_AHEAD {
             return Err(BackupError::InTheFuture(ahead));
         }
         Ok(())
@@ -102,7 +104,7 @@ impl NewCluster {
     ) -> Result<Cut, BackupError> {
         let old = backup.manifest();
         let term = Term(old.last.term.0.saturating_add(1));
-        let time = match self.options.time {
+        let time = match self.time {
             RestoreTime::Check | RestoreTime::Keep => self.wall_clock.max(old.time),
             RestoreTime::Reset => self.wall_clock,
         };
@@ -113,7 +115,7 @@ impl NewCluster {
             }
             Ok(()) => Ok(()),
         };
-        let mut cutter = Cutter::new(self.options.extent, backup.state(), time);
+        let mut cutter = Cutter::new(self.extent, backup.state(), time);
         let mut batch = Vec::new();
         let mut bytes = 0;
         while let Some(next) = backup.next_entry()? {
@@ -135,7 +137,7 @@ impl NewCluster {
     }
 
     /// `end` is the state after the last entry of the backup, even if the cut drops that entry.
-    fn first_membership(&self, end: &Header, cut: Cut) -> Membership {
+    fn first_membership(&self, end: &SnapshotHeader, cut: Cut) -> Membership {
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
             cluster: self.id,
@@ -154,7 +156,7 @@ impl NewCluster {
     ///
     /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one has reached. The
     /// time of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
-    fn origin(&self, end: &Header, cut: Cut) -> Origin {
+    fn origin(&self, end: &SnapshotHeader, cut: Cut) -> Origin {
         let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
         let first_entry_index = nanoseconds.max(end.entry_index(end.last.index.next()));
         let index = cut.last_kept.next();

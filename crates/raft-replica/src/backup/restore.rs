@@ -10,10 +10,10 @@ use super::cut::Extent;
 use super::format::Reader;
 use super::new_cluster::{NewCluster, Prepared, RestoreTime};
 use super::{BackupError, BackupInfo};
-use crate::entry::Timestamp;
 use crate::id::{ClusterId, MachineKind, MemberId};
 use crate::membership::servers_of;
 use crate::storage::{Directory, Owner};
+use crate::timestamp::Timestamp;
 
 /// Options for a [restore](super::restore), such as an earlier point in the log.
 ///
@@ -105,7 +105,8 @@ impl RestoreOptions {
             },
             target: servers_of(config),
             wall_clock: Timestamp::wall_clock(),
-            options: self,
+            time: self.time,
+            extent: self.extent,
         };
         let created = CreatedDirectories::needed_for(directory);
         let prepared = cluster.prepare(backup, Directory::open(directory)?)?;

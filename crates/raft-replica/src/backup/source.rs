@@ -12,7 +12,7 @@ use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind, MemberId};
-use crate::machine::{Header, StoredSnapshot, StoredState};
+use crate::machine::{SnapshotHeader, StoredSnapshot, StoredState};
 use crate::storage::{self, Files, Inspection, Recovered, Snapshots, Standing};
 
 /// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
@@ -20,14 +20,14 @@ const MAX_EXCERPT: usize = 16_384;
 
 /// Consecutive committed entries of a running server. They share their commands with its log.
 #[derive(Debug)]
-pub(crate) struct Excerpt {
+pub(crate) struct LogExcerpt {
     member: MemberId,
     /// The disk has a snapshot that reaches at least this index.
     snapshot: Index,
     entries: Vec<LogEntry>,
 }
 
-impl Excerpt {
+impl LogExcerpt {
     /// Returns the first entries that follow both the snapshot and an index.
     pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index) -> Self {
         let entries = raft.log().entries_from(snapshot.max(after) + 1).take(MAX_EXCERPT);
@@ -47,7 +47,7 @@ pub(crate) struct Source {
     snapshot: Option<StoredSnapshot>,
     entries: Box<dyn Entries>,
     /// The library's state after the last entry.
-    end: Header,
+    end: SnapshotHeader,
     corruption: Option<String>,
     standing: Standing,
 }
@@ -65,7 +65,7 @@ impl Source {
     pub(crate) fn running(
         pid: Pid,
         snapshots: &Snapshots<impl Files>,
-        mut excerpt: impl FnMut(Index) -> Option<Excerpt>,
+        mut excerpt: impl FnMut(Index) -> Option<LogExcerpt>,
     ) -> Result<Self, BackupError> {
         let mut entries: Vec<LogEntry> = Vec::new();
         let (member, compacted) = loop {
@@ -188,8 +188,9 @@ impl Source {
 fn replay(
     snapshot: Option<&StoredSnapshot>,
     entries: impl Entries + Clone + 'static,
-) -> Result<(Box<dyn Entries>, Header), BackupError> {
-    let mut state = snapshot.map_or_else(Header::default, |snapshot| snapshot.header.clone());
+) -> Result<(Box<dyn Entries>, SnapshotHeader), BackupError> {
+    let mut state =
+        snapshot.map_or_else(SnapshotHeader::default, |snapshot| snapshot.header.clone());
     if let Some(batch) = state.unfinished_entry().cloned() {
         let first = entries.clone().next().transpose().map_err(BackupError::Directory)?;
         // The batch is committed. A log without it ends before it, or has only uncommitted entries from there on.

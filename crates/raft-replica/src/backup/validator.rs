@@ -4,11 +4,12 @@ use std::ops::RangeInclusive;
 
 use super::BackupError;
 use super::manifest::Manifest;
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{Index, MachineKind, Term};
-use crate::machine::Header;
+use crate::machine::SnapshotHeader;
 use crate::machine::item::Item;
 use crate::membership::Origin;
+use crate::timestamp::Timestamp;
 
 /// An empty server raises its term by at most 2³² for each message. It must reach that of the new cluster soon.
 const MAX_TERM: Term = Term(1 << 40);
@@ -23,7 +24,7 @@ const MAX_TIME: Timestamp = Timestamp(253_402_300_799_999_999);
 #[derive(Debug, Default)]
 pub(super) struct Validator {
     /// The library's state after all that was read.
-    state: Header,
+    state: SnapshotHeader,
 }
 
 /// A valid entry, and what the replay has found out about it.
@@ -55,7 +56,7 @@ impl Validator {
         mut content: &[u8],
         manifest: &Manifest,
     ) -> Result<Self, BackupError> {
-        let Ok(state) = Header::read(&mut content) else {
+        let Ok(state) = SnapshotHeader::read(&mut content) else {
             return Err(BackupError::Invalid("the header of its snapshot cannot be decoded"));
         };
         let end = (Some(state.last), state.last_applied());
@@ -71,7 +72,7 @@ impl Validator {
     }
 
     /// Returns the library's state before the next entry.
-    pub(super) fn state(&self) -> &Header {
+    pub(super) fn state(&self) -> &SnapshotHeader {
         &self.state
     }
 
@@ -108,7 +109,7 @@ impl Validator {
     }
 
     fn check_state(&self) -> Result<(), BackupError> {
-        let Header { last, time, membership, .. } = &self.state;
+        let SnapshotHeader { last, time, membership, .. } = &self.state;
         require(last.term <= MAX_TERM, "a term is too large")?;
         require(last.index <= MAX_INDEX, "an index is too large")?;
         require(*time <= MAX_TIME, "a time is after the year 9999")?;

@@ -14,9 +14,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::entry::{LogEntry, Payload, Terms, Timestamp};
+use crate::entry::{LogEntry, Payload, Terms};
 use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Log {

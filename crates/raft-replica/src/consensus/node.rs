@@ -15,9 +15,10 @@ use super::log::Log;
 use super::message::{Body, Message, Nonce};
 use super::reads::Reads;
 use super::writes::{Write, Writes};
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Node {

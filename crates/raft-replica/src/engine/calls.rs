@@ -243,8 +243,8 @@ fn is_complete(current: &Membership, own: MemberId) -> bool {
 mod tests {
     use super::*;
     use crate::engine::tests::{flush, leader};
-    use crate::entry::Timestamp;
     use crate::membership::tests::{servers, voters};
+    use crate::timestamp::Timestamp;
 
     const SECOND: Duration = Duration::from_secs(1);
     const FIRST: CallId = CallId(1);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::timer::Timer;
 use crate::consensus::Raft;
-use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
+use crate::timestamp::Timestamp;
 
 /// The status warns if the time is further ahead of the clocks than this. A busy cluster may forget its request ids
 /// within seconds, so even a small lead can make it refuse the ids of clients with correct clocks.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::clock::Clock;
 use super::timer::Timer;
 use crate::consensus::Raft;
-use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::machine::Deadline;
+use crate::timestamp::Timestamp;
 
 /// How many entries the deadlines may cause in one heartbeat interval.
 const ENTRIES_PER_INTERVAL: u32 = 5;

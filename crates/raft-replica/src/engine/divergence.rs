@@ -23,12 +23,12 @@ const KEPT: usize = 64;
 pub(super) struct Divergence {
     session: SessionId,
     /// The checksums of this process, and of the current session of each other member.
-    histories: BTreeMap<SessionId, History>,
+    histories: BTreeMap<SessionId, ChecksumHistory>,
     next_report: Timer,
 }
 
 #[derive(Debug, Default)]
-struct History {
+struct ChecksumHistory {
     /// The checksums, by the first entry of their range.
     checksums: BTreeMap<Index, Checksum>,
     /// The first checksum of that process that contradicts one of this process.
@@ -39,7 +39,7 @@ impl Divergence {
     pub(super) fn new(session: SessionId) -> Self {
         Self {
             session,
-            histories: BTreeMap::from([(session, History::default())]),
+            histories: BTreeMap::from([(session, ChecksumHistory::default())]),
             next_report: Timer::default(),
         }
     }
@@ -153,7 +153,7 @@ fn location(checksum: Option<Checksum>, membership: &Membership) -> String {
     format!(" within the entries {first} to {last}")
 }
 
-impl History {
+impl ChecksumHistory {
     fn add(&mut self, checksums: &[Checksum]) {
         for checksum in checksums {
             self.checksums.insert(checksum.first, *checksum);
@@ -177,8 +177,9 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::{OpenSession, Payload, Timestamp};
+    use crate::entry::{OpenSession, Payload};
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     fn session(member: u64) -> SessionId {
         SessionId { member: MemberId(member), nonce: 0 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
-pub(crate) use self::fault::{Fault, PeerFault};
+pub(crate) use self::fault::{ConnectivityFault, PeerFault};
 use super::membership::Link;
 use super::packet::{Content, Packet, Versions};
 use super::settings::Settings;
@@ -24,7 +24,7 @@ pub(super) struct Faults {
     now: Duration,
     peers: BTreeMap<Pid, Peer>,
     /// When the transport last reported each rejection.
-    rejections: BTreeMap<Fault, Duration>,
+    rejections: BTreeMap<ConnectivityFault, Duration>,
     rejection_lifetime: Duration,
 }
 
@@ -44,7 +44,7 @@ struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransportFault {
     ConnectionFailed(Pid, PeerFault),
-    Rejected(Fault),
+    Rejected(ConnectivityFault),
 }
 
 impl Faults {
@@ -120,17 +120,22 @@ impl Faults {
     }
 
     /// Returns the current faults. It omits removed servers, even if the configuration file still lists them.
-    pub(super) fn current(&self, membership: &Membership) -> Vec<Fault> {
+    pub(super) fn current(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let of_peers = self.of_peers(membership);
         // The transport does not connect to a peer that left, so no handshake with it fails.
-        let may_have_other_keys =
-            |fault: &Fault| matches!(fault, Fault::Peer(_, PeerFault::Handshake | PeerFault::Left));
+        let may_have_other_keys = |fault: &ConnectivityFault| {
+            matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
+        };
         let mut faults = Vec::new();
         for &fault in self.rejections.keys() {
             let is_relevant = match fault {
-                Fault::Peer(pid, PeerFault::NotListed) => membership.address(pid).is_none(),
+                ConnectivityFault::Peer(pid, PeerFault::NotListed) => {
+                    membership.address(pid).is_none()
+                }
                 // Anyone can cause these, so they only help to explain the fault of a peer.
-                Fault::UnlistedKey | Fault::MissingKey => of_peers.iter().any(may_have_other_keys),
+                ConnectivityFault::UnlistedKey | ConnectivityFault::MissingKey => {
+                    of_peers.iter().any(may_have_other_keys)
+                }
                 _ => true,
             };
             if is_relevant {
@@ -141,7 +146,7 @@ impl Faults {
         faults
     }
 
-    fn of_peers(&self, membership: &Membership) -> Vec<Fault> {
+    fn of_peers(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let mut faults = Vec::new();
         for (&pid, peer) in &self.peers {
             let is_listed = membership.target.is_empty() || membership.address(pid).is_some();
@@ -149,7 +154,7 @@ impl Faults {
                 continue;
             }
             if let Some(fault) = peer.fault(membership.member_at(pid)) {
-                faults.push(Fault::Peer(pid, fault));
+                faults.push(ConnectivityFault::Peer(pid, fault));
             }
         }
         faults
@@ -210,7 +215,10 @@ mod tests {
         for fault in [PeerFault::Left, PeerFault::Refused] {
             faults.handle_transport_fault(TransportFault::ConnectionFailed(TWO, fault));
         }
-        assert_eq!(faults.current(&voters(&[1, 2])), [Fault::Peer(TWO, PeerFault::Left)]);
+        assert_eq!(
+            faults.current(&voters(&[1, 2])),
+            [ConnectivityFault::Peer(TWO, PeerFault::Left)]
+        );
     }
 
     #[test]
@@ -218,7 +226,10 @@ mod tests {
         let membership = voters(&[1, 2]);
         let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
         faults.handle_transport_fault(FAILED);
-        assert_eq!(faults.current(&membership), [Fault::Peer(TWO, PeerFault::Handshake)]);
+        assert_eq!(
+            faults.current(&membership),
+            [ConnectivityFault::Peer(TWO, PeerFault::Handshake)]
+        );
         faults.handle_link(TWO, Link::Up);
         assert_eq!(faults.current(&membership), []);
         faults.handle_transport_fault(FAILED);
@@ -235,7 +246,7 @@ mod tests {
     #[test]
     fn a_rejection_ends_unless_it_is_repeated() {
         let membership = voters(&[1, 2]);
-        let rejection = Fault::Peer(Pid::new(9), PeerFault::NotListed);
+        let rejection = ConnectivityFault::Peer(Pid::new(9), PeerFault::NotListed);
         let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
         faults.handle_transport_fault(TransportFault::Rejected(rejection));
         faults.tick(MIN_REJECTION_LIFETIME - INSTANT);

@@ -175,9 +175,10 @@ mod tests {
     use super::*;
     use crate::consensus::{Body, Message};
     use crate::engine::tests::{election_timeouts, flush, leader};
-    use crate::entry::{Payload, Timestamp};
+    use crate::entry::Payload;
     use crate::id::LogId;
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     const FIT: Fitness = Fit { priority: 0 };
 

@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
-use crate::entry::{CommandBatch, OpenSession, Timestamp};
+use crate::entry::{CommandBatch, OpenSession};
 use crate::id::{ClusterId, Index, MachineKind, MemberId, SessionId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
+use crate::timestamp::Timestamp;
 
 const MAGIC: u8 = b'P';
 const VERSION: u8 = 1;
@@ -143,13 +144,13 @@ pub(crate) enum FreeSpace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Proposal {
     OpenSession(OpenSession),
-    Commands(Commands),
+    Commands(ProposedCommands),
     Acknowledge { session: SessionId, sequence: u64 },
 }
 
 /// Consecutive commands of a session. Without commands, this asks whether the earlier ones arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Commands {
+pub(crate) struct ProposedCommands {
     pub session: SessionId,
     /// How often the proposer retransmitted.
     pub attempt: u64,
@@ -159,7 +160,7 @@ pub(crate) struct Commands {
     pub commands: Vec<CommandBatch>,
 }
 
-/// Rejects [`Commands`], since the leader accepted the commands of the session only up to `last`.
+/// Rejects [`ProposedCommands`], since the leader accepted the commands of the session only up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Retransmit {
     pub session: SessionId,

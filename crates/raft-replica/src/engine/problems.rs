@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::apply_queue::ApplyQueue;
-use super::faults::{Fault, PeerFault};
+use super::faults::{ConnectivityFault, PeerFault};
 use super::routing::Router;
 use super::settings::Settings;
 use super::snapshots::Snapshots;
@@ -154,7 +154,7 @@ impl Problems {
         &self,
         raft: &Raft,
         router: &Router,
-        faults: &[Fault],
+        faults: &[ConnectivityFault],
     ) -> Option<Condition> {
         let membership = raft.log().membership();
         let Some(leader) = router.leader(raft) else {
@@ -206,11 +206,15 @@ fn stalled_leader(raft: &Raft) -> Condition {
 }
 
 /// Explains why there is no leader.
-fn without_leader(membership: &Membership, router: &Router, faults: &[Fault]) -> Condition {
+fn without_leader(
+    membership: &Membership,
+    router: &Router,
+    faults: &[ConnectivityFault],
+) -> Condition {
     let is_lost = |id: &MemberId| {
         faults.iter().any(|fault| match fault {
             // A program of the other kind cannot have opened the member's directory.
-            Fault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
+            ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
                 *pid == membership.members[id].pid
             }
             _ => false,
@@ -233,11 +237,12 @@ fn without_leader(membership: &Membership, router: &Router, faults: &[Fault]) ->
 }
 
 /// Explains why these voters cannot be reached.
-fn without_quorum(voters: Vec<Pid>, faults: &[Fault]) -> Condition {
-    let fails_handshake = |pid: &Pid| faults.contains(&Fault::Peer(*pid, PeerFault::Handshake));
+fn without_quorum(voters: Vec<Pid>, faults: &[ConnectivityFault]) -> Condition {
+    let fails_handshake =
+        |pid: &Pid| faults.contains(&ConnectivityFault::Peer(*pid, PeerFault::Handshake));
     let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
     // A handshake also fails if the peer rejects the key of this server.
-    if !rejected.is_empty() && faults.contains(&Fault::UnlistedKey) {
+    if !rejected.is_empty() && faults.contains(&ConnectivityFault::UnlistedKey) {
         let message = format!(
             "no leader: this server does not know the keys of {}; if they have rotated their keys, restart this \
              server with the current configuration",

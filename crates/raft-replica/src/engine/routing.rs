@@ -11,9 +11,9 @@ use self::routes::Routes;
 use super::packet::{Content, Eviction, Fitness, JoinResponse, Packet, PeerIdentity};
 use super::settings::Settings;
 use crate::consensus::{Body, Message, Raft};
-use crate::entry::Timestamp;
 use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
+use crate::timestamp::Timestamp;
 
 /// The only way in and out for packets. The other parts see no packet for another member. From outside the cluster,
 /// they see only join requests and their responses.

@@ -9,10 +9,11 @@ use raft_cluster::Pid;
 use super::packet::PeerIdentity;
 use super::{Settings, Setup};
 use crate::consensus::{Attempt, Body, Config, Log, Message, Raft};
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
 use crate::membership::tests::voters;
 use crate::membership::{Address, Key, Membership, Servers};
+use crate::timestamp::Timestamp;
 
 pub(super) const INSTANT: Duration = Duration::from_nanos(1);
 

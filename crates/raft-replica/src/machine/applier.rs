@@ -16,19 +16,20 @@ use super::Entry;
 use super::checksum::Checksums;
 use super::codec;
 use super::error::MachineError;
-use super::excerpt::Excerpt;
+use super::excerpt::TextExcerpt;
 use super::host::{Captured, Host, Machine};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
 use super::requests::{KnownOutcome, Request, RequestLimits};
-use super::snapshot::{Header, StoredSnapshot, UnfinishedBatch};
-use crate::entry::{Command, LogEntry, Payload, Timestamp};
+use super::snapshot::{SnapshotHeader, StoredSnapshot, UnfinishedBatch};
+use crate::entry::{Command, LogEntry, Payload};
 use crate::id::{Index, SessionId};
+use crate::timestamp::Timestamp;
 
 /// Applies entries in order, each command once.
 pub(crate) struct Applier<M: Machine> {
     machine: Arc<M::Host>,
-    header: Header,
+    header: SnapshotHeader,
     checksums: Checksums,
     /// The result of `deadline` after the last job.
     deadline: Option<Timestamp>,
@@ -83,7 +84,7 @@ impl<M: Machine> Applier<M> {
     ) -> Self {
         Self {
             machine,
-            header: Header::default(),
+            header: SnapshotHeader::default(),
             checksums: Checksums::after(Index::ZERO),
             deadline: None,
             last_change: 0,
@@ -260,7 +261,7 @@ impl<M: Machine> Applier<M> {
                 self.last_change = entry.index;
                 let on_panic = || MachineError::ApplyPanicked {
                     index: entry.index,
-                    command: Excerpt::of_command(command),
+                    command: TextExcerpt::of_command(command),
                 };
                 MachineError::catch(|| self.call_apply(writer, command, &entry, buffer), on_panic)?
             }
@@ -278,7 +279,7 @@ impl<M: Machine> Applier<M> {
         buffer: &'a mut Vec<u8>,
     ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
         let command = codec::decode_command(command).map_err(|cause| {
-            MachineError::UnknownCommand { index: entry.index, cause: Excerpt::of_text(cause) }
+            MachineError::UnknownCommand { index: entry.index, cause: TextExcerpt::of_text(cause) }
         })?;
         let response = self.machine.apply(writer, command, entry)?;
         Ok(encode_response(&response, buffer))
@@ -304,7 +305,7 @@ impl<M: Machine> Applier<M> {
 
     /// Describes an index of the current entry to the application.
     fn entry_at(&self, index: Index) -> Entry {
-        let Header { time, membership, sessions, .. } = &self.header;
+        let SnapshotHeader { time, membership, sessions, .. } = &self.header;
         Entry {
             index: membership.origin.entry_index(index),
             time: time.to_system_time(),
@@ -338,7 +339,7 @@ impl<M: Machine> Applier<M> {
         let outcomes = unfinished.outcomes.limited_to(self.max_response_bytes);
         let unfinished =
             Some(Box::new(UnfinishedBatch { entry: unfinished.entry.clone(), outcomes }));
-        self.machine.capture(&Header { unfinished, ..self.header.clone() })
+        self.machine.capture(&SnapshotHeader { unfinished, ..self.header.clone() })
     }
 
     /// Replaces the state by that of a snapshot. Returns the outcomes of the batches of this process that it includes.

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::entry::Timestamp;
 use crate::id::Index;
+use crate::timestamp::Timestamp;
 
 /// How much time of the log a checksum covers, in microseconds.
 const WINDOW: u64 = 10_000_000;

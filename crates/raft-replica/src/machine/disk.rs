@@ -20,11 +20,11 @@ use self::stored_map::StoredMap;
 use self::table::Table;
 use super::Entry;
 use super::error::MachineError;
-use super::excerpt::Excerpt;
+use super::excerpt::TextExcerpt;
 use super::host::{Captured, Host, Machine};
 use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
 use super::shared::{Inside, Unreadable};
-use super::snapshot::{Header, StoredState};
+use super::snapshot::{SnapshotHeader, StoredState};
 use crate::id::MachineKind;
 use crate::storage::{Checkpoint, Database, DatabaseFile, Files, Snapshots};
 
@@ -268,7 +268,7 @@ impl SharedDatabase {
     /// may wrap its own errors in any variant.
     fn blame(&self, method: &'static str, index: u64, error: &redb::Error) -> MachineError {
         match self.database().check_failure() {
-            Ok(()) => MachineError::Returned { method, index, cause: Excerpt::of_text(error) },
+            Ok(()) => MachineError::Returned { method, index, cause: TextExcerpt::of_text(error) },
             Err(cause) => MachineError::Database(cause),
         }
     }
@@ -354,7 +354,7 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         self.current.read().file().changed_bytes()
     }
 
-    fn capture(&self, header: &Header) -> Result<Captured, MachineError> {
+    fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError> {
         let database = self.database();
         let checkpoint = Checkpoint { last: header.last, header: header.encode() };
         let id = database.checkpoint(&checkpoint).map_err(MachineError::Database)?;

@@ -3,7 +3,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::excerpt::Excerpt;
+use super::excerpt::TextExcerpt;
 use super::sessions::TooOld;
 
 /// A failure in the application's code, or of its database. It stops the server.
@@ -16,7 +16,7 @@ pub(crate) enum MachineError {
          start a corrected program. If that is impossible, examine the command with `raftctl log`, and start a new \
          cluster without it and all later ones with `raftctl restore --before {index}`"
     )]
-    ApplyPanicked { index: u64, command: Excerpt },
+    ApplyPanicked { index: u64, command: TextExcerpt },
     #[error(
         "the application's `on_deadline` has panicked at entry {index}; no data is lost, so start a corrected \
          program. If that is impossible, find the command that has set the deadline with `raftctl log`, and start a \
@@ -35,7 +35,7 @@ pub(crate) enum MachineError {
          `raftctl log`, and start a new cluster without it and all later ones with `raftctl restore --before`"
     )]
     #[cfg(feature = "redb")]
-    Returned { method: &'static str, index: u64, cause: Excerpt },
+    Returned { method: &'static str, index: u64, cause: TextExcerpt },
     #[error(
         "the latest snapshot cannot be restored: {0}; check `restore` and the disk, and start the server again"
     )]
@@ -45,7 +45,7 @@ pub(crate) enum MachineError {
          this server too. A new variant needs a `required_version`. A new field must be an `Option`, whose `Some` \
          needs one"
     )]
-    UnknownCommand { index: u64, cause: Excerpt },
+    UnknownCommand { index: u64, cause: TextExcerpt },
     #[error(
         "the database has failed: {0}; check the data directory and its disk, and start the server again"
     )]

@@ -16,9 +16,9 @@ const MAX_FIELDS: usize = 32;
 
 /// A short line that is safe to print: it has no line breaks and no terminal escapes.
 #[derive(Debug)]
-pub(crate) struct Excerpt(String);
+pub(crate) struct TextExcerpt(String);
 
-impl Excerpt {
+impl TextExcerpt {
     /// Shows an encoded command in a notation like JSON.
     pub(crate) fn of_command(command: &[u8]) -> Self {
         codec::decode_response(command)
@@ -37,7 +37,7 @@ impl Excerpt {
     }
 }
 
-impl Display for Excerpt {
+impl Display for TextExcerpt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -50,7 +50,7 @@ fn shorten(text: &str, max_chars: usize) -> String {
     }
 }
 
-impl<'de> Deserialize<'de> for Excerpt {
+impl<'de> Deserialize<'de> for TextExcerpt {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_any(Printer).map(Self::of_text)
     }
@@ -104,7 +104,7 @@ impl<'de> Visitor<'de> for Printer {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<String, A::Error> {
         let mut parts = Vec::new();
-        while let Some(Excerpt(element)) = elements.next_element()? {
+        while let Some(TextExcerpt(element)) = elements.next_element()? {
             if parts.len() == MAX_ELEMENTS {
                 parts.push("…".to_owned());
                 IgnoredAny.visit_seq(elements)?;
@@ -117,7 +117,7 @@ impl<'de> Visitor<'de> for Printer {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<String, A::Error> {
         let mut parts = Vec::new();
-        while let Some((Excerpt(key), Excerpt(value))) = entries.next_entry()? {
+        while let Some((TextExcerpt(key), TextExcerpt(value))) = entries.next_entry()? {
             if parts.len() == MAX_FIELDS {
                 parts.push("…".to_owned());
                 IgnoredAny.visit_map(entries)?;
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn show(command: &impl Serialize) -> String {
-        Excerpt::of_command(&rmp_serde::to_vec_named(command).unwrap()).to_string()
+        TextExcerpt::of_command(&rmp_serde::to_vec_named(command).unwrap()).to_string()
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         let hostile = "\x1b[2J\n\u{9b}\u{202e}";
         let escaped = r"\u{1b}[2J\n\u{9b}\u{202e}";
         assert_eq!(show(&hostile), format!("\"{escaped}\""));
-        assert_eq!(Excerpt::of_text(hostile).to_string(), escaped);
+        assert_eq!(TextExcerpt::of_text(hostile).to_string(), escaped);
         assert_eq!(show(&Bytes::from("\x1b[2J")), r#"b"\x1b[2J""#);
     }
 }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::error::MachineError;
 use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
 use super::shared::{SharedMachine, Unreadable};
-use super::snapshot::{CapturedSnapshot, Header, StoredState, catch_panic};
+use super::snapshot::{CapturedSnapshot, SnapshotHeader, StoredState, catch_panic};
 use super::{Entry, StateMachine};
 use crate::id::{MachineKind, SnapshotId};
 use crate::storage::{Files, Snapshots};
@@ -83,7 +83,7 @@ pub(crate) trait Host<M: Machine>: Sized + Send + Sync + 'static {
     fn changed_bytes(&self) -> u64;
 
     /// Begins a snapshot of the present state, which belongs to this header.
-    fn capture(&self, header: &Header) -> Result<Captured, MachineError>;
+    fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
     /// Replaces the state by that of a snapshot.
     fn load(&self, state: StoredState) -> Result<(), MachineError>;
@@ -165,7 +165,7 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
         0
     }
 
-    fn capture(&self, header: &Header) -> Result<Captured, MachineError> {
+    fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError> {
         let capture = || {
             let state = catch_panic(|| self.read(Duration::MAX, M::snapshot))?;
             let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;

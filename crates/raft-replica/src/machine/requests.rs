@@ -23,8 +23,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::digest::Digest;
 use super::error::MachineError;
 use super::outcomes::NoResponse;
-use crate::entry::Timestamp;
 use crate::request_id::RequestId;
+use crate::timestamp::Timestamp;
 
 /// For how long after its entry a response is kept. Only later commands with ids drop it, so an idle cluster keeps it.
 const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
@@ -63,7 +63,7 @@ pub(crate) struct Request {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]
-    pub(super) records: OrdMap<RequestId, Record>,
+    pub(super) records: OrdMap<RequestId, RequestRecord>,
     #[serde(deserialize_with = "decode_map")]
     pub(super) responses: OrdMap<ResponseKey, Response>,
     pub(super) summary: Summary,
@@ -84,7 +84,7 @@ pub(super) struct Summary {
 
 /// The record of an id, which is the same on all servers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct RequestRecord {
     digest: Digest,
     /// If the command was not applied: the servers that had an older version.
     not_upgraded: Option<Arc<[Pid]>>,
@@ -126,9 +126,9 @@ pub(crate) struct RequestTable<'a, Records, Responses> {
 }
 
 /// The map from each id to its record.
-pub(crate) trait RecordMap: SortedMap<RequestId, Record> {}
+pub(crate) trait RecordMap: SortedMap<RequestId, RequestRecord> {}
 
-impl<T: SortedMap<RequestId, Record>> RecordMap for T {}
+impl<T: SortedMap<RequestId, RequestRecord>> RecordMap for T {}
 
 /// The map with the responses, oldest first.
 pub(crate) trait ResponseMap: SortedMap<ResponseKey, Response> {}
@@ -214,7 +214,7 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         Ok(Some(answer))
     }
 
-    fn first_outcome(&self, record: &Record) -> Result<KnownOutcome, MachineError> {
+    fn first_outcome(&self, record: &RequestRecord) -> Result<KnownOutcome, MachineError> {
         if let Some(pids) = &record.not_upgraded {
             return Ok(Err(NoResponse::NotUpgraded(pids.to_vec())));
         }
@@ -240,7 +240,7 @@ impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Respo
         self.summary.greatest = self.summary.greatest.max(Some(id));
         let key = ResponseKey { number: self.summary.recorded, time: now };
         self.summary.recorded = self.summary.recorded.wrapping_add(1);
-        let mut record = Record { digest, not_upgraded: None, response: key };
+        let mut record = RequestRecord { digest, not_upgraded: None, response: key };
         match outcome {
             Ok(bytes) => self.keep(key, Response::Encoded(bytes.into()), limits)?,
             Err(NoResponse::Invalid(cause)) => {

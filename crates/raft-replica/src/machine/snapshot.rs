@@ -14,11 +14,12 @@ use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
 use crate::encoding::{decode, encode};
-use crate::entry::{LogEntry, Payload, Terms, Timestamp};
+use crate::entry::{LogEntry, Payload, Terms};
 use crate::id::{Index, LogId, SessionId, SnapshotId};
 use crate::membership::Membership;
 use crate::request_id::RequestId;
 use crate::storage::{Files, FrozenCheckpoint, Snapshots};
+use crate::timestamp::Timestamp;
 
 /// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
 pub struct Snapshot {
@@ -85,7 +86,7 @@ pub(crate) struct SnapshotCheck(Box<CheckState>);
 impl SnapshotCheck {
     /// Checks the content of a snapshot, from its header on.
     pub(crate) fn run(self, content: &mut dyn Read) -> io::Result<()> {
-        Header::read(content)?;
+        SnapshotHeader::read(content)?;
         catch_panic(|| (self.0)(content))?
     }
 }
@@ -109,7 +110,7 @@ impl fmt::Debug for Snapshot {
 
 /// The library's part of the replicated state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Header {
+pub(crate) struct SnapshotHeader {
     /// The last applied entry.
     pub last: LogId,
     /// The time of that entry.
@@ -134,7 +135,7 @@ pub(super) struct UnfinishedBatch {
     pub outcomes: Outcomes,
 }
 
-impl Header {
+impl SnapshotHeader {
     /// Advances to the next entry. Returns whether the entry takes effect.
     pub(crate) fn apply(&mut self, entry: &LogEntry) -> bool {
         self.unfinished = None;
@@ -223,7 +224,7 @@ impl Header {
 /// A snapshot that is not written yet.
 #[derive(Debug)]
 pub(crate) struct CapturedSnapshot {
-    pub header: Header,
+    pub header: SnapshotHeader,
     pub(super) state: Snapshot,
 }
 
@@ -237,7 +238,7 @@ impl CapturedSnapshot {
 /// An open snapshot file. It stays readable when a newer snapshot replaces it.
 pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
-    pub header: Header,
+    pub header: SnapshotHeader,
     pub state: StoredState,
 }
 
@@ -252,11 +253,11 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &Snapshots<impl Files>, id: SnapshotId) -> io::Result<Self> {
         if let Some(checkpoints) = snapshots.checkpoints() {
             let checkpoint = checkpoints.freeze(id)?;
-            let header = Header::read(&mut &checkpoint.header()?[..])?;
+            let header = SnapshotHeader::read(&mut &checkpoint.header()?[..])?;
             return Ok(Self { id, header, state: StoredState::Checkpoint(checkpoint) });
         }
         let mut file = snapshots.open(id.last)?;
-        let header = Header::read(&mut file)?;
+        let header = SnapshotHeader::read(&mut file)?;
         Ok(Self { id, header, state: StoredState::File(Box::new(file)) })
     }
 
@@ -276,7 +277,7 @@ impl fmt::Debug for StoredSnapshot {
 impl StoredSnapshot {
     /// Returns a snapshot without members and without a file.
     pub(crate) fn of(last: LogId, state: impl Read + Send + 'static) -> Self {
-        let header = Header { last, ..Header::default() };
+        let header = SnapshotHeader { last, ..SnapshotHeader::default() };
         Self { id: SnapshotId::of_file(last, 0), header, state: StoredState::File(Box::new(state)) }
     }
 }

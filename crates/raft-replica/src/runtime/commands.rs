@@ -28,7 +28,7 @@ const MAX_LINGER: Duration = Duration::from_micros(500);
 /// then lingers until as many commands are waiting as before, since most callers propose again at
 /// once. A single caller never waits.
 #[derive(Debug)]
-pub(crate) struct Commands {
+pub(crate) struct CommandQueue {
     state: Mutex<State>,
     batch_bytes: usize,
     engine: Signal,
@@ -37,9 +37,9 @@ pub(crate) struct Commands {
 #[derive(Debug, Default)]
 struct State {
     /// The batches that the engine has not taken yet. All but the last one are full.
-    fresh: Vec<(OpenBatch, Waiting)>,
+    fresh: Vec<(OpenBatch, WaitingBatch)>,
     /// The batches that it has taken, in order.
-    proposed: VecDeque<Waiting>,
+    proposed: VecDeque<WaitingBatch>,
     /// The last fresh batch waits until this time.
     held_until: Option<Instant>,
     /// How many commands waited before the last batch was complete.
@@ -52,7 +52,7 @@ struct State {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingBatch {
     slot: Arc<Slot>,
     count: u32,
     bytes: usize,
@@ -71,7 +71,7 @@ pub(crate) enum Rejection {
     Stopped,
 }
 
-impl Commands {
+impl CommandQueue {
     pub(crate) fn new(engine: Signal, batch_bytes: usize) -> Self {
         Self { state: Mutex::default(), batch_bytes, engine }
     }
@@ -165,7 +165,8 @@ impl Commands {
     /// numbers. If a snapshot skips some, the applier takes their outcomes from that snapshot, in the same order.
     pub(crate) fn complete(&self, outcomes: Arc<Outcomes>, now: Instant) -> Option<Instant> {
         let mut state = self.state.lock();
-        let Waiting { slot, count, bytes, since, freeing, refusal } = state.proposed.pop_front()?;
+        let WaitingBatch { slot, count, bytes, since, freeing, refusal } =
+            state.proposed.pop_front()?;
         state.expected = state.count;
         state.count -= count;
         state.bytes -= bytes;
@@ -205,14 +206,14 @@ impl State {
                 return waiting.add(position, bytes, space_use);
             }
         }
-        let mut waiting = Waiting::new();
+        let mut waiting = WaitingBatch::new();
         let claim = waiting.add(0, bytes, space_use);
         self.fresh.push((command, waiting));
         claim
     }
 
     /// Takes all batches that have not left this process, in order. The withdrawn ones are the last proposed ones.
-    fn take_unsent(&mut self, withdrawn: Vec<CommandBatch>) -> Vec<(CommandBatch, Waiting)> {
+    fn take_unsent(&mut self, withdrawn: Vec<CommandBatch>) -> Vec<(CommandBatch, WaitingBatch)> {
         // A closed queue has forgotten its batches.
         let first = self.proposed.len().saturating_sub(withdrawn.len());
         let withdrawn = withdrawn.into_iter().zip(self.proposed.drain(first..));
@@ -221,7 +222,7 @@ impl State {
     }
 }
 
-impl Waiting {
+impl WaitingBatch {
     fn new() -> Self {
         Self {
             slot: Arc::default(),
@@ -266,7 +267,7 @@ mod tests {
     use crate::machine::SpaceUse::{Frees, MayGrow};
 
     /// Submits commands, and returns the sizes of the batches that are due then.
-    fn submit(commands: &Commands, count: usize, now: Instant) -> Vec<u16> {
+    fn submit(commands: &CommandQueue, count: usize, now: Instant) -> Vec<u16> {
         for _ in 0..count {
             commands.submit("".into(), MayGrow).unwrap();
         }
@@ -277,7 +278,7 @@ mod tests {
     fn callers_that_return_at_once_end_up_in_one_batch() {
         let (signal, woken) = Signal::new();
         let now = Instant::now();
-        let commands = Commands::new(signal, BATCH_BYTES);
+        let commands = CommandQueue::new(signal, BATCH_BYTES);
         assert_eq!(submit(&commands, 2, now), [2]);
         assert!(submit(&commands, 3, now).is_empty());
         assert!(woken.try_recv().is_ok());
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_batch_waits_only_briefly_and_not_if_it_is_full() {
-        let commands = Commands::new(Signal::new().0, 3 * INDEX_OVERHEAD);
+        let commands = CommandQueue::new(Signal::new().0, 3 * INDEX_OVERHEAD);
         let now = Instant::now();
         assert_eq!(submit(&commands, 1, now), [1]);
         assert_eq!(submit(&commands, 4, now), [3]);
@@ -306,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_rejects_commands_until_one_is_complete() {
-        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
         let submit = |size| commands.submit(vec![0; size].into(), MayGrow);
         let first = submit(MAX_BYTES / 2).unwrap();
         let second = submit(MAX_BYTES / 2).unwrap();
@@ -322,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_refusal_spares_sent_and_freeing_commands_and_gives_the_space_of_the_others_back() {
-        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
         let submit = |text: &str, space_use| commands.submit(text.into(), space_use).unwrap();
         let refuse = |withdrawn| {
             commands.change_gate(GateChange { refusal: Some(Refusal::NoSpace), withdrawn })
@@ -350,7 +351,7 @@ mod tests {
 
     #[test]
     fn small_commands_are_limited_by_count_and_give_all_their_space_back() {
-        let commands = Commands::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
         let now = Instant::now();
         for _ in 0..MAX_COUNT {
             commands.submit("x".into(), MayGrow).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::signal::deliver;
-use crate::backup::Excerpt;
+use crate::backup::LogExcerpt;
 use crate::engine::{Call, CallError, InquiryResult, Question};
 use crate::id::Index;
 use crate::membership::Servers;
@@ -24,7 +24,7 @@ pub(super) enum Request {
     Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
     Target(Sender<Servers>),
     Snapshot(Sender<Result<u64, SnapshotError>>),
-    Excerpt(Index, Sender<Excerpt>),
+    Excerpt(Index, Sender<LogExcerpt>),
     Shutdown,
 }
 
@@ -88,7 +88,7 @@ impl Control {
     }
 
     /// Returns the next committed entries after an index.
-    pub(super) fn excerpt(&self, after: Index) -> Option<Excerpt> {
+    pub(super) fn excerpt(&self, after: Index) -> Option<LogExcerpt> {
         self.request(|reply| Request::Excerpt(after, reply))
     }
 

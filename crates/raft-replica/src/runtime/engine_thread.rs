@@ -13,14 +13,14 @@ use super::shared::{Inputs, Shared};
 use super::signal::deliver;
 use super::slot::Completion;
 use super::stop::Failure;
-use super::survey::Survey;
+use super::survey::Surveyor;
 #[cfg(feature = "tracing")]
 use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
 use crate::engine::{Engine, GateChange, Link, PeerFault, Question, Refusal, Stop, TransportFault};
-use crate::entry::Timestamp;
 use crate::status::ConditionKind;
+use crate::timestamp::Timestamp;
 
 /// How many packets and events a turn takes at most.
 const MAX_PER_TURN: usize = 1_024;
@@ -34,7 +34,7 @@ pub(super) struct EngineThread {
     inputs: Inputs,
     jobs: Jobs,
     replies: Replies,
-    survey: Survey,
+    survey: Surveyor,
     transport_faults: TransportFaults,
     monitored_at: Instant,
     #[cfg(feature = "tracing")]
@@ -64,7 +64,7 @@ impl EngineThread {
             inputs,
             jobs,
             replies: Replies::default(),
-            survey: Survey::new(Instant::now()),
+            survey: Surveyor::new(Instant::now()),
             transport_faults: TransportFaults::default(),
             monitored_at: Instant::now(),
             #[cfg(feature = "tracing")]

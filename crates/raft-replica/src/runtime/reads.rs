@@ -14,7 +14,7 @@ use crate::engine::{GateChange, Refusal};
 /// The engine asks the leader once for a batch. A batch waits until the earlier ones are complete, but at most for
 /// [`MAX_HOLD`].
 #[derive(Debug)]
-pub(crate) struct Reads {
+pub(crate) struct ReadQueue {
     state: Mutex<State>,
     engine: Signal,
 }
@@ -31,7 +31,7 @@ struct State {
     is_closed: bool,
 }
 
-impl Reads {
+impl ReadQueue {
     pub(crate) fn new(engine: Signal) -> Self {
         Self { state: Mutex::default(), engine }
     }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_read_does_not_join_a_batch_that_has_begun() {
-        let reads = Reads::new(Signal::new().0);
+        let reads = ReadQueue::new(Signal::new().0);
         let first = reads.submit();
         reads.poll(Duration::ZERO, || ReadNumber(1));
         let second = reads.submit();
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn abandoned_reads_take_no_memory_and_the_others_end_with_the_server() {
-        let reads = Reads::new(Signal::new().0);
+        let reads = ReadQueue::new(Signal::new().0);
         let waiting = reads.submit();
         for number in 0..1_000 {
             drop(reads.submit());

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use raft_cluster::Pid;
 
 use super::changes::Changes;
-use super::commands::{BATCH_BYTES, Commands};
+use super::commands::{BATCH_BYTES, CommandQueue};
 use super::control::{Control, Request};
 use super::events::Events;
 use super::histogram::Histogram;
-use super::reads::Reads;
+use super::reads::ReadQueue;
 use super::signal::{Signal, deliver};
 use super::slot::Completion;
 use super::stop::{Failure, StopFlag};
@@ -27,8 +27,8 @@ use crate::storage::{Directory, Snapshots};
 /// Each part synchronizes itself. The methods are the operations that need several parts.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub commands: Commands,
-    pub reads: Reads,
+    pub commands: CommandQueue,
+    pub reads: ReadQueue,
     pub changes: Changes,
     pub events: Events,
     pub control: Control,
@@ -64,8 +64,8 @@ impl Shared {
         let (control, requests) = Control::new();
         let (report_sender, reports) = unbounded();
         let shared = Self {
-            commands: Commands::new(engine.clone(), BATCH_BYTES),
-            reads: Reads::new(engine.clone()),
+            commands: CommandQueue::new(engine.clone(), BATCH_BYTES),
+            reads: ReadQueue::new(engine.clone()),
             changes: Changes::default(),
             events: Events::default(),
             control,

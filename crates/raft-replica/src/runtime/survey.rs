@@ -35,12 +35,12 @@ impl FailureTolerance {
 
 /// Repeats the inquiry on the engine thread, with at most one in progress.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct Surveyor {
     open: Option<InquiryId>,
     due: Instant,
 }
 
-impl Survey {
+impl Surveyor {
     pub(super) fn new(now: Instant) -> Self {
         Self { open: None, due: now }
     }
@@ -79,7 +79,7 @@ mod tests {
     const OWN: InquiryId = InquiryId(1);
     const OPERATORS: InquiryId = InquiryId(2);
 
-    fn inquires(survey: &mut Survey, tolerance: &FailureTolerance, now: Instant) -> bool {
+    fn inquires(survey: &mut Surveyor, tolerance: &FailureTolerance, now: Instant) -> bool {
         let mut has_inquired = false;
         survey.poll(tolerance, now, |_| {
             has_inquired = true;
@@ -92,7 +92,7 @@ mod tests {
     fn inquiries_begin_on_demand_and_repeat_one_at_a_time() {
         let start = Instant::now();
         let tolerance = FailureTolerance::default();
-        let mut survey = Survey::new(start);
+        let mut survey = Surveyor::new(start);
         assert!(!inquires(&mut survey, &tolerance, start));
 
         tolerance.start_measuring();

@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 use raft_cluster::{ConnectionFailures, Rejection, Rejections, Stats};
 
-use crate::engine::{Fault, PeerFault, TransportFault};
+use crate::engine::{ConnectivityFault, PeerFault, TransportFault};
 
 /// Compares successive statistics. Only events carry the details of a rejection, but they can be up
 /// to a minute apart, so the counters are used to tell whether rejections continue.
@@ -54,16 +54,20 @@ fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<Pe
 }
 
 /// Returns the fault and its counter. Other rejections are no sign of a peer: any port scanner causes them.
-fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(Fault, u64)> {
+fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFault, u64)> {
     Some(match rejection {
-        Rejection::UnlistedKey => (Fault::UnlistedKey, counts.unlisted_key),
-        Rejection::WrongServerKey => (Fault::OwnKeyRejected, counts.wrong_server_key),
-        Rejection::OtherSecurity => (Fault::MissingKey, counts.other_security),
-        Rejection::OtherCluster => (Fault::ClusterName, counts.other_cluster),
-        Rejection::Version(version) => (Fault::TransportVersion(version), counts.version),
-        Rejection::Conflict(pid) => (Fault::Peer(pid, PeerFault::Cloned), counts.conflict),
+        Rejection::UnlistedKey => (ConnectivityFault::UnlistedKey, counts.unlisted_key),
+        Rejection::WrongServerKey => (ConnectivityFault::OwnKeyRejected, counts.wrong_server_key),
+        Rejection::OtherSecurity => (ConnectivityFault::MissingKey, counts.other_security),
+        Rejection::OtherCluster => (ConnectivityFault::ClusterName, counts.other_cluster),
+        Rejection::Version(version) => {
+            (ConnectivityFault::TransportVersion(version), counts.version)
+        }
+        Rejection::Conflict(pid) => {
+            (ConnectivityFault::Peer(pid, PeerFault::Cloned), counts.conflict)
+        }
         Rejection::UnknownSender(pid) => {
-            (Fault::Peer(pid, PeerFault::NotListed), counts.unknown_sender)
+            (ConnectivityFault::Peer(pid, PeerFault::NotListed), counts.unknown_sender)
         }
         _ => return None,
     })
@@ -93,7 +97,7 @@ mod tests {
             stats.rejections.version = count;
             transport_faults.poll(stats).pop()
         });
-        let fault = Some(TransportFault::Rejected(Fault::TransportVersion(9)));
+        let fault = Some(TransportFault::Rejected(ConnectivityFault::TransportVersion(9)));
         assert_eq!(polls, [fault, fault, None]);
     }
 }

@@ -238,7 +238,7 @@ struct MachineWorker<M: Machine, F: Files> {
 
 impl<M: Machine, F: Files> MachineWorker<M, F> {
     /// Applies entries, and takes checkpoints in between. A backlog of small commands, or even one batch, could otherwise
-    /// change gigabytes before the engine's checkpoint gets its turn.
+    /// change gigabytes before the engine's checkpoint begins.
     fn apply(&mut self, mut entries: &[LogEntry]) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let mut outcomes = Vec::new();
         while let Some(first) = entries.first() {

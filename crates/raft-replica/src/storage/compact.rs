@@ -15,7 +15,7 @@ use super::database::tree::PageMap;
 use super::database::volume::Volume;
 use super::error::{OpenError, is_shortage};
 use super::files::Files;
-use super::identity::Members;
+use super::identity::StoredMembers;
 use super::names::{MemberFiles, Name};
 use super::recovery::Found;
 use super::salvage::Salvage;
@@ -35,7 +35,7 @@ pub struct Compacted {
 /// Packs the rows of the directory's database into as few pages as possible, and frees all other space of its file.
 pub(crate) fn compact(directory: &impl Files) -> Result<Compacted, OpenError> {
     let mut salvage = Salvage::default();
-    let members = Members::read(directory, &mut salvage)?;
+    let members = StoredMembers::read(directory, &mut salvage)?;
     salvage.require_all()?;
     let Some(identity) = members.identity else {
         return Err(OpenError::Empty(directory.path("")));

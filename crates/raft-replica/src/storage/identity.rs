@@ -39,7 +39,7 @@ pub(super) struct Identity {
 
 /// The members of a data directory.
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct StoredMembers {
     pub identity: Option<Identity>,
     /// The identity is missing, unreadable, or older than other files.
     pub corruption: Option<Corruption>,
@@ -73,7 +73,7 @@ impl Identity {
     }
 }
 
-impl Members {
+impl StoredMembers {
     pub(super) fn read(files: &impl Files, salvage: &mut Salvage) -> Result<Self, OpenError> {
         let content = salvage.read(files, IDENTITY)?;
         let identity = Identity::decode(content.as_deref().unwrap_or_default(), files)?;

@@ -13,7 +13,7 @@ use raft_cluster::Pid;
 use super::database::checkpoints::{Access, Checkpoints, Depth};
 use super::error::OpenError;
 use super::files::Files;
-use super::identity::Members;
+use super::identity::StoredMembers;
 use super::log::history::ReplacedEntries;
 use super::names::MemberFiles;
 use super::open::Recovered;
@@ -47,7 +47,7 @@ pub(crate) enum Standing {
     Former,
 }
 
-struct Candidate {
+struct FoundMember {
     member: MemberId,
     found: Found,
 }
@@ -55,13 +55,13 @@ struct Candidate {
 /// Returns the readable data of the most up-to-date member of the directory's latest cluster.
 pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
     let mut salvage = Salvage::default();
-    let members = Members::read(&directory, &mut salvage)?;
+    let members = StoredMembers::read(&directory, &mut salvage)?;
     let current = current_member(&members);
     let mut candidates = Vec::new();
     for &member in &members.all {
         let found =
             Found::read(&MemberFiles::new(&directory, member), Depth::Everything, &mut salvage)?;
-        candidates.push(Candidate { member, found });
+        candidates.push(FoundMember { member, found });
     }
 
     let own = candidates.iter().find(|candidate| Some(candidate.member) == current);
@@ -76,7 +76,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
     let best = candidates
         .into_iter()
         .max_by_key(|candidate| (candidate.found.last(), Some(candidate.member) == current));
-    let Some(Candidate { member, mut found }) = best else {
+    let Some(FoundMember { member, mut found }) = best else {
         salvage.require_all()?;
         return Err(OpenError::Empty(directory.path("")));
     };
@@ -107,7 +107,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
 }
 
 /// Returns the member that has run last, if the directory shows that.
-fn current_member(members: &Members) -> Option<MemberId> {
+fn current_member(members: &StoredMembers) -> Option<MemberId> {
     match &members.identity {
         Some(identity) if members.corruption.is_none() => Some(identity.member),
         _ if members.all.len() == 1 => members.all.first().copied(),
@@ -116,10 +116,10 @@ fn current_member(members: &Members) -> Option<MemberId> {
 }
 
 /// Returns the cluster of the members that know one. Fails if they disagree.
-fn only_cluster(candidates: &[Candidate]) -> Result<Option<ClusterId>, OpenError> {
+fn only_cluster(candidates: &[FoundMember]) -> Result<Option<ClusterId>, OpenError> {
     let mut clusters = BTreeSet::new();
     let mut descriptions = Vec::new();
-    for Candidate { member, found } in candidates {
+    for FoundMember { member, found } in candidates {
         let Some(cluster) = found.cluster() else { continue };
         clusters.insert(cluster);
         descriptions.push(format!("{member} of cluster {:016x}", cluster.0));

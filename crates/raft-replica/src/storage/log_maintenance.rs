@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`Progress::oldest`] after the
+//! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`LogProgress::oldest`] after the
 //!   snapshot has its name, and never beyond the segment with its last synced batch. They are deleted oldest first, as
 //!   far as the [`Retention`] demands.
 //! - **The files of a former member stay while they may be the last copy.** They are deleted when
@@ -32,7 +32,7 @@ pub(crate) struct LogMaintenance<F: Files> {
     files: MemberFiles<F>,
     identity: F::File,
     notes: Notes<F>,
-    shared: Arc<Shared<F>>,
+    shared: Arc<SharedLog<F>>,
     checkpoints: Option<Checkpoints<F>>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
@@ -87,15 +87,15 @@ struct Released {
 
 /// The state that the log shares with its maintenance.
 #[derive(Debug)]
-pub(crate) struct Shared<F: Files> {
+pub(crate) struct SharedLog<F: Files> {
     /// Locked during the allocation. The log needs it only when a segment is full.
     pub spare: Mutex<Spare<F>>,
     /// Never locked during I/O.
-    pub progress: Mutex<Progress<F>>,
+    pub progress: Mutex<LogProgress<F>>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Progress<F: Files> {
+pub(crate) struct LogProgress<F: Files> {
     pub note: Note,
     /// The segment with the last synced batch.
     pub segment: Arc<Segment<F>>,
@@ -109,7 +109,7 @@ pub(crate) struct Progress<F: Files> {
 impl<F: Files> LogMaintenance<F> {
     pub(super) fn open(
         files: MemberFiles<F>,
-        shared: Arc<Shared<F>>,
+        shared: Arc<SharedLog<F>>,
         checkpoints: Option<Checkpoints<F>>,
         former: BTreeSet<MemberId>,
     ) -> io::Result<Self> {
@@ -187,7 +187,7 @@ impl<F: Files> LogMaintenance<F> {
 
     /// Deletes an old segment, or the files of a former member. Returns `false` if there is nothing
     /// to delete.
-    fn delete_next(&mut self, progress: &Progress<F>) -> io::Result<bool> {
+    fn delete_next(&mut self, progress: &LogProgress<F>) -> io::Result<bool> {
         while self.oldest_needed < progress.oldest {
             assert!(
                 self.oldest_needed < progress.segment.number,

@@ -15,8 +15,8 @@ use raft_cluster::Pid;
 use super::database::checkpoints::{Access, Checkpoints, Depth};
 use super::error::{Corruption, OpenError, READ_ATTEMPTS, is_shortage};
 use super::files::{File, Files};
-use super::identity::{IDENTITY, Identity, Members};
-use super::log::batch::{self, Header};
+use super::identity::{IDENTITY, Identity, StoredMembers};
+use super::log::batch::{self, BatchHeader};
 use super::log::history::History;
 use super::log::notes::{self, Note};
 use super::log::segment::{self, Segment};
@@ -91,8 +91,8 @@ impl Recovered {
 /// When this returns, everything that was recovered is on the disk.
 pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
     let mut salvage = Salvage::default();
-    let Members { identity, mut corruption, all, unfinished } =
-        Members::read(&directory, &mut salvage)?;
+    let StoredMembers { identity, mut corruption, all, unfinished } =
+        StoredMembers::read(&directory, &mut salvage)?;
     salvage.require_all()?;
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
@@ -200,7 +200,7 @@ pub(super) fn create_member(
     new_identity.write_and_sync(&identity.encode(), 0)?;
     files.directory.sync()?;
     let mut bytes = Vec::new();
-    let checksum = Header::default().encode(files.member, &[], &mut bytes);
+    let checksum = BatchHeader::default().encode(files.member, &[], &mut bytes);
     batch::seal(&mut bytes, segment::START, files.member);
     notes::create(files, Note { checksum, ..Note::default() })?;
     let usual_size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);

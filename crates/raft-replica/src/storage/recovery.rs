@@ -20,7 +20,7 @@ use super::error::{Corruption, OpenError, if_found};
 use super::files::Files;
 use super::log::batch::{self, BatchInfo};
 use super::log::notes::Note;
-use super::log::segment::{self, Content, Needed};
+use super::log::segment::{self, Needed, SegmentContent};
 use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
 use super::snapshots::file::SnapshotReader;
@@ -207,7 +207,7 @@ impl Found {
         for &number in numbers {
             let bytes = salvage.read(&files.directory, &Name::Segment(number).of(files.member))?;
             let bytes = bytes.unwrap_or_default();
-            let mut segment = Content::decode(number, &bytes, files.member);
+            let mut segment = SegmentContent::decode(number, &bytes, files.member);
             free_segment(bytes);
             is_chain = self.replay(&mut log, &mut segment);
             segments.push(segment);
@@ -233,7 +233,7 @@ impl Found {
     fn check_tails(
         &mut self,
         files: &MemberFiles<impl Files>,
-        segments: Vec<Content>,
+        segments: Vec<SegmentContent>,
     ) -> Option<Corruption> {
         let last_segment = self.last_segment();
         for segment in segments {
@@ -252,14 +252,14 @@ impl Found {
     }
 
     /// Returns the number of the last batch that the note or the header of a later batch shows as synced.
-    fn last_synced_batch(&self, segments: &[Content]) -> u64 {
+    fn last_synced_batch(&self, segments: &[SegmentContent]) -> u64 {
         let noted = self.note.map_or(0, |note| note.batch);
         let begun = segments.iter().filter_map(|segment| segment.last_in_tail).max();
         noted.max(begun.unwrap_or(0).saturating_sub(1))
     }
 
     /// Takes the batches out of a segment, and replays them. Returns whether they all continue the chain.
-    fn replay(&mut self, log: &mut Replay, segment: &mut Content) -> bool {
+    fn replay(&mut self, log: &mut Replay, segment: &mut SegmentContent) -> bool {
         for (batch, entries) in std::mem::take(&mut segment.batches) {
             let is_fork = self.note.is_some_and(|note| {
                 note.batch == batch.header.number && note.checksum != batch.checksum

@@ -41,7 +41,7 @@ struct State {
     process: u64,
     /// How many changes the processes have tried to make.
     changes: u64,
-    faults: BTreeMap<u64, Fault>,
+    faults: BTreeMap<u64, DiskFault>,
     /// How many bytes all files together can have, or `None` if there is no limit.
     space: Option<usize>,
     is_space_hidden: bool,
@@ -53,14 +53,14 @@ struct State {
     read_errors: BTreeSet<u64>,
     fails_all_reads: bool,
     /// The files that the present process has opened, including those that it has removed since.
-    opened: Vec<Weak<Mutex<Content>>>,
+    opened: Vec<Weak<Mutex<FileContent>>>,
 }
 
 type Names = BTreeMap<String, SharedContent>;
-type SharedContent = Arc<Mutex<Content>>;
+type SharedContent = Arc<Mutex<FileContent>>;
 
 #[derive(Debug, Default)]
-struct Content {
+struct FileContent {
     /// The bytes, as processes see them.
     cached: Vec<u8>,
     /// The bytes on the disk.
@@ -90,7 +90,7 @@ pub(crate) enum Unsynced {
 
 /// A fault that occurs instead of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum DiskFault {
     /// The process ends.
     Crash,
     /// The change fails. If it is a sync, the disk never gets the data, and later syncs succeed.
@@ -122,7 +122,7 @@ impl SimulatedDisk {
         wanted.map(|(name, content)| (name.clone(), content.lock().synced.clone())).collect()
     }
 
-    fn copy_of(&self, names: &Names, bytes: fn(&Content) -> &[u8]) -> Self {
+    fn copy_of(&self, names: &Names, bytes: fn(&FileContent) -> &[u8]) -> Self {
         let copy = Self::new(self.segment_size);
         for (name, content) in names {
             copy.put(name, bytes(&content.lock()));
@@ -197,7 +197,7 @@ impl SimulatedDisk {
     }
 
     /// Makes a later change fail. The next change has the number [`changes`](Self::changes).
-    pub(crate) fn inject(&self, change: u64, fault: Fault) {
+    pub(crate) fn inject(&self, change: u64, fault: DiskFault) {
         self.state.lock().faults.insert(change, fault);
     }
 
@@ -281,7 +281,8 @@ impl SimulatedDisk {
 
     /// Durably creates or replaces a file, although no process asked for it.
     pub(crate) fn put(&self, name: &str, bytes: &[u8]) {
-        let content = Content { cached: bytes.into(), synced: bytes.into(), ..Content::default() };
+        let content =
+            FileContent { cached: bytes.into(), synced: bytes.into(), ..FileContent::default() };
         let content = Arc::new(Mutex::new(content));
         let mut state = self.state.lock();
         state.directory.insert(name.into(), Arc::clone(&content));
@@ -307,7 +308,7 @@ impl SimulatedDisk {
     }
 }
 
-impl Content {
+impl FileContent {
     fn used_space(&self) -> usize {
         self.cached.len() - self.holes.len() * PAGE
     }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use rustix::io::Errno;
 
-use self::file::{Appender, BLOCK, Checksums, SnapshotReader};
+use self::file::{Appender, BLOCK, ChecksumChain, SnapshotReader};
 use super::database::checkpoints::Checkpoints;
 use super::error::{error_code, if_found, is_shortage};
 use super::files::{File, Files};
@@ -53,7 +53,7 @@ impl<F: Files> Snapshots<F> {
         let number = self.writers.fetch_add(1, Ordering::Relaxed);
         let name = Name::NewSnapshot(number);
         let files = self.files.clone();
-        let checksums = Checksums::new(last);
+        let checksums = ChecksumChain::new(last);
         let file = Appender::new(files.create(name)?)?;
         Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
     }
@@ -197,7 +197,7 @@ pub(crate) struct SnapshotWriter<F: Files> {
     last: LogId,
     file: Appender<F::File>,
     block: Vec<u8>,
-    checksums: Checksums,
+    checksums: ChecksumChain,
 }
 
 impl<F: Files> SnapshotWriter<F> {

@@ -21,15 +21,16 @@ use raft_cluster::Pid;
 
 use super::log::batch::BatchInfo;
 use super::log::history::{History, Retention};
-use super::log::segment::Content;
+use super::log::segment::SegmentContent;
 use super::names::{MemberFiles, Name};
 use super::simulated::Unsynced;
 use super::{
     LogMaintenance, OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles, Snapshots,
     Wal, WriteError, open,
 };
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{ClusterId, Index, LogId, MachineKind, MemberId, SessionId, SnapshotId, Term};
+use crate::timestamp::Timestamp;
 
 const PID: Pid = Pid::new(1);
 const CLUSTER: ClusterId = ClusterId(7);
@@ -75,7 +76,7 @@ fn contents(disk: &SimulatedDisk, prefix: &str) -> Vec<(String, Vec<u8>)> {
 /// Returns the intact batches of a segment.
 fn batches(disk: &SimulatedDisk, number: u64) -> Vec<BatchInfo> {
     let bytes = disk.content(&segment(number)).unwrap();
-    let content = Content::decode(number, &bytes, FIRST);
+    let content = SegmentContent::decode(number, &bytes, FIRST);
     content.batches.into_iter().map(|(batch, _)| batch).collect()
 }
 

@@ -32,7 +32,7 @@ use crate::machine::{Host, Machine};
 use crate::membership::Servers;
 use crate::runtime::Claim;
 use crate::runtime::workers::default_settings;
-use crate::storage::{Fault, OpenError, SimulatedDisk};
+use crate::storage::{DiskFault, OpenError, SimulatedDisk};
 
 /// A simulated cluster.
 ///
@@ -254,7 +254,7 @@ impl<M: Machine> Cluster<M> {
                 workers.extend([Worker::Apply, Worker::Reader]);
                 changes = 32;
             }
-            server.disk.inject(server.disk.changes() + random.u64(..changes), Fault::Crash);
+            server.disk.inject(server.disk.changes() + random.u64(..changes), DiskFault::Crash);
             random.shuffle(&mut workers);
             // The process does not live to see the results.
             for worker in workers {

@@ -14,17 +14,18 @@ use raft_cluster::Pid;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
-use crate::entry::{Terms, Timestamp};
+use crate::entry::Terms;
 use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{Host, Machine, MachineError, Outcomes};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
-use crate::runtime::commands::{BATCH_BYTES, Commands};
+use crate::runtime::commands::{BATCH_BYTES, CommandQueue};
 use crate::runtime::memory::Memory;
-use crate::runtime::reads::Reads;
+use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
 use crate::storage::{self, OpenError, Owner, SimulatedFiles};
+use crate::timestamp::Timestamp;
 
 /// The threads of a process, beside that of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,8 +76,8 @@ pub(crate) struct Process {
     /// The links that the transport did not report as down, with the start numbers of the peers.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
-    pub commands: Commands,
-    pub reads: Reads,
+    pub commands: CommandQueue,
+    pub reads: ReadQueue,
     /// Receives a notification when these need a turn of the engine.
     pub signal: Receiver<()>,
     /// Stands for the start of the virtual time.
@@ -99,7 +100,7 @@ pub(crate) struct Process {
 
 /// The result of a job.
 #[derive(Default)]
-pub(crate) struct Work {
+pub(crate) struct FinishedJob {
     pub packets: Vec<(Pid, Packet)>,
     outcomes: Vec<Arc<Outcomes>>,
     /// How long the worker waits before its next job.
@@ -154,8 +155,8 @@ impl Process {
             connecting_until: BTreeMap::new(),
             links: BTreeMap::new(),
             inputs: Vec::new(),
-            commands: Commands::new(engine.clone(), batch_bytes),
-            reads: Reads::new(engine),
+            commands: CommandQueue::new(engine.clone(), batch_bytes),
+            reads: ReadQueue::new(engine),
             signal,
             epoch: Instant::now(),
             calls: BTreeMap::new(),
@@ -252,9 +253,9 @@ impl Process {
     }
 
     /// Completes the job of a worker.
-    pub(crate) fn end_work(&mut self, worker: Worker) -> Result<Work, Exit> {
+    pub(crate) fn end_work(&mut self, worker: Worker) -> Result<FinishedJob, Exit> {
         self.is_busy[worker as usize] = false;
-        let mut work = Work::default();
+        let mut work = FinishedJob::default();
         let Some(report) = self.run(worker, &mut work)? else { return Ok(work) };
         work.is_urgent = report.is_urgent(self.parts.engine.settings());
         match &report {
@@ -270,14 +271,14 @@ impl Process {
     }
 
     /// Passes the outcomes of a job to the callers.
-    pub(crate) fn complete(&self, work: &mut Work, now: Duration) {
+    pub(crate) fn complete(&self, work: &mut FinishedJob, now: Duration) {
         for outcomes in work.outcomes.drain(..) {
             self.commands.complete(outcomes, self.epoch + now).expect("the outcomes have a batch");
         }
         work.is_urgent |= self.signal.try_recv().is_ok();
     }
 
-    fn run(&mut self, worker: Worker, work: &mut Work) -> Result<Option<JobResult>, Exit> {
+    fn run(&mut self, worker: Worker, work: &mut FinishedJob) -> Result<Option<JobResult>, Exit> {
         let disk_failed = |error: std::io::Error| Exit::DiskFailed(error.to_string());
         let machine_failed = |error| match error {
             MachineError::TooOld(cause) => Exit::Stopped(Stop::TooOld(cause)),

@@ -5,10 +5,10 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::process::{Exit, Process, Program, Worker};
-use crate::entry::Timestamp;
 use crate::event::Event;
 use crate::membership::{Address, Key, Servers};
 use crate::storage::SimulatedDisk;
+use crate::timestamp::Timestamp;
 
 /// The time of day at which a simulation begins.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_700_000_000);

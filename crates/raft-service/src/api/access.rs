@@ -8,7 +8,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Uri};
 
 use super::origins::Origins;
-use super::tokens::{Token, Tokens};
+use super::tokens::{Right, Token, Tokens};
 use crate::caller::Caller;
 use crate::failure::{Code, Failure};
 
@@ -27,13 +27,6 @@ pub enum Access {
     Tokens(Tokens),
     /// Everybody who reaches the port, under any name.
     Anyone,
-}
-
-/// What a request needs, or what a token allows. A greater right includes the lesser one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Right {
-    Read,
-    Write,
 }
 
 /// What the sender of a request has proved.

@@ -11,7 +11,7 @@ use crate::format::Payload;
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much of that time a request may spend waiting for its turn. It is refused after that, since an overloaded server
+/// How much of that time a request may spend in a queue. It is refused after that, since an overloaded server
 /// would otherwise work only on requests whose clients are about to give up.
 pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
 

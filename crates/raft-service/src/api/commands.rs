@@ -1,6 +1,6 @@
 //! Admits commands, and sees each admitted one through to its response.
 //!
-//! A command waits for its turn before it is proposed, because that is the last moment at which a refusal is harmless.
+//! A command waits in a queue before it is proposed, because that is the last moment at which a refusal is harmless.
 //! Once it is proposed, the server keeps its response, which may be the only copy.
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const MAX_STALL: Duration = REQUEST_TIMEOUT.saturating_sub(MAX_QUEUE_TIME);
 /// How long a command waits even though other commands finish. Its own decoding or its `check` may hang.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(35);
 
-/// How long a command waits for its turn while others are being refused. A queue absorbs a burst, but under lasting
+/// How long a command waits in the queue while others are being refused. A queue absorbs a burst, but under lasting
 /// overload it never drains, and every command would spend [`MAX_QUEUE_TIME`] of its client's patience in it.
 const OVERLOAD_QUEUE_TIME: Duration = Duration::from_millis(500);
 
@@ -34,7 +34,7 @@ pub(super) struct Commands {
     backend: Arc<dyn Backend>,
     pool: Pool,
     admission: RequestLimiter,
-    /// When a command has last got no turn.
+    /// When a command was last refused because it waited too long.
     last_refusal: Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
     responses: Arc<ResponseBudget>,
@@ -61,7 +61,8 @@ impl Commands {
     ) -> Result<Committed<Content>, Failure> {
         let arrival = Instant::now();
         let command = self.admission.admit(command)?;
-        let Ok(in_flight) = timeout_at(arrival + self.max_wait(), self.take_turn()).await else {
+        let Ok(in_flight) = timeout_at(arrival + self.max_wait(), self.wait_for_capacity()).await
+        else {
             *self.last_refusal.lock() = Some(Instant::now());
             return Err(self.refusal());
         };
@@ -75,8 +76,8 @@ impl Commands {
         }
     }
 
-    /// Waits until a proposed command has no prospect of a response. As long as earlier commands finish, its turn will
-    /// come. Giving up then would discard its response, and the retry would add to the load.
+    /// Waits until a proposed command has no prospect of a response. As long as earlier commands finish, it will
+    /// finish too. Giving up then would discard its response, and the retry would add to the load.
     async fn give_up(&self, arrival: Instant) {
         sleep_until(arrival + REQUEST_TIMEOUT).await;
         while self.concurrency.stall() < MAX_STALL && arrival.elapsed() < MAX_RESPONSE_TIME {
@@ -91,13 +92,13 @@ impl Commands {
         }
     }
 
-    async fn take_turn(&self) -> InFlight {
+    async fn wait_for_capacity(&self) -> InFlight {
         let permit = self.concurrency.acquire().await;
         self.responses.wait_for_space().await;
         permit.start()
     }
 
-    /// Explains why a command has not got its turn. The clients of a stalled server should move to another one.
+    /// Explains why a command never left the queue. The clients of a stalled server should move to another one.
     fn refusal(&self) -> Failure {
         if self.concurrency.stall() >= MAX_STALL {
             return Failure::timed_out();

@@ -2,7 +2,7 @@
 //!
 //! A proposed command cannot be taken back, and neither its cost nor the size of its response is known in advance. The
 //! limit therefore follows the commands that have just finished. It grows by one with each of them, like TCP's window in
-//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Sample::next_limit`].
+//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Measurement::next_limit`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub(super) struct InFlight {
 }
 
 /// What a finished command has shown.
-struct Sample {
+struct Measurement {
     /// How many commands were in flight together with it.
     load: usize,
     latency: Duration,
@@ -137,7 +137,7 @@ impl InFlight {
         let now = Instant::now();
         let mut state = self.permit.0.state.lock();
         let load = self.load.max(state.in_flight);
-        let sample = Sample { load, latency: now - self.started, response_bytes };
+        let sample = Measurement { load, latency: now - self.started, response_bytes };
         state.limit = sample.next_limit(state.limit);
         state.last_progress = now;
     }
@@ -149,7 +149,7 @@ impl Drop for InFlight {
     }
 }
 
-impl Sample {
+impl Measurement {
     fn next_limit(&self, limit: usize) -> usize {
         // By Little's law, the latency of a saturated cluster is proportional to its load.
         let scaled_load = self.load as u128 * TARGET_LATENCY.as_micros();

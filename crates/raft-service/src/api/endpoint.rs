@@ -4,8 +4,8 @@ use axum::http::header::ALLOW;
 use axum::http::{HeaderValue, Method};
 use axum::response::Response;
 
-use super::access::Right;
 use super::response;
+use super::tokens::Right;
 use crate::failure::{Code, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ impl Pacer {
         Self { interval, burst, full_at: Mutex::new(Instant::now()) }
     }
 
-    pub(super) async fn take_turn(&self) {
+    pub(super) async fn admit(&self) {
         let mut full_at = self.full_at.lock().await;
         let now = Instant::now();
         let owed = full_at.saturating_duration_since(now);
@@ -34,10 +34,10 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    async fn millis_for(turns: u32, pacer: &Pacer) -> u128 {
+    async fn millis_for(tasks: u32, pacer: &Pacer) -> u128 {
         let begun = Instant::now();
-        for _ in 0..turns {
-            pacer.take_turn().await;
+        for _ in 0..tasks {
+            pacer.admit().await;
         }
         begun.elapsed().as_millis()
     }

@@ -9,7 +9,6 @@ use raft_process::{Reloadable, Source, Trigger, Watcher};
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
-use super::access::Right;
 use crate::caller::Caller;
 use crate::error::{Context, Error};
 
@@ -36,6 +35,13 @@ pub(crate) struct Token {
     secret: String,
     pub(super) right: Right,
     pub(super) caller: Caller,
+}
+
+/// What a request needs, or what a token allows. A greater right includes the lesser one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Right {
+    Read,
+    Write,
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]

@@ -83,7 +83,7 @@ impl Watches {
     ) -> Result<Option<EncodedAnswer>, Failure> {
         let deadline = Instant::now() + watch.wait;
         let query = Arc::new(self.admission.admit(query)?);
-        self.pacer.take_turn().await;
+        self.pacer.admit().await;
         self.queries.authorize(caller, Arc::clone(&query)).await?;
         let wait = deadline.saturating_duration_since(Instant::now());
         if let Ok(answer) = timeout(wait, self.next_answer(&query, Some(watch.unless))).await {

@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 
-use self::x509::Fields;
+use self::x509::CertificateFields;
 use crate::error::{Context, Error};
 
 /// The certificate that is in use. Clones share it.
@@ -30,7 +30,7 @@ pub(crate) struct CertificateFiles {
 pub(crate) struct Chain {
     certified: Arc<CertifiedKey>,
     /// The fields of each certificate, in the order of the file.
-    fields: Vec<Fields>,
+    fields: Vec<CertificateFields>,
 }
 
 impl Certificate {
@@ -76,9 +76,10 @@ impl Source for CertificateFiles {
 }
 
 impl CertificateFiles {
-    fn check_pair(&self, chain: &[Fields], key: &dyn SigningKey) -> Result<(), Error> {
+    fn check_pair(&self, chain: &[CertificateFields], key: &dyn SigningKey) -> Result<(), Error> {
         let public_key = key.public_key();
-        let has_key = |fields: &Fields| public_key.as_deref() == Some(&fields.public_key[..]);
+        let has_key =
+            |fields: &CertificateFields| public_key.as_deref() == Some(&fields.public_key[..]);
         let key_file = self.key.display();
         match chain.iter().position(has_key) {
             Some(0) if chain[0].is_version_1 => Err(Error::new(
@@ -110,7 +111,7 @@ impl Chain {
 
     /// Fails if a certificate of the chain has expired, or is not valid yet.
     pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), Error> {
-        for (number, Fields { not_before, not_after, .. }) in (1..).zip(&self.fields) {
+        for (number, CertificateFields { not_before, not_after, .. }) in (1..).zip(&self.fields) {
             if now.as_secs() < not_before.unix_duration().as_secs() {
                 let message =
                     format!("certificate {number} of the chain is not valid until {not_before}");
@@ -140,11 +141,11 @@ impl PartialEq for Chain {
     }
 }
 
-fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<Fields>, Error> {
+fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<CertificateFields>, Error> {
     let mut chain = Vec::new();
     for (number, certificate) in (1..).zip(certificates) {
         let malformed = format!("certificate {number} of the chain is malformed");
-        chain.push(Fields::parse(certificate).context(malformed)?);
+        chain.push(CertificateFields::parse(certificate).context(malformed)?);
     }
     Ok(chain)
 }

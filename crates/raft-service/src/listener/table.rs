@@ -19,11 +19,11 @@ use tokio::sync::oneshot;
 use crate::metrics::Metrics;
 use crate::min_rate;
 
-/// How long a client may take to send a request, apart from an upload. An upload may also wait this long for its turn,
+/// How long a client may take to send a request, apart from an upload. An upload may also wait this long in the queue,
 /// and a stranger may leave a response unread for this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far an upload may fall behind the minimum rate while others wait for their turn.
+/// How far an upload may fall behind the minimum rate while others are queued.
 const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 
 /// How many bytes all incomplete requests and handshakes may have, apart from uploads.
@@ -52,7 +52,7 @@ pub(super) struct ConnectionId(u64);
 enum Phase {
     /// The client must complete a request. A new connection begins here.
     Receiving,
-    /// An upload waits for its turn.
+    /// An upload waits in the queue.
     Queued,
     /// The client must send its upload at the minimum rate.
     Uploading,
@@ -165,7 +165,7 @@ impl Table {
         self.start_uploads(now);
     }
 
-    /// Asks for the turn of an upload. The table drops `hold` when that turn has come.
+    /// Queues an upload. The table drops `hold` when the upload may proceed.
     pub(super) fn queue_upload(
         &mut self,
         id: ConnectionId,
@@ -218,7 +218,7 @@ impl Table {
     }
 
     /// A very old request is a watch, which loses nothing. Otherwise the oldest requests are the commands that were
-    /// already proposed, whereas the newest one probably still waits for its turn.
+    /// already proposed, whereas the newest one probably still waits in a queue.
     fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
         let working = &self.queues[Phase::Working as usize];
         match working.first() {

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use super::table::{Activity, ConnectionId, MAX_RESERVATION_BYTES, Table};
 
-/// A larger body is an upload, which must wait for its turn.
+/// A larger body is an upload, which must wait in a queue.
 const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
 
 /// A connection's entry in the table, and what its socket and its requests must know about each other.
@@ -73,9 +73,9 @@ impl Tracker {
 
     /// Returns a channel that disconnects when the upload may proceed.
     fn queue_upload(&self, bytes: usize) -> oneshot::Receiver<()> {
-        let (hold, turn) = oneshot::channel();
+        let (hold, released) = oneshot::channel();
         self.table.lock().queue_upload(self.id, bytes, hold, Instant::now());
-        turn
+        released
     }
 }
 
@@ -159,9 +159,9 @@ impl AsyncWrite for TrackedSocket {
     }
 }
 
-/// The body of a request. It reports its end, and waits for its turn if it is large.
+/// The body of a request. It reports its end, and waits in the queue of uploads if it is large.
 ///
-/// Only reading asks for a turn, so a request that is refused for its token never takes one.
+/// Only reading queues an upload, so a request that is refused for its token delays no other.
 pub(super) struct TrackedBody {
     body: Incoming,
     tracker: Arc<Tracker>,
@@ -188,15 +188,15 @@ impl TrackedBody {
         Self { body, tracker, progress: Progress::Small { received_bytes: 0 } }
     }
 
-    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Progress::Small { received_bytes } = self.progress {
             if let Some(bytes) = self.upload_size(received_bytes) {
                 self.progress = Progress::Queued(self.tracker.queue_upload(bytes));
             }
         }
-        if let Progress::Queued(turn) = &mut self.progress {
+        if let Progress::Queued(released) = &mut self.progress {
             // The channel has no message, and only disconnects.
-            let _ = ready!(Pin::new(turn).poll(cx));
+            let _ = ready!(Pin::new(released).poll(cx));
             self.progress = Progress::Uploading;
         }
         Poll::Ready(())
@@ -222,7 +222,7 @@ impl Body for TrackedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        ready!(self.poll_turn(cx));
+        ready!(self.poll_queue(cx));
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         match (&frame, &mut self.progress) {
             (Some(Ok(frame)), Progress::Small { received_bytes }) => {

@@ -32,20 +32,20 @@ impl Bench {
         self.perform_actions();
     }
 
-    /// Takes the next turn of a handshake, if there is one, and returns its connection.
-    fn take_turn(&mut self, length: Duration) -> Option<usize> {
-        let turn = self.acceptor.poll_handshake(self.now)?;
-        let id = turn.id;
-        self.acceptor.end_turn(turn, self.now + length);
+    /// Takes the next time slice of a handshake, if there is one, and returns its connection.
+    fn take_slice(&mut self, length: Duration) -> Option<usize> {
+        let slice = self.acceptor.poll_handshake(self.now)?;
+        let id = slice.id;
+        self.acceptor.end_slice(slice, self.now + length);
         Some(id)
     }
 
-    /// Opens connections with these ids, and takes the turns meanwhile. Returns the ids that were served.
+    /// Opens connections with these ids, and takes the time slices meanwhile. Returns the ids that were served.
     fn flood(&mut self, ids: Range<usize>, address: AddressOf) -> Vec<usize> {
         let mut served = Vec::new();
         for id in ids {
             self.arrive(id, address(id));
-            if let Some(id) = self.take_turn(STEP) {
+            if let Some(id) = self.take_slice(STEP) {
                 served.push(id);
             }
             self.now += FLOOD_GAP;
@@ -71,22 +71,22 @@ fn handshakes_take_a_bounded_share_of_the_time() {
     for (address, expected) in floods {
         let mut bench = Bench::new();
         bench.addresses.set_resolved(CLIENT, vec![PEER_ADDRESS]);
-        let turns = bench.flood(0..CONNECTIONS, address).len();
-        let share = (STEP * turns as u32).div_duration_f64(duration);
+        let slices = bench.flood(0..CONNECTIONS, address).len();
+        let share = (STEP * slices as u32).div_duration_f64(duration);
         assert!((expected..expected * 1.1).contains(&share), "{share}");
         assert_eq!(bench.closed.len(), CONNECTIONS - SPARE_SLOTS - 1);
     }
 }
 
 #[test]
-fn a_waiting_handshake_gets_its_turn_at_the_announced_time() {
+fn a_waiting_handshake_gets_its_slice_at_the_announced_time() {
     let mut bench = Bench::new();
     bench.flood(0..2_000, stranger);
-    while bench.take_turn(STEP).is_some() {}
+    while bench.take_slice(STEP).is_some() {}
     let due = bench.acceptor.poll_timeout().unwrap();
     assert!(due > bench.now && due <= bench.now + STEP * 10);
     bench.now = due;
-    assert!(bench.take_turn(STEP).is_some());
+    assert!(bench.take_slice(STEP).is_some());
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn a_pause_of_the_process_does_not_use_up_the_time_of_handshakes() {
     let mut bench = Bench::new();
     let pause = Duration::from_secs(60);
     bench.arrive(1, stranger(1));
-    bench.take_turn(pause);
+    bench.take_slice(pause);
     bench.now += pause;
     bench.arrive(2, stranger(2));
-    assert_eq!(bench.take_turn(STEP), Some(2));
+    assert_eq!(bench.take_slice(STEP), Some(2));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_flood_from_a_few_addresses_does_not_keep_out_an_unknown_one() {
 }
 
 #[test]
-fn established_connections_take_turns_and_never_wait_for_handshakes() {
+fn established_connections_alternate_and_never_wait_for_handshakes() {
     let mut bench = Bench::new();
     bench.connect(0);
     bench.connect(1);
@@ -163,11 +163,11 @@ fn a_server_that_starts_without_peers_waits_for_their_keys() {
         let addresses = PeerAddresses::default();
         bench.acceptor = Acceptor::new(keys, addresses, MAX_BODY, SPARE_SLOTS, bench.now);
         bench.arrive(PEER, PEER_ADDRESS);
-        assert_eq!(bench.take_turn(STEP), None);
+        assert_eq!(bench.take_slice(STEP), None);
     };
     start_alone(&mut bench);
     bench.acceptor.handle_keys(keyring(&bench.server_key, CLIENT, &bench.client_key), bench.now);
-    assert_eq!(bench.take_turn(STEP), Some(PEER));
+    assert_eq!(bench.take_slice(STEP), Some(PEER));
     let mut client = bench.greet(PEER, bench.client_config());
     bench.send(PEER, &frame(&mut client, 1));
     assert_eq!(bench.frames(), 1);
@@ -176,5 +176,5 @@ fn a_server_that_starts_without_peers_waits_for_their_keys() {
     start_alone(&mut bench);
     bench.now += START_GRACE;
     assert_eq!(bench.acceptor.poll_timeout(), Some(bench.now));
-    assert_eq!(bench.take_turn(STEP), Some(PEER));
+    assert_eq!(bench.take_slice(STEP), Some(PEER));
 }

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use super::monitor::Monitor;
+use super::monitor::SocketMonitor;
 
 pub(super) struct Descriptors;
 
 impl Descriptors {
-    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut Monitor) -> io::Result<Self> {
+    pub(super) fn new(_bound: &zmq::Socket, monitor: &mut SocketMonitor) -> io::Result<Self> {
         monitor.await_listening()?;
         Ok(Self)
     }

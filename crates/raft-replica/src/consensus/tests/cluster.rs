@@ -9,9 +9,9 @@ use crate::consensus::message::{Body, Message};
 use crate::consensus::timer::ElectionTimer;
 use crate::consensus::writes::Writes;
 use crate::consensus::{Config, ConfirmedRead, Raft, ReadNumber};
-use crate::entry::Timestamp;
 use crate::id::{Index, MemberId};
 use crate::membership::{self, Membership};
+use crate::timestamp::Timestamp;
 
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {

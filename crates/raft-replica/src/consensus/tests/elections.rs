@@ -5,9 +5,10 @@ use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::message::{Body, VoteKind};
 use crate::consensus::{Attempt, Config, Log, Raft};
-use crate::entry::{HardState, Timestamp};
+use crate::entry::HardState;
 use crate::id::{Index, LogId, Term};
 use crate::membership::Suffrage;
+use crate::timestamp::Timestamp;
 
 #[test]
 fn a_short_new_log_beats_a_long_old_one() {

@@ -7,9 +7,9 @@ use raft_cluster::Pid;
 
 use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::Raft;
-use crate::entry::Timestamp;
 use crate::id::MemberId;
 use crate::membership::{Member, Membership, Suffrage};
+use crate::timestamp::Timestamp;
 
 /// A fault that can occur between messages, writes, commands and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use super::SECOND;
 use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::{Body, Round, VoteKind};
-use crate::entry::Timestamp;
 use crate::id::{Index, LogId, Term};
+use crate::timestamp::Timestamp;
 
 #[test]
 fn a_bootstrap_is_silent_until_it_is_durable() {

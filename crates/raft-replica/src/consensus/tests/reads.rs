@@ -5,9 +5,9 @@ use super::cluster::{Cluster, id, voters};
 use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
 use crate::consensus::{ConfirmedRead, ReadNumber};
-use crate::entry::Timestamp;
 use crate::id::Index;
 use crate::membership::Suffrage;
+use crate::timestamp::Timestamp;
 
 /// Reads on a server, and returns whether there is an answer.
 fn reads(cluster: &mut Cluster, number: u64) -> bool {

@@ -4,8 +4,9 @@ use super::SECOND;
 use super::cluster::{Cluster, Envelope, id};
 use crate::consensus::message::{Body, Message};
 use crate::consensus::{Attempt, Config, Log, Round};
-use crate::entry::{Payload, Timestamp};
+use crate::entry::Payload;
 use crate::id::{Index, LogId, Term};
+use crate::timestamp::Timestamp;
 
 fn carries_entries(body: &Body) -> bool {
     matches!(body, Body::AppendEntries { entries, .. } if !entries.is_empty())

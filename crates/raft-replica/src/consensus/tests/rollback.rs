@@ -3,8 +3,8 @@
 use super::SECOND;
 use super::cluster::{Cluster, id};
 use crate::consensus::{Body, Log, Raft, ReadNumber};
-use crate::entry::Timestamp;
 use crate::id::{Index, LogId, Term};
+use crate::timestamp::Timestamp;
 
 /// Returns an idle cluster in which server 3 just lost the acknowledged entry 2.
 fn rolled_back() -> Cluster {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use super::cluster::{Cluster, Process, id, voters};
 use crate::consensus::log::Log;
 use crate::consensus::{Body, Message, Nonce, Progress, Raft, ReadNumber, VoteKind};
-use crate::entry::{CommandBatch, Payload, Timestamp};
+use crate::entry::{CommandBatch, Payload};
 use crate::id::{Index, LogId, SessionId, Term};
+use crate::timestamp::Timestamp;
 
 pub(super) fn request_vote(kind: VoteKind, last: LogId) -> Body {
     Body::RequestVote { kind, last, nonce: Nonce(0) }

@@ -12,8 +12,8 @@ use super::cluster::{Cluster, Content, Envelope, id, voters};
 use super::disk::Job;
 use super::notation::{self, View};
 use crate::consensus::{Body, Raft};
-use crate::entry::Timestamp;
 use crate::id::Term;
+use crate::timestamp::Timestamp;
 
 /// Makes a test of each transcript.
 macro_rules! transcripts {

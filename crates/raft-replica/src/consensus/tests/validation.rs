@@ -9,8 +9,9 @@ use super::cluster::{Cluster, id, voters};
 use super::steps::request_vote;
 use crate::consensus::message::{MAX_TERM_STEP, ReadId};
 use crate::consensus::{Attempt, Body, Message, Raft, ReadNumber, Round, VoteKind};
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
+use crate::timestamp::Timestamp;
 
 fn at(term: u64, index: u64) -> LogId {
     LogId { term: Term(term), index: Index(index) }

@@ -2,8 +2,9 @@
 
 use super::cluster::{Cluster, id};
 use crate::consensus::{Attempt, Body, Log, Message, Raft, Round, Violation};
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
+use crate::timestamp::Timestamp;
 
 /// The entry with which a leader of term 2 would replace entry 2 of term 1.
 const RIVAL: LogId = LogId { term: Term(2), index: Index(2) };

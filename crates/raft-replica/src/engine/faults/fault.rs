@@ -9,7 +9,7 @@ use crate::status::{Condition, ConditionKind};
 ///
 /// The cluster may work despite a fault. Each one is therefore only a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fault {
+pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
     /// The server rejects connections with a key that it does not list. Anyone can cause that, so it is reported only
@@ -72,7 +72,7 @@ pub(crate) enum PeerFault {
     OtherMachine { own: MachineKind, peer: MachineKind },
 }
 
-impl Fault {
+impl ConnectivityFault {
     pub(in crate::engine) fn condition(self) -> Condition {
         let (kind, message) = match self {
             Self::Peer(pid, fault) => {

@@ -224,7 +224,7 @@ impl AddressBook {
             .filter(|(_, peer)| self.has_failed(peer))
             .map(|(pid, peer)| (peer.url.is_some(), *pid))
             .collect();
-        // Peers without a url come first, so that each one gets its turn.
+        // Peers without a url come first, so that none of them waits forever.
         due.sort_unstable();
         for (_, pid) in due {
             let Some(url) = self.next_url(&self.peers[&pid]).cloned() else { continue };

@@ -168,9 +168,10 @@ mod tests {
     use crate::consensus::{Body, Message};
     use crate::engine::membership::target::with_target;
     use crate::engine::tests::{election_timeouts, flush, leader, peer, pids};
-    use crate::entry::{Payload, Timestamp};
+    use crate::entry::Payload;
     use crate::id::Term;
     use crate::membership::tests::{servers, voters};
+    use crate::timestamp::Timestamp;
 
     /// The leader of the voters 1, 2 and 3.
     struct Leader {

@@ -2,7 +2,7 @@
 
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
-use crate::engine::packet::{Commands, Proposal, Retransmit};
+use crate::engine::packet::{Proposal, ProposedCommands, Retransmit};
 use crate::entry::{Command, Payload};
 use crate::id::{Index, SessionId, Term};
 use crate::machine::Sessions;
@@ -50,8 +50,8 @@ impl ProposalFilter {
         admitted
     }
 
-    fn admit_commands(&mut self, commands: Commands) -> Admitted {
-        let Commands { session, attempt, previous, acknowledged, commands } = commands;
+    fn admit_commands(&mut self, commands: ProposedCommands) -> Admitted {
+        let ProposedCommands { session, attempt, previous, acknowledged, commands } = commands;
         let mut admitted = Admitted::default();
         let Some(last) = self.sessions.get(session).map(|session| session.last) else {
             return admitted;
@@ -110,10 +110,11 @@ impl ProposalFilter {
 mod tests {
     use super::*;
     use crate::engine::tests::{flush, leader};
-    use crate::entry::{OpenSession, Timestamp};
+    use crate::entry::OpenSession;
     use crate::id::MemberId;
     use crate::membership::Suffrage;
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     const SESSION: SessionId = SessionId { member: MemberId(1), nonce: 7 };
 
@@ -124,7 +125,13 @@ mod tests {
     fn commands(previous: u64, count: usize) -> Proposal {
         let session = SESSION;
         let commands = vec!["".into(); count];
-        Proposal::Commands(Commands { session, attempt: 5, previous, acknowledged: 0, commands })
+        Proposal::Commands(ProposedCommands {
+            session,
+            attempt: 5,
+            previous,
+            acknowledged: 0,
+            commands,
+        })
     }
 
     fn append(admitted: Admitted, raft: &mut Raft) {

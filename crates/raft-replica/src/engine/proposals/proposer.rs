@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::engine::packet::{Commands, Proposal, Retransmit};
+use crate::engine::packet::{Proposal, ProposedCommands, Retransmit};
 use crate::engine::refusal::{GateChange, Refusal};
 use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
@@ -193,7 +193,7 @@ impl Proposer {
     }
 
     /// Takes the unsent batches that fit into one packet and into the window. A larger batch travels alone.
-    fn next_commands(&mut self) -> Commands {
+    fn next_commands(&mut self) -> ProposedCommands {
         let previous = self.committed + self.sent as u64;
         let mut commands = Vec::new();
         let mut packet_bytes = 0;
@@ -211,7 +211,7 @@ impl Proposer {
         self.sent += commands.len();
         self.ever_sent = self.ever_sent.max(self.sent);
         let Self { session, attempt, answered: acknowledged, .. } = *self;
-        Commands { session, attempt, previous, acknowledged, commands }
+        ProposedCommands { session, attempt, previous, acknowledged, commands }
     }
 }
 
@@ -253,7 +253,9 @@ mod tests {
     /// Returns the previous sequence number and the number of commands of each packet.
     fn packets(proposer: &mut Proposer, term: u64) -> Vec<(u64, usize)> {
         let summarize = |proposal| match proposal {
-            Proposal::Commands(Commands { previous, commands, .. }) => (previous, commands.len()),
+            Proposal::Commands(ProposedCommands { previous, commands, .. }) => {
+                (previous, commands.len())
+            }
             other => panic!("unexpected {other:?}"),
         };
         std::iter::from_fn(|| proposer.poll_proposal(Term(term))).take(10).map(summarize).collect()

@@ -124,8 +124,8 @@ mod tests {
     use super::*;
     use crate::engine::packet::{Content, Fitness, JoinResponse};
     use crate::engine::tests::{peer, pids};
-    use crate::entry::Timestamp;
     use crate::id::Index;
+    use crate::timestamp::Timestamp;
 
     const LIFETIME: Duration = Duration::from_secs(1);
     const OVERLAP: Duration = Duration::from_secs(3);

@@ -15,7 +15,7 @@ const INTERVAL: u32 = 10;
 #[derive(Debug)]
 pub(super) struct Scrub {
     interval: Duration,
-    condition: Condition,
+    integrity: Integrity,
     /// Where the next part begins.
     offset: u64,
     pause: Timer,
@@ -23,7 +23,7 @@ pub(super) struct Scrub {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Condition {
+enum Integrity {
     Intact,
     /// A reader of the file failed. The cause may be elsewhere, such as on the disk of a follower.
     Suspect,
@@ -34,17 +34,17 @@ impl Scrub {
     pub(super) fn new(settings: &Settings) -> Self {
         let interval = settings.election_timeouts(INTERVAL);
         let pause = Timer::after(interval);
-        Self { interval, condition: Condition::Intact, offset: 0, pause, is_reading: false }
+        Self { interval, integrity: Integrity::Intact, offset: 0, pause, is_reading: false }
     }
 
     pub(super) fn is_intact(&self) -> bool {
-        self.condition == Condition::Intact
+        self.integrity == Integrity::Intact
     }
 
     pub(super) fn corruption(&self) -> Option<&str> {
-        match &self.condition {
-            Condition::Corrupt(cause) => Some(cause),
-            Condition::Intact | Condition::Suspect => None,
+        match &self.integrity {
+            Integrity::Corrupt(cause) => Some(cause),
+            Integrity::Intact | Integrity::Suspect => None,
         }
     }
 
@@ -54,7 +54,7 @@ impl Scrub {
 
     /// Begins with a new file, which its writer just verified.
     pub(super) fn handle_replaced(&mut self) {
-        self.condition = Condition::Intact;
+        self.integrity = Integrity::Intact;
         self.offset = 0;
         self.pause = Timer::after(self.interval);
     }
@@ -62,7 +62,7 @@ impl Scrub {
     /// Verifies the whole file without pauses.
     pub(super) fn suspect(&mut self) {
         if self.is_intact() {
-            self.condition = Condition::Suspect;
+            self.integrity = Integrity::Suspect;
             self.offset = 0;
             self.pause = Timer::default();
         }
@@ -74,7 +74,7 @@ impl Scrub {
             return None;
         }
         self.is_reading = true;
-        let is_suspect = self.condition == Condition::Suspect;
+        let is_suspect = self.integrity == Integrity::Suspect;
         Some(SnapshotJob::Verify { snapshot, offset: self.offset, is_suspect })
     }
 
@@ -95,13 +95,13 @@ impl Scrub {
         match result {
             Verified::UpTo(end) => {
                 self.offset = end;
-                if self.condition == Condition::Suspect {
+                if self.integrity == Integrity::Suspect {
                     self.pause = Timer::default();
                 }
             }
             // This also clears a report of corruption that came from a transient read error.
             Verified::ToEnd => self.handle_replaced(),
-            Verified::Corrupt(cause) => self.condition = Condition::Corrupt(cause),
+            Verified::Corrupt(cause) => self.integrity = Integrity::Corrupt(cause),
             Verified::Postponed => {}
         }
     }

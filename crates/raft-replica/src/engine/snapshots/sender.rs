@@ -25,7 +25,7 @@ const MAX_STALLED_TIMEOUTS: u32 = 1_200;
 #[derive(Debug)]
 pub(super) struct SnapshotSender {
     settings: Settings,
-    transfers: BTreeMap<MemberId, Transfer>,
+    transfers: BTreeMap<MemberId, SnapshotTransfer>,
     /// The snapshots from which chunks were requested, until they are closed.
     open: Vec<SnapshotId>,
     chunks_requested: u64,
@@ -33,7 +33,7 @@ pub(super) struct SnapshotSender {
 }
 
 #[derive(Debug)]
-struct Transfer {
+struct SnapshotTransfer {
     next: Chunk,
     /// The number of bytes that the follower stores. The first probe asks for that, so an interrupted transfer resumes.
     received: Option<u64>,
@@ -87,8 +87,12 @@ impl SnapshotSender {
     pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
         for &id in followers {
             let next = Chunk { snapshot, attempt: 0, offset: 0 };
-            let transfer =
-                Transfer { next, received: None, probe: Timer::default(), stalled_for: None };
+            let transfer = SnapshotTransfer {
+                next,
+                received: None,
+                probe: Timer::default(),
+                stalled_for: None,
+            };
             self.transfers.entry(id).or_insert(transfer);
         }
     }
@@ -139,7 +143,7 @@ impl SnapshotSender {
     pub(super) fn poll_reads(&mut self) -> Vec<ReadJob> {
         let chunk_bytes = self.settings.chunk_bytes;
         let mut jobs = Vec::new();
-        for (&to, Transfer { next, received, probe, .. }) in &mut self.transfers {
+        for (&to, SnapshotTransfer { next, received, probe, .. }) in &mut self.transfers {
             let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
                 let length = chunk_bytes.min(next.snapshot.size - next.offset);
@@ -177,7 +181,7 @@ impl SnapshotSender {
     }
 }
 
-impl Transfer {
+impl SnapshotTransfer {
     fn max_stalled_timeouts(&self) -> u32 {
         let timeouts = self.next.snapshot.size / BYTES_PER_STALLED_TIMEOUT;
         let timeouts = u32::try_from(timeouts).unwrap_or(u32::MAX);

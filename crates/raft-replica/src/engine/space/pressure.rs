@@ -83,9 +83,10 @@ impl Pressure {
 mod tests {
     use super::Pressure::*;
     use super::*;
-    use crate::entry::{INDEX_OVERHEAD, LogEntry, Payload, Timestamp};
+    use crate::entry::{INDEX_OVERHEAD, LogEntry, Payload};
     use crate::id::{LogId, Term};
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     /// A log of empty entries. A snapshot is due after 10 of them, the limit is 20, and each member adds 2 to the reserve.
     struct Server {

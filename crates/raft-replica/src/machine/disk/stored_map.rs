@@ -11,11 +11,11 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use crate::encoding::{decode, encode};
-use crate::entry::Timestamp;
 use crate::machine::error::MachineError;
 use crate::machine::requests::{ResponseKey, SortedMap};
 use crate::request_id::RequestId;
 use crate::storage::Database;
+use crate::timestamp::Timestamp;
 
 /// A table from numbers to encoded values.
 pub(super) struct StoredMap<'tx> {
@@ -39,7 +39,7 @@ impl<'tx> StoredMap<'tx> {
     }
 }
 
-impl<K: Key, V: Serialize + DeserializeOwned> SortedMap<K, V> for StoredMap<'_> {
+impl<K: NumericKey, V: Serialize + DeserializeOwned> SortedMap<K, V> for StoredMap<'_> {
     fn count(&self) -> Result<usize, MachineError> {
         let count = self.table.len().map_err(|error| failure(&self.database, error))?;
         Ok(usize::try_from(count).unwrap_or(usize::MAX))
@@ -76,12 +76,12 @@ impl<K: Key, V: Serialize + DeserializeOwned> SortedMap<K, V> for StoredMap<'_> 
 }
 
 /// A key that is stored as a number with the same order.
-trait Key: Sized {
+trait NumericKey: Sized {
     fn to_number(self) -> u128;
     fn from_number(number: u128) -> Option<Self>;
 }
 
-impl Key for RequestId {
+impl NumericKey for RequestId {
     fn to_number(self) -> u128 {
         Uuid::from(self).as_u128()
     }
@@ -91,7 +91,7 @@ impl Key for RequestId {
     }
 }
 
-impl Key for ResponseKey {
+impl NumericKey for ResponseKey {
     fn to_number(self) -> u128 {
         u128::from(self.number) << u64::BITS | u128::from(self.time.0)
     }
@@ -103,7 +103,7 @@ impl Key for ResponseKey {
     }
 }
 
-fn decode_key<K: Key>(row: Option<Row<'_>>) -> Result<Option<K>, StorageError> {
+fn decode_key<K: NumericKey>(row: Option<Row<'_>>) -> Result<Option<K>, StorageError> {
     let Some((number, _)) = row else { return Ok(None) };
     K::from_number(number.value()).map(Some).ok_or_else(malformed)
 }

@@ -18,13 +18,13 @@ use super::{EventId, Gone};
 use crate::machine::{DiskMachine, Entry, OnDisk};
 
 /// The parts of an [`EventId`].
-type Key = (u64, u32, u64);
+type EventKey = (u64, u32, u64);
 
 /// The value of the first row.
 const FLOOR: &[u8] = &[];
 
 /// Events with their ids, oldest first.
-type Page<T> = Vec<(EventId, T)>;
+type EventPage<T> = Vec<(EventId, T)>;
 
 /// A [`Feed`](super::Feed) in a table of a [`DiskMachine`]. It has the same ids, and the same rules for
 /// [cursors](super::Feed#cursors).
@@ -62,7 +62,7 @@ type Page<T> = Vec<(EventId, T)>;
 /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 /// ```
 pub struct DiskFeed<T> {
-    table: TableDefinition<'static, Key, &'static [u8]>,
+    table: TableDefinition<'static, EventKey, &'static [u8]>,
     event: PhantomData<fn() -> T>,
 }
 
@@ -136,7 +136,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
         tx: &ReadTransaction,
         cursor: EventId,
         limit: usize,
-    ) -> Result<Result<Page<T>, Gone>, redb::Error> {
+    ) -> Result<Result<EventPage<T>, Gone>, redb::Error> {
         let table = tx.open_table(self.table)?;
         if cursor != first_id(&table)? && table.get(key(cursor))?.is_none() {
             return Ok(Err(Gone));
@@ -196,26 +196,26 @@ impl<T> fmt::Debug for DiskFeed<T> {
 }
 
 /// Makes the oldest event the floor. The table must have an event.
-fn drop_oldest(table: &mut Table<'_, Key, &'static [u8]>) -> Result<(), redb::Error> {
+fn drop_oldest(table: &mut Table<'_, EventKey, &'static [u8]>) -> Result<(), redb::Error> {
     table.pop_first()?;
     let oldest = first_id(table)?;
     table.insert(key(oldest), FLOOR)?;
     Ok(())
 }
 
-fn first_id(table: &impl ReadableTable<Key, &'static [u8]>) -> Result<EventId, redb::Error> {
+fn first_id(table: &impl ReadableTable<EventKey, &'static [u8]>) -> Result<EventId, redb::Error> {
     Ok(table.first()?.map_or(EventId::START, |(key, _)| id(key.value())))
 }
 
-fn last_id(table: &impl ReadableTable<Key, &'static [u8]>) -> Result<EventId, redb::Error> {
+fn last_id(table: &impl ReadableTable<EventKey, &'static [u8]>) -> Result<EventId, redb::Error> {
     Ok(table.last()?.map_or(EventId::START, |(key, _)| id(key.value())))
 }
 
-fn key(id: EventId) -> Key {
+fn key(id: EventId) -> EventKey {
     (id.index, id.number, id.seed)
 }
 
-fn id((index, number, seed): Key) -> EventId {
+fn id((index, number, seed): EventKey) -> EventId {
     EventId { index, number, seed }
 }
 

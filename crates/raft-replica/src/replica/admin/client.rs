@@ -8,7 +8,7 @@ use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 
 use super::list::ServerList;
-use super::protocol::{Frame, Operation, Request, send};
+use super::protocol::{Operation, Request, ResponseLine, send};
 use super::socket::connect;
 use crate::backup::BackupInfo;
 use crate::engine::Until;
@@ -156,21 +156,21 @@ impl Client {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, stream);
         loop {
             match receive(&mut reader).map_err(connection_error)? {
-                Frame::Data(length) => {
+                ResponseLine::Data(length) => {
                     reader
                         .get_ref()
                         .set_read_timeout(Some(DATA_TIMEOUT))
                         .map_err(connection_error)?;
                     copy(reader.by_ref().take(length), &mut data)?;
                 }
-                Frame::Done(result) => return Ok(result),
-                Frame::Failed(reason) => return Err(AdminError::Failed(reason)),
+                ResponseLine::Done(result) => return Ok(result),
+                ResponseLine::Failed(reason) => return Err(AdminError::Failed(reason)),
             }
         }
     }
 }
 
-fn receive<T: DeserializeOwned>(from: impl BufRead) -> io::Result<Frame<T>> {
+fn receive<T: DeserializeOwned>(from: impl BufRead) -> io::Result<ResponseLine<T>> {
     let mut line = Vec::new();
     if from.take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
         return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed it"));

@@ -9,7 +9,7 @@ use raft_cluster::Config;
 use serde::Serialize;
 
 use super::list::ServerList;
-use super::protocol::{Frame, Operation, Request, send};
+use super::protocol::{Operation, Request, ResponseLine, send};
 use crate::engine::Question;
 use crate::replica::operator::Operator;
 use crate::runtime::Shared;
@@ -38,7 +38,7 @@ pub(super) fn handle(client: &UnixStream, request: Request, shared: &Shared, con
 
 pub(super) fn send_failure(client: &UnixStream, reason: impl Into<String>) {
     // A client that is gone or stuck needs no reason.
-    let _ = send(client, &Frame::<()>::Failed(reason.into()));
+    let _ = send(client, &ResponseLine::<()>::Failed(reason.into()));
 }
 
 fn run(
@@ -50,7 +50,7 @@ fn run(
     client.set_write_timeout(Some(WRITE_TIMEOUT))?;
     let Operator { shared, timeout, .. } = operator;
     match operation {
-        Operation::Status => Ok(send(client, &Frame::Done(shared.status()))?),
+        Operation::Status => Ok(send(client, &ResponseLine::Done(shared.status()))?),
         Operation::ClusterStatus => {
             respond(client, operator.cluster_status().ok_or("the server has stopped"))
         }
@@ -65,7 +65,7 @@ fn run(
         }
         Operation::ServerList => {
             let list = ServerList::new(operator.config.cluster(), operator.servers()?);
-            Ok(send(client, &Frame::Done(list))?)
+            Ok(send(client, &ResponseLine::Done(list))?)
         }
         Operation::Snapshot => respond(client, shared.control.snapshot(timeout)),
         Operation::Backup => respond(client, shared.backup(DataFrames(client), timeout)),
@@ -76,7 +76,7 @@ fn respond(
     client: &UnixStream,
     result: Result<impl Serialize, impl Into<Box<dyn Error>>>,
 ) -> Result<(), Box<dyn Error>> {
-    Ok(send(client, &Frame::Done(result.map_err(Into::into)?))?)
+    Ok(send(client, &ResponseLine::Done(result.map_err(Into::into)?))?)
 }
 
 /// Sends each write as a frame.
@@ -84,7 +84,7 @@ struct DataFrames<'a>(&'a UnixStream);
 
 impl Write for DataFrames<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        send(self.0, &Frame::<()>::Data(bytes.len() as u64))?;
+        send(self.0, &ResponseLine::<()>::Data(bytes.len() as u64))?;
         self.0.write_all(bytes)?;
         Ok(bytes.len())
     }

@@ -1,4 +1,4 @@
-//! A connection carries one [`Request`], and then [`Frame`]s until the result. Each is one line of JSON.
+//! A connection carries one [`Request`], and then [`ResponseLine`]s until the result. Each is one line of JSON.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) enum Operation {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Frame<T> {
+pub(super) enum ResponseLine<T> {
     /// This many bytes of a backup follow the line.
     Data(u64),
     Done(T),

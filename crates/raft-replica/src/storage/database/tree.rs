@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use self::format::{Geometry, Header, Node};
+use self::format::{CommitHeader, Geometry, PageReference};
 pub(super) use self::format::{HEADER_BYTES, primary_slot};
 pub(in crate::storage) use self::map::PageMap;
 use super::volume::View;
@@ -52,23 +52,23 @@ pub(super) fn verify_part(
 struct Forest<'a> {
     view: &'a View,
     geometry: Geometry,
-    roots: Vec<Node>,
+    roots: Vec<PageReference>,
 }
 
 /// A page that has the checksum which its parent expects.
 struct Page {
     is_leaf: bool,
     /// The children of a branch, or the roots of the trees that a leaf refers to.
-    children: Vec<Node>,
+    children: Vec<PageReference>,
 }
 
 impl<'a> Forest<'a> {
     fn open(view: &'a View) -> io::Result<Self> {
-        let header = Header::decode(view.header()).ok_or_else(|| view.invalid_block(0))?;
+        let header = CommitHeader::decode(view.header()).ok_or_else(|| view.invalid_block(0))?;
         Ok(Self { view, geometry: header.geometry, roots: header.roots })
     }
 
-    fn read(&self, node: &Node) -> io::Result<Page> {
+    fn read(&self, node: &PageReference) -> io::Result<Page> {
         let invalid = || self.view.invalid_block(node.blocks.start);
         self.check_bounds(node)?;
         let bytes = self.view.read_blocks(node.blocks.clone())?;
@@ -81,7 +81,7 @@ impl<'a> Forest<'a> {
         Ok(Page { is_leaf: format::is_leaf(used), children })
     }
 
-    fn check_bounds(&self, node: &Node) -> io::Result<()> {
+    fn check_bounds(&self, node: &PageReference) -> io::Result<()> {
         if node.blocks.end > self.view.length() / BLOCK_BYTES {
             return Err(self.view.invalid_block(0));
         }
@@ -98,7 +98,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// Verifies siblings and all pages below them, beginning at a position relative to them.
-    fn visit(&mut self, siblings: &[Node], from: &[usize]) -> io::Result<ControlFlow<()>> {
+    fn visit(&mut self, siblings: &[PageReference], from: &[usize]) -> io::Result<ControlFlow<()>> {
         let (&first, mut below) = from.split_first().unwrap_or((&0, &[]));
         for (number, node) in siblings.iter().enumerate().skip(first) {
             self.path.push(number);

@@ -30,7 +30,7 @@ use parking_lot::{Mutex, ReentrantMutex};
 use rustix::io::Errno;
 
 use self::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
-use self::checksums::{Checksum, Commit, Index, Source, Table};
+use self::checksums::{BlockChecksum, BlockSource, ChecksumTable, Commit, TableIndex};
 use self::saved::Saved;
 pub(crate) use self::view::View;
 use crate::storage::error::{
@@ -60,9 +60,9 @@ pub(crate) struct Volume {
 struct State {
     commit: Arc<Commit>,
     /// The latest table of each group. It differs from the index of the commit where a spare copy was written.
-    index: Index,
+    index: TableIndex,
     /// The checksums that no table has yet, by the number of their block. Collecting them saves a write for each page.
-    pending: BTreeMap<u64, Checksum>,
+    pending: BTreeMap<u64, BlockChecksum>,
     written: BlockSet,
     /// An earlier process may have written blocks after its last commit. These take space although their tables list them
     /// as holes, until the first trim frees them.
@@ -203,7 +203,7 @@ impl Volume {
     }
 
     /// Returns a table with the present checksums of these blocks, which belong to one group.
-    fn current_table(&self, blocks: Range<u64>) -> io::Result<Table> {
+    fn current_table(&self, blocks: Range<u64>) -> io::Result<ChecksumTable> {
         let group = layout::group_of(blocks.start);
         let state = self.state.lock();
         let id = state.index.get(group);
@@ -212,7 +212,7 @@ impl Volume {
         drop(state);
 
         let is_complete = pending.len() as u64 == blocks.end - blocks.start;
-        let mut table = Table::read(&self.stored(), group, id.filter(|_| !is_complete))?;
+        let mut table = ChecksumTable::read(&self.stored(), group, id.filter(|_| !is_complete))?;
         for (block, checksum) in pending {
             table.set(block, checksum);
         }
@@ -238,7 +238,7 @@ impl Volume {
             let run = &bytes[range];
             self.overwrite(&mut views, run, layout::block(blocks.start))?;
             for (number, block) in blocks.zip(run.chunks(BLOCK)) {
-                let checksum = Checksum::of(number, block);
+                let checksum = BlockChecksum::of(number, block);
                 let mut state = self.state.lock();
                 state.pending.insert(number, checksum);
                 state.written.insert(number);
@@ -495,7 +495,7 @@ struct Stored<'a> {
     path: &'a Path,
 }
 
-impl Source for Stored<'_> {
+impl BlockSource for Stored<'_> {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         match self.file.read_at(buffer, offset) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(self.mismatch(offset)),

@@ -3,7 +3,7 @@
 //! | size | content |
 //! |---|---|
 //! | 16 | the [`Frame`] |
-//! | | a [record] with the [`Header`] |
+//! | | a [record] with the [`BatchHeader`] |
 //! | | a record with the entries. An entry replaces all earlier ones from its index on |
 //! | 1 to 16 | bytes `0xff`, up to a multiple of 16 |
 //!
@@ -44,7 +44,7 @@ const MAX_HEADER: usize = 128;
 
 /// Repeats all that recovery needs, so that any segment can be the first one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Header {
+pub(crate) struct BatchHeader {
     /// Each log begins with an empty batch that has the number 0.
     pub number: u64,
     /// The checksum of the batch before.
@@ -61,7 +61,7 @@ pub(crate) struct Header {
 /// Describes a batch in a segment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BatchInfo {
-    pub header: Header,
+    pub header: BatchHeader,
     pub checksum: u64,
     pub range: Range<usize>,
 }
@@ -69,7 +69,7 @@ pub(crate) struct BatchInfo {
 /// The entries of a batch in a file.
 #[derive(Debug)]
 pub(crate) struct StoredEntries {
-    pub header: Header,
+    pub header: BatchHeader,
     pub entries: Vec<LogEntry>,
     /// The size of the whole batch in bytes.
     pub size: u64,
@@ -84,7 +84,7 @@ struct Frame {
     zero_parts: u32,
 }
 
-impl Header {
+impl BatchHeader {
     /// Fills an empty buffer with a batch, and returns its checksum. [`seal`] completes it.
     pub(crate) fn encode(&self, member: MemberId, entries: &[LogEntry], to: &mut Vec<u8>) -> u64 {
         assert!(to.is_empty(), "the batch before is not synced");
@@ -142,7 +142,7 @@ pub(crate) fn read_header(
     file: &impl File,
     offset: u64,
     member: MemberId,
-) -> io::Result<Option<Header>> {
+) -> io::Result<Option<BatchHeader>> {
     let bytes = read_at_most(file, offset + FRAME as u64, MAX_HEADER as u64)?;
     Ok(record::read(&bytes, member.0))
 }
@@ -172,7 +172,7 @@ pub(crate) fn is_torn_or_unwritten(tail: &[u8], offset: u64, member: MemberId) -
 pub(crate) fn find_headers(
     bytes: &[u8],
     member: MemberId,
-) -> impl DoubleEndedIterator<Item = Header> {
+) -> impl DoubleEndedIterator<Item = BatchHeader> {
     let read = move |start: usize| {
         let end = bytes.len().min(start + MAX_HEADER);
         record::read(&bytes[start..end], member.0)

@@ -55,7 +55,7 @@ impl<F: Files> Segment<F> {
 
 /// The decoded content of a segment.
 #[derive(Debug)]
-pub(crate) struct Content {
+pub(crate) struct SegmentContent {
     pub number: u64,
     /// The batches that precede the first torn or corrupt one.
     pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
@@ -68,7 +68,7 @@ pub(crate) struct Content {
     pub has_recorded_size: bool,
 }
 
-impl Content {
+impl SegmentContent {
     pub(crate) fn decode(number: u64, bytes: &[u8], member: MemberId) -> Self {
         let mut batches = Vec::new();
         let mut end = bytes.len().min(SIZE_RECORD);

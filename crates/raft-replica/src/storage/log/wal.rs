@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::batch::{self, Header};
+use super::batch::{self, BatchHeader};
 use super::history::Retention;
 use super::notes::Note;
 use super::segment::{self, Needed, Segment, Spare};
@@ -25,7 +25,7 @@ use crate::entry::{HardState, LogEntry};
 use crate::id::{ClusterId, LogId};
 use crate::storage::error::{StickyError, WriteError};
 use crate::storage::files::{File, Files};
-use crate::storage::log_maintenance::{Progress, Shared};
+use crate::storage::log_maintenance::{LogProgress, SharedLog};
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::recovery::Found;
 
@@ -50,13 +50,13 @@ pub(crate) struct Wal<F: Files> {
     /// The segments with synced batches that the log needs, the oldest first.
     needed: Vec<Needed>,
     /// The header of the last batch, and the checksum of that batch.
-    header: Header,
+    header: BatchHeader,
     checksum: u64,
     /// The last batch, until it is synced.
     unsynced: Vec<u8>,
     last: LogId,
     snapshot: LogId,
-    shared: Arc<Shared<F>>,
+    shared: Arc<SharedLog<F>>,
     failure: StickyError,
 }
 
@@ -77,7 +77,7 @@ impl<F: Files> Wal<F> {
         let snapshot = found.compacted();
         let note = Note { batch: header.number, snapshot, checksum, cluster: header.cluster };
         let oldest = found.segments.first().map_or(number, |first| first.number);
-        let progress = Progress {
+        let progress = LogProgress {
             note,
             segment: Arc::clone(&segment),
             oldest,
@@ -97,12 +97,12 @@ impl<F: Files> Wal<F> {
             unsynced: Vec::new(),
             last: found.last(),
             snapshot,
-            shared: Arc::new(Shared { spare, progress: Mutex::new(progress) }),
+            shared: Arc::new(SharedLog { spare, progress: Mutex::new(progress) }),
             failure: StickyError::default(),
         })
     }
 
-    pub(crate) fn shared(&self) -> Arc<Shared<F>> {
+    pub(crate) fn shared(&self) -> Arc<SharedLog<F>> {
         Arc::clone(&self.shared)
     }
 
@@ -117,7 +117,7 @@ impl<F: Files> Wal<F> {
         entries: &[LogEntry],
     ) -> Result<(), WriteError> {
         self.failure.check().map_err(WriteError::Failed)?;
-        let header = Header {
+        let header = BatchHeader {
             number: self.header.number.saturating_add(1),
             previous: self.checksum,
             cluster: Some(cluster),
@@ -132,7 +132,7 @@ impl<F: Files> Wal<F> {
         result
     }
 
-    fn append(&mut self, header: Header, entries: &[LogEntry]) -> io::Result<()> {
+    fn append(&mut self, header: BatchHeader, entries: &[LogEntry]) -> io::Result<()> {
         // The disk may have the batch of a failed attempt. A different one with its number would fork the chain.
         self.flush()?;
         let is_known = header.cluster == self.header.cluster && header.state == self.header.state;
@@ -160,7 +160,7 @@ impl<F: Files> Wal<F> {
             return Ok(());
         }
         self.write_padded()?;
-        let Header { number, cluster, last, .. } = self.header;
+        let BatchHeader { number, cluster, last, .. } = self.header;
         let mut progress = self.shared.progress.lock();
         progress.note = Note { batch: number, checksum: self.checksum, cluster, ..progress.note };
         if self.end == segment::START {

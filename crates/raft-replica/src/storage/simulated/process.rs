@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
-use super::{Fault, PAGE, SharedContent, SimulatedDisk, State, write};
+use super::{DiskFault, PAGE, SharedContent, SimulatedDisk, State, write};
 use crate::storage::error::with_path;
 use crate::storage::files::{DiskSpace, File, Files, SECTOR};
 
@@ -44,9 +44,9 @@ impl SimulatedFiles {
         state.changes += 1;
         match state.faults.remove(&change) {
             None => return Ok(state),
-            Some(Fault::Crash) => state.process += 1,
-            Some(Fault::Error) => {}
-            Some(Fault::Full) => return Err(ErrorKind::StorageFull.into()),
+            Some(DiskFault::Crash) => state.process += 1,
+            Some(DiskFault::Error) => {}
+            Some(DiskFault::Full) => return Err(ErrorKind::StorageFull.into()),
         }
         Err(io::Error::other("the disk has failed"))
     }

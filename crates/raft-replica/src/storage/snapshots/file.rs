@@ -30,9 +30,9 @@ pub(crate) const SYNC_INTERVAL: u64 = 4 << 20;
 
 /// The chain of the checksums of a file.
 #[derive(Debug)]
-pub(crate) struct Checksums(u64);
+pub(crate) struct ChecksumChain(u64);
 
-impl Checksums {
+impl ChecksumChain {
     pub(crate) fn new(last: LogId) -> Self {
         Self(xxh3_64_with_seed(&last.index.0.to_le_bytes(), last.term.0))
     }
@@ -103,7 +103,7 @@ pub(crate) struct SnapshotReader<F: Files> {
     size: u64,
     /// Where the next block begins, or `None` after the last one.
     next: Option<u64>,
-    checksums: Checksums,
+    checksums: ChecksumChain,
     block: Cursor<Vec<u8>>,
     failure: StickyError,
 }
@@ -117,7 +117,7 @@ impl<F: Files> SnapshotReader<F> {
             path: files.directory.path(&name.of(files.member)),
             size,
             next: Some(0),
-            checksums: Checksums::new(last),
+            checksums: ChecksumChain::new(last),
             block: Cursor::default(),
             failure: StickyError::default(),
         })
@@ -146,7 +146,7 @@ impl<F: Files> SnapshotReader<F> {
         if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
             let mut checksum = [0; CHECKSUM];
             self.file.read_at(&mut checksum, before)?;
-            self.checksums = Checksums(u64::from_le_bytes(checksum));
+            self.checksums = ChecksumChain(u64::from_le_bytes(checksum));
             self.next = Some(offset);
         }
         for _ in 0..BLOCKS_PER_PART {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::entry::CommandBatch;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 
 /// Small, so that most actions begin a new segment.
 const SEGMENT: u64 = 1024;
@@ -85,7 +85,7 @@ fn a_crash_at_any_operation_loses_nothing() {
     assert!(changes > 100, "only {changes} operations");
     check_restart(&disk, &complete);
     for change in 0..changes {
-        for fault in [Fault::Crash, Fault::Error] {
+        for fault in [DiskFault::Crash, DiskFault::Error] {
             for power_cut in POWER_CUTS {
                 let disk = SimulatedDisk::new(SEGMENT);
                 disk.inject(change, fault);
@@ -108,7 +108,7 @@ fn any_operation_can_be_retried_after_a_full_disk() {
     for change in started.changes()..disk.changes() {
         println!("full at operation {change}");
         let (disk, mut server) = Server::new(SEGMENT);
-        disk.inject(change, Fault::Full);
+        disk.inject(change, DiskFault::Full);
         for action in actions() {
             if server.do_action(&action).is_err() {
                 server.do_action(&action).unwrap();
@@ -137,7 +137,7 @@ fn a_crash_during_a_restart_loses_nothing() {
         let last_sync = disk.changes() - 1;
         let worked = || {
             let disk = SimulatedDisk::new(SEGMENT);
-            disk.inject(last_sync, Fault::Crash);
+            disk.inject(last_sync, DiskFault::Crash);
             let expected = work_without_maintenance(&disk, &actions);
             (disk, expected)
         };
@@ -147,7 +147,7 @@ fn a_crash_during_a_restart_loses_nothing() {
         for change in first..disk.changes() {
             for power_cut in POWER_CUTS {
                 let (disk, expected) = worked();
-                disk.inject(change, Fault::Crash);
+                disk.inject(change, DiskFault::Crash);
                 assert!(Server::start(&disk).is_err());
                 if let Some(survives) = power_cut {
                     disk.cut_power(survives);
@@ -172,7 +172,7 @@ fn random_work(random: &mut fastrand::Rng) {
     let mut possible = vec![Expected::default()];
     let mut term = 1;
     for _ in 0..random.usize(1..6) {
-        for fault in [Fault::Crash, Fault::Error, Fault::Full] {
+        for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full] {
             disk.inject(disk.changes() + random.u64(0..150), fault);
         }
         if let Ok((mut server, found)) = Server::start(&disk) {

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use super::*;
-use crate::storage::{Checkpoint, Checkpoints, Database, Fault, FrozenCheckpoint, inspect};
+use crate::storage::{Checkpoint, Checkpoints, Database, DiskFault, FrozenCheckpoint, inspect};
 
 mod compaction;
 mod copies;
@@ -170,7 +170,12 @@ fn a_power_cut_or_a_disk_error_leaves_a_checkpoint_and_no_corruption() {
         let disk = new_disk();
         let mut possible = vec![0];
         for _ in 0..15 {
-            let fault = random.choice([Fault::Crash, Fault::Crash, Fault::Error, Fault::Full]);
+            let fault = random.choice([
+                DiskFault::Crash,
+                DiskFault::Crash,
+                DiskFault::Error,
+                DiskFault::Full,
+            ]);
             let limit = random.choice([10, 50, 200]).unwrap();
             disk.inject(disk.changes() + random.u64(..limit), fault.unwrap());
             if let Ok(mut process) = Process::start(&disk) {
@@ -219,7 +224,7 @@ fn a_kill_during_a_checkpoint_and_a_power_cut_during_the_next_start_are_not_corr
         let disk = original.copy();
         let mut process = Process::start(&disk).unwrap();
         process.apply(1).unwrap();
-        disk.inject(disk.changes() + change, Fault::Crash);
+        disk.inject(disk.changes() + change, DiskFault::Crash);
         if process.checkpoint().is_ok() {
             return;
         }
@@ -347,7 +352,7 @@ fn a_view_without_space_ends_and_the_database_goes_on() {
         let disk = new_disk();
         let mut process = Process::filled(&disk);
         let frozen = process.freeze();
-        disk.inject(disk.changes() + later, Fault::Full);
+        disk.inject(disk.changes() + later, DiskFault::Full);
         process.apply(KEYS).unwrap();
         process.checkpoint().unwrap();
         process.audit().unwrap();

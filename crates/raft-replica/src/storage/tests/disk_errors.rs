@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use super::*;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 use crate::storage::files::SECTOR;
 
 const SEGMENT: u64 = 1 << 14;
@@ -12,7 +12,7 @@ const SEGMENT: u64 = 1 << 14;
 fn after_a_failed_sync_nothing_is_written() {
     let (disk, mut server) = Server::new(SEGMENT);
     server.write(&entries(1, 1..3)).unwrap();
-    disk.inject(disk.changes() + 1, Fault::Error);
+    disk.inject(disk.changes() + 1, DiskFault::Error);
     let failed = server.write(&entries(1, 3..5));
     assert!(matches!(failed, Err(WriteError::Failed(_))));
     let changes = disk.changes();
@@ -48,7 +48,7 @@ fn only_a_small_batch_in_unwritten_space_is_padded() {
             server.write(&entries(1, batch.clone())).unwrap();
         }
         server.run_maintenance().unwrap();
-        disk.inject(disk.changes() + 1, Fault::Crash);
+        disk.inject(disk.changes() + 1, DiskFault::Crash);
         server.write(&entries(1, last.clone())).unwrap_err();
         let mut sectors = 0;
         disk.cut_power(|_| {

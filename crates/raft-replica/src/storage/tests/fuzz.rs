@@ -125,8 +125,8 @@ fn forge_log(disk: &SimulatedDisk, random: &mut Rng) {
     let mut note = Note::default();
     for (name, content) in contents(disk, "").iter().filter(|(name, _)| name.ends_with(".log")) {
         let mut forged = vec![0; START as usize];
-        for (batch, mut entries) in Content::decode(0, content, FIRST).batches {
-            let mut header = batch::Header { previous: note.checksum, ..batch.header };
+        for (batch, mut entries) in SegmentContent::decode(0, content, FIRST).batches {
+            let mut header = batch::BatchHeader { previous: note.checksum, ..batch.header };
             forge(&mut header.number);
             let ids = entries.iter_mut().map(|entry| &mut entry.id);
             for id in ids.chain([&mut header.last, &mut header.snapshot]) {

@@ -1,7 +1,7 @@
 //! Whose directory it is, and how one member follows another.
 
 use super::*;
-use crate::storage::{Fault, Standing, inspect, record};
+use crate::storage::{DiskFault, Standing, inspect, record};
 
 #[test]
 fn a_member_retires_on_a_full_disk() {
@@ -27,7 +27,7 @@ fn the_change_to_a_new_member_survives_a_crash_at_any_operation() {
         for change in 0..complete.changes() {
             for power_cut in POWER_CUTS {
                 let disk = corrupted.copy();
-                disk.inject(change, Fault::Crash);
+                disk.inject(change, DiskFault::Crash);
                 assert!(open(disk.start_process(), &owner(999)).is_err());
                 if let Some(survives) = power_cut {
                     disk.cut_power(survives);
@@ -51,7 +51,7 @@ fn repeated_crashes_of_the_first_start_are_not_corruption() {
         let disk = SimulatedDisk::new(256);
         let mut random = fastrand::Rng::with_seed(seed);
         for _ in 0..4 {
-            disk.inject(disk.changes() + random.u64(..20), Fault::Crash);
+            disk.inject(disk.changes() + random.u64(..20), DiskFault::Crash);
             assert!(matches!(Server::start(&disk), Ok(_) | Err(OpenError::Io(_))), "seed {seed}");
             disk.cancel_faults();
             disk.cut_power_at_random(&mut random);

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use super::*;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 use crate::storage::snapshots::file::{BLOCK, SYNC_INTERVAL};
 
 /// Large enough for several blocks.
@@ -62,7 +62,7 @@ fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
     let (id, file) = snapshot_file(at(1, SYNC_INTERVAL + 100));
     let (disk, server) = Server::new(1024);
     let mut incoming = server.snapshots.receive(id).unwrap();
-    disk.inject(disk.changes() + 1, Fault::Error);
+    disk.inject(disk.changes() + 1, DiskFault::Error);
     assert!(incoming.write(&file).is_err());
 
     let (server, found) = Server::start(&disk).unwrap();
@@ -111,7 +111,7 @@ fn an_ignored_write_error_fails_the_snapshot() {
     let (disk, server) = Server::new(1024);
     let names = disk.names();
     let mut writer = server.snapshots.create(at(1, 5)).unwrap();
-    disk.inject(disk.changes(), Fault::Full);
+    disk.inject(disk.changes(), DiskFault::Full);
     assert!(writer.write_all(&[0; BLOCK]).is_err());
     assert_eq!(writer.finish().unwrap_err().kind(), ErrorKind::StorageFull);
     assert_eq!(disk.names(), names);

@@ -2,7 +2,7 @@
 
 use super::crashes::check_restart;
 use super::*;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 use crate::storage::files::SECTOR;
 
 const SEGMENT: u64 = 4096;
@@ -20,7 +20,7 @@ fn keep_sectors(disk: &SimulatedDisk, bits: u32) {
 
 /// Writes an entry, and crashes before its sync.
 fn write_without_sync(disk: &SimulatedDisk, server: &mut Server, entry: LogEntry) {
-    disk.inject(disk.changes() + 1, Fault::Crash);
+    disk.inject(disk.changes() + 1, DiskFault::Crash);
     server.write(&[entry]).unwrap_err();
 }
 
@@ -73,7 +73,7 @@ fn a_torn_batch_never_mixes_with_the_next_one_whatever_interrupts_the_start() {
         restart(&complete);
         // The last number is beyond the start, which then succeeds.
         for change in 0..=complete.changes() {
-            for fault in [Fault::Crash, Fault::Error, Fault::Full] {
+            for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full] {
                 for power_cut in POWER_CUTS {
                     for bits in 0..8 {
                         println!("sector {lost} lost, {fault:?} at {change}, then {bits:b}");

@@ -80,7 +80,7 @@ impl<M: Machine> Cluster<M> {
         };
         let target = server.file.clone();
         let wall_clock = server.wall_clock(self.now());
-        NewCluster { id, first, target, wall_clock, options }
+        NewCluster { id, first, target, wall_clock, time: options.time, extent: options.extent }
             .prepare(backup, server.disk.start_process())
     }
 

@@ -6,13 +6,14 @@ use raft_cluster::Pid;
 
 use super::Cluster;
 use crate::engine::{Call, Refusal};
-use crate::entry::{OpenBatch, Timestamp};
+use crate::entry::OpenBatch;
 use crate::machine::{Host, Machine, Outcome, SpaceUse, StateMachine, encode_command, encode_once};
 use crate::replica::{ProposeError, into_result};
 use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
 use crate::testing::process::{Input, Process};
 use crate::testing::server::EPOCH;
+use crate::timestamp::Timestamp;
 
 /// How long a request waits, in virtual time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);

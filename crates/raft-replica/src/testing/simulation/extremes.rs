@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use fastrand::Rng;
 
-use self::values::Tree;
+use self::values::CommandTree;
 use super::failure::{Failure, Finding};
 use super::log::{self, Request, Step};
 use super::shrinking::FailedLog;
@@ -67,7 +67,7 @@ impl Extremes<'_> {
     }
 
     fn vary(&self, request: &Request, random: &mut Rng) -> Result<Option<Rc<Request>>, Finding> {
-        let tree = Tree::decode(request.bytes());
+        let tree = CommandTree::decode(request.bytes());
         for _ in 0..ATTEMPTS {
             if let Some(variant) = (self.admit)(&tree.extreme_variant(random))? {
                 return Ok(Some(variant));
@@ -99,7 +99,7 @@ impl Extremes<'_> {
     fn shorten_command(&self, mut failed: FailedLog, position: usize) -> FailedLog {
         let mut part = 0;
         while let Some(request) = failed.log.get(position).and_then(|step| step.request.clone()) {
-            let Some(variants) = Tree::decode(request.bytes()).shorter_variants(part) else {
+            let Some(variants) = CommandTree::decode(request.bytes()).shorter_variants(part) else {
                 break;
             };
             let shorter = variants.iter().find_map(|bytes| {

@@ -1,26 +1,13 @@
-//! Generates and reduces the logs of a simulation.
+//! The entries of a simulated log, and the ways to reduce such a log.
 
-use std::fmt::{self, Debug};
+use std::fmt;
 use std::iter::successors;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-use fastrand::Rng;
-
-use super::failure::Finding;
-use super::proposer::Proposer;
 use crate::entry::CommandBatch;
-use crate::machine::{Entry, Machine};
+use crate::machine::Entry;
 use crate::testing::server::EPOCH;
-
-/// Each log uses one of these limits for the time between two entries, in milliseconds.
-const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
-
-/// The log does not jump to a deadline that is further away.
-const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
-
-/// A client repeats a command within this time, and within this many entries.
-const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
 
 /// The log of a failure that no entry caused.
 pub(super) const NO_ENTRIES: &[Step] = &[];
@@ -28,10 +15,10 @@ pub(super) const NO_ENTRIES: &[Step] = &[];
 /// An entry of the log. It stays the same when others are removed.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
-    index: u64,
+    pub index: u64,
     /// The time since the start of the log.
     pub elapsed: Duration,
-    seed: u64,
+    pub seed: u64,
     pub version: u32,
     pub request: Option<Rc<Request>>,
 }
@@ -91,70 +78,4 @@ pub(super) fn replace_request(log: &mut [Step], position: usize, request: Rc<Req
         step.version = step.version.max(request.command.version);
     }
     log[position].request = Some(request);
-}
-
-pub(super) struct Generator {
-    random: Rng,
-    pace: u64,
-    /// An old server refuses new commands until the log reaches this length.
-    upgraded_at: usize,
-    last: Step,
-}
-
-impl Generator {
-    pub(super) fn new(seed: u64, version: u32, entries: usize) -> Self {
-        let mut random = Rng::with_seed(seed);
-        Self {
-            pace: PACES[random.usize(..PACES.len())],
-            upgraded_at: random.usize(..=entries),
-            last: Step { index: 0, elapsed: Duration::ZERO, seed, version, request: None },
-            random,
-        }
-    }
-
-    /// Returns the next entry for a log. `deadline` belongs to the state at the end of that log.
-    pub(super) fn next<M: Machine<Command: Debug>>(
-        &mut self,
-        log: &[Step],
-        deadline: Option<SystemTime>,
-        command: impl FnOnce(&mut Rng) -> M::Command,
-        proposer: &Proposer<M>,
-    ) -> Result<Step, Finding> {
-        let elapsed = self.last.elapsed + self.pause(deadline);
-        let request = match (self.random.u8(..10), self.repetition(log, elapsed)) {
-            (0, _) => None,
-            (1 | 2, Some(request)) => Some(request),
-            _ => Some(proposer.request(log.len(), &command(&mut self.random))?),
-        };
-        let Step { index, version, .. } = self.last;
-        let request =
-            request.filter(|it| it.command.version <= version || log.len() >= self.upgraded_at);
-        self.last = Step {
-            index: index + self.random.u64(1..=3),
-            elapsed,
-            seed: self.random.u64(..),
-            version: request.as_ref().map_or(version, |it| it.command.version.max(version)),
-            request,
-        };
-        Ok(self.last.clone())
-    }
-
-    fn pause(&mut self, deadline: Option<SystemTime>) -> Duration {
-        let until_deadline = deadline.map(|time| time.duration_since(start() + self.last.elapsed));
-        match (self.random.u8(..16), until_deadline) {
-            (0, Some(Ok(left))) if left < MAX_JUMP => left,
-            (1..=4, _) => Duration::ZERO,
-            _ => Duration::from_millis(self.random.u64(..self.pace)),
-        }
-    }
-
-    fn repetition(&mut self, log: &[Step], now: Duration) -> Option<Rc<Request>> {
-        let (time, entries) = REPEAT_WITHIN;
-        let id = log.len().checked_sub(self.random.usize(1..=entries))?;
-        let is_recent = now - log[id].elapsed <= time;
-        log[id]
-            .request
-            .clone()
-            .filter(|request| is_recent && request.id == id && request.may_repeat)
-    }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::failure::{Check, Finding};
 use super::log::Request;
 use super::upgrade;
-use crate::machine::{Excerpt, Host, Machine, codec, encode_command};
+use crate::machine::{Host, Machine, TextExcerpt, codec, encode_command};
 
 pub(super) struct Proposer<M: Machine> {
     /// Refuses the commands that clients cannot send.
@@ -40,7 +40,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         let admit = || {
             let command = codec::decode_command(bytes).ok()?;
             (self.check)(&command).ok()?;
-            let text = Excerpt::of_text(format_args!("{command:?}"));
+            let text = TextExcerpt::of_text(format_args!("{command:?}"));
             self.encode(0, &command, text.to_string()).ok()
         };
         // Each error, and even a panic, would fail only this request.

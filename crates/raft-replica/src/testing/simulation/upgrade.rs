@@ -3,7 +3,7 @@
 use super::effect::{Comparable, Effect, apply, load_snapshot};
 use super::failure::{Check, Finding};
 use super::log::{self, Request, Step};
-use crate::machine::{CodecError, Digest, Excerpt, Host, Machine, codec};
+use crate::machine::{CodecError, Digest, Host, Machine, TextExcerpt, codec};
 
 /// Checks that a command means the same to both versions, unless it waits for the upgrade.
 ///
@@ -23,14 +23,14 @@ pub(super) fn check_command<New: Machine, Old: Machine>(request: &Request) -> Re
     if digest(&from_old)? != original {
         return Err(failed(format!(
             "the old version reads it as {}",
-            Excerpt::of_command(&from_old)
+            TextExcerpt::of_command(&from_old)
         )));
     }
 
     let from_new = encode_again::<New>(&from_old)
         .map_err(|error| failed(format!("the new version cannot decode its old form: {error}")))?;
     if digest(&from_new)? != original {
-        let command = Excerpt::of_command(&from_new);
+        let command = TextExcerpt::of_command(&from_new);
         return Err(failed(format!("the new version reads its old form as {command}")));
     }
     Ok(())

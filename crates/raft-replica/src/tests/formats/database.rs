@@ -6,11 +6,11 @@
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use super::*;
-use crate::entry::Timestamp;
 use crate::machine::{DiskMachine, Entry, OnDisk};
 use crate::request_id::RequestId;
 use crate::testing::Cluster;
 use crate::testing::server::{EPOCH, file};
+use crate::timestamp::Timestamp;
 
 const WORDS: TableDefinition<u64, &str> = TableDefinition::new("words");
 

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::backup::{self, BackupError, Source};
-use crate::entry::{HardState, LogEntry, Payload, Timestamp};
+use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MachineKind, Term};
 use crate::machine::{
     Applier, Captured, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine,
@@ -19,6 +19,7 @@ use crate::request_id::RequestId;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
 use crate::testing::Cluster;
 use crate::testing::server::file;
+use crate::timestamp::Timestamp;
 
 const STATE: HardState = HardState { term: Term(8), vote: Some(MemberId(0xa2)) };
 const SEGMENT_BYTES: u64 = 512;

@@ -7,10 +7,10 @@ use super::*;
 use crate::consensus::{Attempt, Body, Message, Nonce, ReadId, ReadNumber, Round, VoteKind};
 use crate::encoding::Slice;
 use crate::engine::packet::*;
-use crate::entry::Timestamp;
 use crate::id::{Index, LogId, MachineKind, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::status::{Condition, ConditionKind, Role, ServerReport, Severity};
+use crate::timestamp::Timestamp;
 
 const ID: LogId = LogId { term: Term(7), index: Index(300) };
 
@@ -121,7 +121,7 @@ fn bodies() -> Vec<Body> {
 fn proposals() -> Vec<Proposal> {
     let session = SESSION;
     let commands = vec!["command".into()];
-    let commands = Commands { session, attempt: 1, previous: 2, acknowledged: 3, commands };
+    let commands = ProposedCommands { session, attempt: 1, previous: 2, acknowledged: 3, commands };
     let replaces = Some(SessionId { nonce: 1, ..session });
     all_variants([
         Proposal::OpenSession(OpenSession { replaces, ..open_session() }),

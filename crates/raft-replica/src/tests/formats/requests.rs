@@ -3,12 +3,14 @@
 use serde::{Deserialize, Serialize, Serializer, ser};
 
 use super::*;
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
 use crate::machine::{
-    Applier, Captured, Entry, Header, RequestLimits, SharedMachine, StateMachine, encode_once,
+    Applier, Captured, Entry, RequestLimits, SharedMachine, SnapshotHeader, StateMachine,
+    encode_once,
 };
 use crate::request_id::RequestId;
+use crate::timestamp::Timestamp;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Echo;
@@ -77,7 +79,7 @@ fn request_ids_and_terms_keep_their_encoding() {
     let Ok(Captured::State(snapshot)) = applier.capture() else { panic!("there is no snapshot") };
     let mut content = Vec::new();
     snapshot.unwrap().write_to(&mut content).unwrap();
-    let header = format!("{:?}", Header::read(&mut &content[..]).unwrap());
+    let header = format!("{:?}", SnapshotHeader::read(&mut &content[..]).unwrap());
     for part in ["floor: Some", "Encoded(", "Invalid(", "not_upgraded: Some"] {
         assert!(header.contains(part), "the sample lacks {part}: {header}");
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::backup::forgery::forge;
 use crate::backup::{BackupError, RestoreTime, Source, verify};
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 
 /// Returns a wiped serverand its backup, which contains the commands 0 to 4, in a snapshot and in entries.
 fn wiped() -> (Scenario, Vec<u8>) {
@@ -139,11 +139,11 @@ fn a_restore_is_all_or_nothing_after_a_fault_at_any_operation() {
     let (mut cluster, backup) = wiped();
     cluster.restore(ONE, &backup).unwrap();
     for change in 0..cluster.disk(ONE).changes() {
-        for fault in [Fault::Full, Fault::Error].into_iter().chain([Fault::Crash; 8]) {
+        for fault in [DiskFault::Full, DiskFault::Error].into_iter().chain([DiskFault::Crash; 8]) {
             cluster.wipe(ONE);
             cluster.disk(ONE).inject(change, fault);
             assert!(matches!(cluster.restore(ONE, &backup), Err(BackupError::Directory(_))));
-            assert!(fault == Fault::Crash || cluster.disk(ONE).names().is_empty(), "{change}");
+            assert!(fault == DiskFault::Crash || cluster.disk(ONE).names().is_empty(), "{change}");
             cluster.cut_power(ONE);
             if cluster.files(ONE, "identity").is_empty() {
                 cluster.restore(ONE, &backup).unwrap();

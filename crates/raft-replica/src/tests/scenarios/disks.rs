@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::id::Term;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 
 #[test]
 fn a_leader_with_a_full_disk_steps_down_and_returns_by_itself() {
@@ -63,7 +63,7 @@ fn the_status_leads_to_the_disks_that_hang() {
 fn a_leader_whose_sync_fails_stops_and_stays_the_same_member() {
     let mut cluster = Scenario::new(3);
     let member = cluster.id(ONE);
-    cluster.disk(ONE).inject(cluster.disk(ONE).changes() + 1, Fault::Error);
+    cluster.disk(ONE).inject(cluster.disk(ONE).changes() + 1, DiskFault::Error);
     cluster.assert_available(&[TWO], seconds(3), seconds(1));
     assert!(matches!(cluster.exit(ONE), Some(Exit::DiskFailed(_))));
     cluster.assert_status(cluster.leader().unwrap(), "server 1 has not answered for 2 s");

@@ -10,13 +10,13 @@ use super::*;
 use crate::consensus::{Attempt, Body, Message};
 use crate::engine::packet::{Content, Packet, PeerIdentity};
 use crate::engine::{Call, Question};
-use crate::entry::Timestamp;
 use crate::id::{ClusterId, Index, LogId, MemberId, Term};
 use crate::machine::{SpaceUse, encode_command};
 use crate::status::ConditionKind;
 use crate::testing::process::{Input, Process, Worker};
 use crate::testing::server::EPOCH;
 use crate::tests::{run_all, setting};
+use crate::timestamp::Timestamp;
 
 const EXTREMES: [u64; 9] =
     [0, 1, 1 << 31, 1 << 32, (1 << 62) - 1, 1 << 62, 1 << 63, u64::MAX - 1, u64::MAX];

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 
 use super::*;
-use crate::storage::{Fault, OpenError};
+use crate::storage::{DiskFault, OpenError};
 use crate::testing::Ticket;
 use crate::tests::{run_all, setting};
 
@@ -71,7 +71,7 @@ fn load_until_all_crash(
         if step == fatal_step {
             for pid in ALL {
                 let disk = cluster.disk(pid);
-                disk.inject(disk.changes() + random.u64(..8), Fault::Crash);
+                disk.inject(disk.changes() + random.u64(..8), DiskFault::Crash);
             }
         }
         let running: Vec<Pid> = cluster.running().collect();
@@ -88,7 +88,7 @@ fn load_until_all_crash(
 
 fn cut_during_start(cluster: &mut Scenario, pid: Pid, random: &mut Rng) {
     let disk = cluster.disk(pid);
-    disk.inject(disk.changes() + random.u64(..8), Fault::Crash);
+    disk.inject(disk.changes() + random.u64(..8), DiskFault::Crash);
     let result = cluster.try_start(pid);
     assert!(matches!(result, Ok(()) | Err(OpenError::Io(_))), "{result:?}");
     cluster.cut_power(pid);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fixture::roles;
 use super::*;
-use crate::engine::{Fault, InquiryResult, PeerFault, Question, TransportFault};
+use crate::engine::{ConnectivityFault, InquiryResult, PeerFault, Question, TransportFault};
 use crate::membership::Servers;
 use crate::status::{CheckError, ClusterStatus, Condition, Plan, Role, Step};
 
@@ -296,7 +296,11 @@ fn unauthenticated_connections_are_no_fault_while_no_peer_fails_the_handshake() 
     let mut cluster = Scenario::new(3);
     cluster.run(seconds(1));
     let engine = &mut cluster.server(ONE).process.as_mut().unwrap().parts.engine;
-    for fault in [Fault::UnlistedKey, Fault::MissingKey, Fault::OwnKeyRejected] {
+    for fault in [
+        ConnectivityFault::UnlistedKey,
+        ConnectivityFault::MissingKey,
+        ConnectivityFault::OwnKeyRejected,
+    ] {
         engine.handle_transport_fault(TransportFault::Rejected(fault));
     }
     cluster.run(seconds(1));
@@ -310,7 +314,7 @@ fn a_rejection_expires_and_a_failed_connection_stays_until_the_link_is_up() {
     cluster.kill(THREE);
     cluster.run(seconds(1));
     let engine = &mut cluster.server(ONE).process.as_mut().unwrap().parts.engine;
-    engine.handle_transport_fault(TransportFault::Rejected(Fault::UnlistedKey));
+    engine.handle_transport_fault(TransportFault::Rejected(ConnectivityFault::UnlistedKey));
     for peer in [TWO, THREE] {
         engine.handle_transport_fault(TransportFault::ConnectionFailed(peer, PeerFault::Handshake));
     }

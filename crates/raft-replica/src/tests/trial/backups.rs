@@ -14,12 +14,13 @@ use super::model::Model;
 use super::*;
 use crate::backup::forgery::forge;
 use crate::backup::{self, BackupError, BackupInfo, RestoreOptions, RestoreTime, Source, verify};
-use crate::entry::{LogEntry, MAX_TIME_AHEAD, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
 use crate::machine::{Entry, is_from_the_future};
 use crate::membership::Membership;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 use crate::tests::journal::Content;
+use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 pub(super) struct Backup {
     bytes: Vec<u8>,
@@ -214,7 +215,7 @@ impl Backup {
             prepared.commit()
         };
         let disk = cluster.disk(first).clone();
-        disk.inject(disk.changes() + random.u64(..64), Fault::Crash);
+        disk.inject(disk.changes() + random.u64(..64), DiskFault::Crash);
         let is_restored = restore(cluster).is_ok();
         cluster.cut_power(first);
         match restore(cluster) {

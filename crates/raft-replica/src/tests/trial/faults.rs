@@ -326,7 +326,7 @@ impl Faults {
     fn interrupt_start(&mut self, cluster: &mut Journals, victim: Pid) {
         cluster.crash(victim);
         let disk = &cluster.server(victim).disk;
-        disk.inject(disk.changes() + self.random.u64(..12), storage::Fault::Crash);
+        disk.inject(disk.changes() + self.random.u64(..12), storage::DiskFault::Crash);
         cluster.supervise(victim);
         self.crash(cluster, &[victim], Cluster::cut_power);
     }
@@ -434,8 +434,8 @@ fn renew(site: &Site, pid: Pid, fault: Fault) {
 fn fail_disk(disk: &storage::SimulatedDisk, random: &mut Rng) {
     let later = random.u64(..10);
     match random.u8(..5) {
-        0 => disk.inject(disk.changes() + later, storage::Fault::Error),
-        1 => disk.inject(disk.changes() + later, storage::Fault::Full),
+        0 => disk.inject(disk.changes() + later, storage::DiskFault::Error),
+        1 => disk.inject(disk.changes() + later, storage::DiskFault::Full),
         2 => disk.inject_read_error(disk.reads() + later),
         3 => disk.exhaust_descriptors(),
         _ => {

@@ -13,13 +13,14 @@ use raft_cluster::Pid;
 
 use self::request_ids::RequestIds;
 use super::Limits;
-use crate::entry::{self, LogEntry, OpenSession, Payload, Timestamp};
+use crate::entry::{self, LogEntry, OpenSession, Payload};
 use crate::id::{Index, LogId, MachineKind, MemberId, SessionId};
 use crate::machine::codec::decode_command;
 use crate::machine::item::Item;
 use crate::membership::{Key, Membership};
 use crate::request_id::RequestId;
 use crate::tests::journal::{Command, DELETION_INTERVAL, Record};
+use crate::timestamp::Timestamp;
 
 /// The replicated state after an entry.
 #[derive(Clone)]

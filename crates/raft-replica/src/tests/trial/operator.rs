@@ -12,10 +12,10 @@ use super::snapshots::rot_transfer;
 use super::*;
 use crate::engine::Until;
 use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
-use crate::entry::Timestamp;
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
 use crate::storage::{self, SimulatedDisk};
+use crate::timestamp::Timestamp;
 
 /// There are few pids, so they are often reused.
 const MAX_PID: u32 = 6;
@@ -301,7 +301,7 @@ impl Operator {
 
     /// Compacts the database of a server, sometimes with a fault. The later checks show whether its data survived.
     fn compact(&mut self, cluster: &mut Journals, pid: Pid) {
-        use storage::Fault::{Crash, Error, Full};
+        use storage::DiskFault::{Crash, Error, Full};
         cluster.crash(pid);
         let disk = cluster.disk(pid).clone();
         if let Some(fault) = [Crash, Error, Full].get(self.random.usize(..6)) {

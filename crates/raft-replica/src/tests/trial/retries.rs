@@ -7,9 +7,9 @@ use raft_cluster::Pid;
 
 use super::Journals;
 use super::site::Site;
-use crate::entry::Timestamp;
 use crate::request_id::RequestId;
 use crate::tests::journal::Labelled;
+use crate::timestamp::Timestamp;
 
 /// The clients take turns. One of them is anonymous.
 const OWNERS: [Option<&str>; 3] = [None, Some("alice"), Some("bob")];

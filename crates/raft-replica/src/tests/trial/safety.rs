@@ -7,9 +7,10 @@ use super::clients::MAX_PADDING;
 use super::*;
 use crate::consensus::{Log, Raft};
 use crate::engine::Settings;
-use crate::entry::{LogEntry, Payload, Timestamp};
+use crate::entry::{LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 #[derive(Default)]
 pub(super) struct Safety {

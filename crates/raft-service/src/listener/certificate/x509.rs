@@ -12,7 +12,7 @@ const UNSUPPORTED_CURVES: [(AlgorithmIdentifier, &str); 3] =
 const SUPPORTED_RSA_BITS: [usize; 3] = [2_048, 3_072, 4_096];
 
 /// Some fields of a certificate (RFC 5280, §4.1).
-pub(super) struct Fields {
+pub(super) struct CertificateFields {
     pub is_version_1: bool,
     pub not_before: DateTime,
     pub not_after: DateTime,
@@ -20,7 +20,7 @@ pub(super) struct Fields {
     pub public_key: Vec<u8>,
 }
 
-impl Fields {
+impl CertificateFields {
     pub(super) fn parse(certificate: &[u8]) -> der::Result<Self> {
         let [signed, _algorithm, _signature] = elements(AnyRef::from_der(certificate)?)?[..] else {
             return Err(ErrorKind::Failed.into());

@@ -50,10 +50,10 @@ const VALUE_WIDTH: Optional = Optional { flag: 47, value: 48 };
 const SUBTREE: u8 = 3;
 
 /// The part of the header that describes the latest commit.
-pub(super) struct Header {
+pub(super) struct CommitHeader {
     pub geometry: Geometry,
     /// The directories of the application's tables, and of redb's own.
-    pub roots: Vec<Node>,
+    pub roots: Vec<PageReference>,
 }
 
 /// How a database is divided into regions, in blocks.
@@ -65,7 +65,7 @@ pub(super) struct Geometry {
 
 /// A page, as its parent describes it.
 #[derive(Clone, Debug)]
-pub(super) struct Node {
+pub(super) struct PageReference {
     pub blocks: Range<u64>,
     /// The XXH3-128 of the used bytes.
     pub checksum: u128,
@@ -107,7 +107,7 @@ pub(super) fn is_leaf(page: &[u8]) -> bool {
     page.first() == Some(&LEAF)
 }
 
-impl Header {
+impl CommitHeader {
     pub(super) fn decode(header: &[u8]) -> Option<Self> {
         let slot = primary_slot(header)?;
         let is_intact = xxh3_128(&slot[..SLOT_CHECKSUM]) == checksum_at(slot, SLOT_CHECKSUM)?;
@@ -130,9 +130,9 @@ impl Header {
 
 impl Geometry {
     /// Decodes a page number and the checksum that follows it.
-    fn root_at(self, bytes: &[u8], offset: usize, tree: Tree) -> Option<Node> {
+    fn root_at(self, bytes: &[u8], offset: usize, tree: Tree) -> Option<PageReference> {
         let blocks = self.blocks_at(bytes, offset)?;
-        Some(Node { blocks, checksum: checksum_at(bytes, offset + PAGE_NUMBER)?, tree })
+        Some(PageReference { blocks, checksum: checksum_at(bytes, offset + PAGE_NUMBER)?, tree })
     }
 
     /// Decodes a page number. From its lowest bit, it has 20 bits each for the index and the region. The highest 5 bits
@@ -168,7 +168,7 @@ impl Tree {
     }
 
     /// Returns the pages that a page of this tree refers to.
-    pub(super) fn children(self, page: &[u8], geometry: Geometry) -> Option<Vec<Node>> {
+    pub(super) fn children(self, page: &[u8], geometry: Geometry) -> Option<Vec<PageReference>> {
         if !is_leaf(page) {
             return self.children_of_branch(page, geometry);
         }
@@ -196,13 +196,13 @@ impl Tree {
     }
 
     /// A branch has the checksums of all its children, and then their page numbers.
-    fn children_of_branch(self, page: &[u8], geometry: Geometry) -> Option<Vec<Node>> {
+    fn children_of_branch(self, page: &[u8], geometry: Geometry) -> Option<Vec<PageReference>> {
         let children = count(page)? + 1;
         let numbers = BRANCH_PREFIX + children * CHECKSUM;
         let child = |number| {
             let blocks = geometry.blocks_at(page, numbers + number * PAGE_NUMBER)?;
             let checksum = checksum_at(page, BRANCH_PREFIX + number * CHECKSUM)?;
-            Some(Node { blocks, checksum, tree: self })
+            Some(PageReference { blocks, checksum, tree: self })
         };
         (0..children).map(child).collect()
     }

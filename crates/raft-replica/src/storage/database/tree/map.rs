@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use super::format::{Node, Widths};
+use super::format::{PageReference, Widths};
 use super::{Forest, MAX_DEPTH};
 use crate::storage::database::volume::View;
 use crate::storage::database::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
@@ -78,7 +78,7 @@ impl PageMap {
     }
 
     /// Adds a page. Returns `false` if it overlaps another one.
-    fn insert(&mut self, node: &Node) -> bool {
+    fn insert(&mut self, node: &PageReference) -> bool {
         self.starts.entry(node.tree.widths()).or_default().insert(node.blocks.start);
         for block in node.blocks.clone() {
             if !self.blocks.insert(block) {
@@ -115,7 +115,7 @@ impl Head {
 }
 
 /// Returns how many levels lie between a page and the leaves of its tree.
-fn measure_height(forest: &Forest, root: &Node) -> io::Result<usize> {
+fn measure_height(forest: &Forest, root: &PageReference) -> io::Result<usize> {
     let mut page = forest.read(root)?;
     for height in 0..MAX_DEPTH {
         match page.children.first() {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::blocks::{BLOCK, BLOCK_BYTES};
-use super::layout::{self, GROUP, Slot};
+use super::layout::{self, GROUP, TableSlot};
 use crate::storage::files::SECTOR;
 use crate::storage::record;
 
@@ -26,7 +26,7 @@ const ENTRY: usize = 8;
 const _: () = assert!(GROUP * ENTRY as u64 == BLOCK_BYTES);
 
 /// The bytes of the file: either the present ones, or those of a view.
-pub(super) trait Source {
+pub(super) trait BlockSource {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Returns the error for a block of the file that does not have its checksum.
@@ -37,7 +37,7 @@ pub(super) trait Source {
 #[derive(Debug, Default)]
 pub(super) struct Commit {
     pub root: Root,
-    pub index: Index,
+    pub index: TableIndex,
 }
 
 /// The only part of a commit that changes in place. It is a [record] within one sector, so no power cut tears it.
@@ -47,28 +47,28 @@ pub(super) struct Root {
     pub header: Vec<u8>,
     /// The length of the database in bytes.
     pub length: u64,
-    index_slot: Slot,
+    index_slot: TableSlot,
     index_blocks: u64,
     pub index_checksum: u64,
 }
 
 /// Names the table of each group. A group without a table consists of holes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Index(BTreeMap<u64, TableId>);
+pub(super) struct TableIndex(BTreeMap<u64, TableId>);
 
 /// The checksum of a table. Its lowest bit is replaced by the slot of the table, and the next one is always set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TableId(NonZeroU64);
 
 /// The checksums of the blocks of a group.
-pub(super) struct Table([u8; BLOCK]);
+pub(super) struct ChecksumTable([u8; BLOCK]);
 
 /// The checksum of a block, seeded with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Checksum(u64);
+pub(super) struct BlockChecksum(u64);
 
 impl Commit {
-    pub(super) fn read(source: &impl Source) -> io::Result<Self> {
+    pub(super) fn read(source: &impl BlockSource) -> io::Result<Self> {
         let mut sector = [0; SECTOR];
         source.read_unverified(&mut sector, layout::ROOT)?;
         let root: Root = record::read(&sector, 0).ok_or_else(|| source.mismatch(layout::ROOT))?;
@@ -83,11 +83,11 @@ impl Commit {
         if xxh3_64(&bytes) != root.index_checksum {
             return Err(source.mismatch(layout::index_block(0, root.index_slot)));
         }
-        Ok(Self { root, index: Index::decode(&bytes) })
+        Ok(Self { root, index: TableIndex::decode(&bytes) })
     }
 
     /// Returns the next commit, whose index takes the other slot.
-    pub(super) fn successor(&self, header: &[u8], length: u64, index: Index) -> Self {
+    pub(super) fn successor(&self, header: &[u8], length: u64, index: TableIndex) -> Self {
         let bytes = index.encode();
         let root = Root {
             header: header.to_vec(),
@@ -115,7 +115,7 @@ impl Root {
     }
 }
 
-impl Index {
+impl TableIndex {
     /// Returns the groups that have a table.
     pub(super) fn groups(&self) -> impl Iterator<Item = u64> {
         self.0.keys().copied()
@@ -135,8 +135,8 @@ impl Index {
     }
 
     /// Returns the slot that this index does not use for the table of a group.
-    pub(super) fn spare_slot(&self, group: u64) -> Slot {
-        self.get(group).map_or(Slot::First, |id| id.slot().other())
+    pub(super) fn spare_slot(&self, group: u64) -> TableSlot {
+        self.get(group).map_or(TableSlot::First, |id| id.slot().other())
     }
 
     /// Returns whole blocks, with an entry for each group. It is zero if the group has no table.
@@ -162,14 +162,18 @@ impl TableId {
         layout::table(group, self.slot())
     }
 
-    fn slot(self) -> Slot {
-        if self.0.get() & 1 == 0 { Slot::First } else { Slot::Second }
+    fn slot(self) -> TableSlot {
+        if self.0.get() & 1 == 0 { TableSlot::First } else { TableSlot::Second }
     }
 }
 
-impl Table {
+impl ChecksumTable {
     /// Reads and verifies the table of a group. Without an id, all blocks are holes.
-    pub(super) fn read(source: &impl Source, group: u64, id: Option<TableId>) -> io::Result<Self> {
+    pub(super) fn read(
+        source: &impl BlockSource,
+        group: u64,
+        id: Option<TableId>,
+    ) -> io::Result<Self> {
         let mut table = Self([0; BLOCK]);
         let Some(id) = id else { return Ok(table) };
         source.read_unverified(&mut table.0, id.offset(group))?;
@@ -179,7 +183,7 @@ impl Table {
         Ok(table)
     }
 
-    pub(super) fn id(&self, slot: Slot) -> TableId {
+    pub(super) fn id(&self, slot: TableSlot) -> TableId {
         const ALWAYS_SET: NonZeroU64 = NonZeroU64::new(2).unwrap();
         TableId(ALWAYS_SET | (xxh3_64(&self.0) & !1) | slot as u64)
     }
@@ -188,22 +192,22 @@ impl Table {
         &self.0
     }
 
-    pub(super) fn get(&self, block: u64) -> Checksum {
-        Checksum(decode_entry(&self.0[entry_of(block)]))
+    pub(super) fn get(&self, block: u64) -> BlockChecksum {
+        BlockChecksum(decode_entry(&self.0[entry_of(block)]))
     }
 
-    pub(super) fn set(&mut self, block: u64, Checksum(bits): Checksum) {
+    pub(super) fn set(&mut self, block: u64, BlockChecksum(bits): BlockChecksum) {
         self.0[entry_of(block)].copy_from_slice(&bits.to_le_bytes());
     }
 
     /// Reads and verifies blocks of this group. A hole reads as zeros, whatever the file has in its place.
     pub(super) fn read_blocks(
         &self,
-        source: &impl Source,
+        source: &impl BlockSource,
         blocks: Range<u64>,
         mut buffer: &mut [u8],
     ) -> io::Result<()> {
-        let is_hole = |block: u64| self.get(block) == Checksum::HOLE;
+        let is_hole = |block: u64| self.get(block) == BlockChecksum::HOLE;
         let mut first = blocks.start;
         while first < blocks.end {
             let alike = (first..blocks.end).take_while(|&block| is_hole(block) == is_hole(first));
@@ -220,10 +224,10 @@ impl Table {
         Ok(())
     }
 
-    fn read_run(&self, source: &impl Source, first: u64, run: &mut [u8]) -> io::Result<()> {
+    fn read_run(&self, source: &impl BlockSource, first: u64, run: &mut [u8]) -> io::Result<()> {
         source.read_unverified(run, layout::block(first))?;
         for (number, block) in (first..).zip(run.chunks(BLOCK)) {
-            if Checksum::of(number, block) != self.get(number) {
+            if BlockChecksum::of(number, block) != self.get(number) {
                 return Err(source.mismatch(layout::block(number)));
             }
         }
@@ -231,7 +235,7 @@ impl Table {
     }
 }
 
-impl Checksum {
+impl BlockChecksum {
     /// Stands for a block that was never written, or was discarded.
     pub(super) const HOLE: Self = Self(0);
 

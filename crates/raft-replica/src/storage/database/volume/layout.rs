@@ -39,13 +39,13 @@ const DATA: u64 = 4;
 
 /// The place of one of the two copies of a table, or of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Slot {
+pub(super) enum TableSlot {
     #[default]
     First,
     Second,
 }
 
-impl Slot {
+impl TableSlot {
     pub(super) fn other(self) -> Self {
         match self {
             Self::First => Self::Second,
@@ -73,12 +73,12 @@ pub(super) fn block(number: u64) -> u64 {
 }
 
 /// Returns the offset of a group's table.
-pub(super) fn table(group: u64, slot: Slot) -> u64 {
+pub(super) fn table(group: u64, slot: TableSlot) -> u64 {
     within(group, TABLE_COPIES + slot as u64)
 }
 
 /// Returns the offset of a block of the index.
-pub(super) fn index_block(number: u64, slot: Slot) -> u64 {
+pub(super) fn index_block(number: u64, slot: TableSlot) -> u64 {
     within(number, INDEX_COPIES + slot as u64)
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::Volume;
 use super::blocks::{BLOCK_BYTES, BlockSet};
-use super::checksums::{Checksum, Commit, Source, Table};
+use super::checksums::{BlockChecksum, BlockSource, ChecksumTable, Commit};
 use super::layout;
 use super::saved::Saved;
 
@@ -82,7 +82,7 @@ impl View {
             let _no_other_tables = volume.syncing.lock();
             volume.current_table(layout::blocks_of(group))
         })?;
-        let has_checksum = |&block: &u64| table.get(block) != Checksum::HOLE;
+        let has_checksum = |&block: &u64| table.get(block) != BlockChecksum::HOLE;
         let may_have_stray_blocks = volume.state.lock().may_have_stray_blocks;
 
         let no_changes = volume.views.lock();
@@ -101,7 +101,7 @@ impl View {
         for run in free.chunk_by(|block, next| block + 1 == *next) {
             volume.file.discard(layout::block(run[0]), run.len() as u64 * BLOCK_BYTES)?;
             let changed = run.iter().copied().filter(has_checksum);
-            volume.state.lock().pending.extend(changed.map(|block| (block, Checksum::HOLE)));
+            volume.state.lock().pending.extend(changed.map(|block| (block, BlockChecksum::HOLE)));
         }
         drop(no_changes);
         if free.iter().any(has_checksum) {
@@ -111,12 +111,12 @@ impl View {
         Ok(())
     }
 
-    fn table(&self, group: u64) -> io::Result<Table> {
-        Table::read(self, group, self.commit.index.get(group))
+    fn table(&self, group: u64) -> io::Result<ChecksumTable> {
+        ChecksumTable::read(self, group, self.commit.index.get(group))
     }
 }
 
-impl Source for View {
+impl BlockSource for View {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         // This needs no lock: a block that changes meanwhile is saved first, and the next step restores it.
         let result = self.volume.stored().read_unverified(buffer, offset);

@@ -78,7 +78,7 @@ fn a_crash_or_a_disk_error_during_a_compaction_loses_nothing_even_with_a_power_c
     let mut random = Rng::with_seed(1);
     for change in 0..changes {
         let disk = original.copy();
-        let fault = if change % 5 == 0 { Fault::Crash } else { Fault::Error };
+        let fault = if change % 5 == 0 { DiskFault::Crash } else { DiskFault::Error };
         disk.inject(disk.changes() + change, fault);
         assert!(compact(&disk.start_process()).is_err());
         disk.cut_power_at_random(&mut random);

@@ -123,7 +123,7 @@ fn a_start_makes_a_checkpoint_durable_that_only_the_page_cache_has() {
         let disk = original.copy();
         let mut process = Process::start(&disk).unwrap();
         process.apply(1).unwrap();
-        disk.inject(disk.changes() + change, Fault::Error);
+        disk.inject(disk.changes() + change, DiskFault::Error);
         if process.checkpoint().is_ok() {
             return;
         }

@@ -32,9 +32,9 @@ const FEW_ELEMENTS: usize = 16;
 
 /// A command as MessagePack values. Its *parts* are the command itself and all values within it, outermost first.
 /// The keys of maps are not parts.
-pub(super) struct Tree(Value);
+pub(super) struct CommandTree(Value);
 
-impl Tree {
+impl CommandTree {
     pub(super) fn decode(mut command: &[u8]) -> Self {
         Self(rmpv::decode::read_value(&mut command).expect("a command is MessagePack"))
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::backup::{RestoreOptions, commands};
 use crate::machine::StoredSnapshot;
 use crate::status::ConditionKind;
-use crate::storage::Fault;
+use crate::storage::DiskFault;
 
 /// The commands for this many rows change 1 MiB, which is five times the reserve.
 const ROWS: u8 = 64;
@@ -72,7 +72,7 @@ fn crashed_inside_batch() -> Databases {
     let mut cluster = crowded(1, 600_000);
     cluster.expects_machine_failures = true;
     propose_rewrites(&mut cluster, 64);
-    cluster.disk(ONE).inject(halfway, Fault::Crash);
+    cluster.disk(ONE).inject(halfway, DiskFault::Crash);
     cluster.run(millis(100));
     cluster.cut_power(ONE);
     assert!(has_checkpoint_inside_batch(&cluster, ONE));

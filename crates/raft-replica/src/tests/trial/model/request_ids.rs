@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{Outcome, Retention};
-use crate::entry::Timestamp;
 use crate::machine::RequestLimits;
 use crate::request_id::RequestId;
 use crate::tests::journal::RESPONSE_BYTES;
+use crate::timestamp::Timestamp;
 
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
