@@ -117,7 +117,7 @@ pub(crate) trait Inlet: Send {
     }
 
     /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or `timeout` is over. Call it
-    /// only after [`receive`](Self::receive) and [`poll_rejection`](Self::poll_rejection) both return `None`.
+    /// only after [`receive`](Self::receive) and [`poll_rejection`](Self::poll_rejection) have returned `None`.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
     /// Sets the keys of the cluster. From now on, the inlet returns no frame that was sent with

@@ -72,7 +72,7 @@ fn check(header: &[u8], body: &[u8]) {
     assert_eq!(lengths.len(), announced);
     let heads = body.len() - lengths.iter().sum::<usize>();
     let is_whole = heads == 0 || (announced * SHORT_HEAD..=announced * LONG_HEAD).contains(&heads);
-    // A fragment yields no envelopes.
+    // A fragment announces no envelopes.
     assert!(is_whole || announced == 0, "messages of {lengths:?} in {} bytes", body.len());
 }
 

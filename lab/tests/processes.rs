@@ -79,7 +79,7 @@ fn with_keys_idle_connections_leave_most_descriptors_to_the_application() -> Res
     for _ in 0..MAX_FILES {
         idle.push(TcpStream::connect(servers.url(TWO))?);
     }
-    // The server accepts connections in order, so its alert shows that it accepted all of them.
+    // The server accepts connections in order, so its alert shows that it has accepted all of them.
     let mut last = TcpStream::connect(servers.url(TWO))?;
     last.set_read_timeout(Some(BOUND))?;
     last.write_all(b"no handshake")?;

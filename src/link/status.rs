@@ -21,7 +21,7 @@ pub(crate) struct PeerStatus {
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
     pub(crate) max_message: u32,
-    /// Whether this server acknowledged everything from the peer, including its goodbye.
+    /// Whether this server has acknowledged everything from the peer, including its goodbye.
     pub(crate) settled: bool,
 }
 

@@ -24,7 +24,7 @@ impl Server {
         Self { process, url, command }
     }
 
-    /// Kills the process unless it already exited, starts a new one, and waits until it listens.
+    /// Kills the process unless it already exited, starts a new one, and waits until the new one listens.
     #[track_caller]
     pub fn restart(&mut self) {
         self.process.kill();

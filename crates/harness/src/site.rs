@@ -145,7 +145,7 @@ impl Site {
         command
     }
 
-    /// Returns the command for one server of `raft-kv` or of a service, with its key, if any.
+    /// Returns the command for one server of `raft-kv` or of a service, including its key if there is one.
     pub fn server_command(
         &self,
         program: impl AsRef<OsStr>,

@@ -18,7 +18,7 @@ pub(crate) struct Routing {
 }
 
 impl Routing {
-    /// Returns the most promising endpoint that a call did not try yet in its current round.
+    /// Returns the most promising endpoint that a call has not yet tried in its current round.
     pub(crate) fn choose(&self, endpoints: &[Endpoint], tried: &[Endpoint]) -> Option<Endpoint> {
         let untried = endpoints.iter().copied().filter(|endpoint| !tried.contains(endpoint));
         untried.min_by_key(|endpoint| {

@@ -67,7 +67,7 @@ impl<'a> ConfigFile<'a> {
         config.with_context(|| format!("{} would be invalid", self.path.display()))
     }
 
-    /// Replaces the file atomically, if the result is valid and the file did not change since it was read.
+    /// Replaces the file atomically, if the result is valid and the file is unchanged since it was read.
     pub fn save(self) -> Result<()> {
         self.edited_config()?;
         if self.text == self.original {

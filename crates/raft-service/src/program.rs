@@ -165,7 +165,7 @@ impl<S: AnyService> Program<S> {
         Self::run_with_options(|NoOptions {}| Ok(self))
     }
 
-    /// Reads a command line that also accepts the options `Own`, and runs the program that `build` makes from them.
+    /// Parses the command line with the additional options `Own`, and runs the program that `build` makes from them.
     ///
     /// The options also work with `--local`. Logging is already set up when `build` is called. If it fails, for example
     /// because a file is missing, the program prints the error and exits with 1.

@@ -114,7 +114,7 @@ impl<S: AnyService> Worker<S> {
             tokio::select! {
                 biased;
                 () = self.leader.wait_until(|leader| leader != Some(self.pid)) => {}
-                // After an error, this server either stopped or diverged, and is about to give up its leadership.
+                // After an error, this server has stopped or diverged, and is about to give up its leadership.
                 Ok(found) = self.replica.wait_for_async(&mut find) => return found,
             }
         }

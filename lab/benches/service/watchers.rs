@@ -1,4 +1,4 @@
-//! Many watchers in one thread. Each uses its own connection, and sends its next long poll as soon as it gets a
+//! Many watchers in one thread. Each keeps a connection open, and sends its next long poll as soon as it gets a
 //! response.
 
 use std::convert::Infallible;

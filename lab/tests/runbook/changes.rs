@@ -99,7 +99,7 @@ fn a_move_to_disk_keeps_each_job_under_its_id() {
     });
 }
 
-/// Runs a test with a cluster of the program `jobs`, after it answered some writes.
+/// Runs a test with a cluster of the program `jobs` that already answered some writes.
 fn with_queue(test: impl FnOnce(&Site, &Load)) {
     let prepare = format!(
         r#""$GENERATE" jobs 8080 '--insecure --tokens clients/tokens --drain 0'

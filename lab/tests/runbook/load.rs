@@ -97,7 +97,7 @@ pub fn fill_until_refused(prefix: &str) {
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a server at its first address, or at its new address after the runbook moved it.
+    /// Connects to a server at its first address, or at its new address once the runbook has moved it.
     pub fn connect(pid: u32) -> io::Result<Self> {
         let connect = |subnet| TcpStream::connect(format!("10.0.{subnet}.{pid}:6379"));
         let stream = connect(0).or_else(|_| connect(1))?;

@@ -165,8 +165,8 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it refused connections for the grace period, and was not heard meanwhile. Frames that
-    /// arrived in the first half of the grace period do not count, since they may have been in flight.
+    /// Marks the peer as down if it kept refusing connections for the grace period, and was not heard meanwhile. Frames
+    /// that arrived in the first half of the grace period do not count, since they may have been in flight.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);

@@ -185,7 +185,7 @@ impl Network {
         }
     }
 
-    /// Returns when [`deliver`](Self::deliver) has something to do.
+    /// Returns when [`deliver`](Self::deliver) is next due.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }

@@ -24,7 +24,7 @@ use crate::trace::log;
 use crate::transport::tls::{Acceptor, Action};
 use crate::transport::{Inlet, Received, Rejected};
 
-/// The token of the waker. No socket has it.
+/// The token of the waker. No socket uses it.
 const WAKER: Token = Token(usize::MAX);
 
 /// How many events one wait takes. The next wait takes the others.
@@ -52,7 +52,7 @@ pub(super) struct TlsInlet {
     /// Closing the waker would cancel its last wake-up, so it stays open when the output thread ends.
     waker: Arc<mio::Waker>,
     listener: Listener,
-    /// Has exactly the connections of the acceptor, once its actions are performed.
+    /// Contains exactly the connections of the acceptor, once its actions are performed.
     connections: BTreeMap<Token, AcceptedSocket>,
     acceptor: Acceptor<Token>,
     lookup: Lookup,
@@ -157,7 +157,7 @@ impl TlsInlet {
         }
     }
 
-    /// Sends bytes of a handshake. They are few, so only a lost connection has no space for them.
+    /// Sends bytes of a handshake. They are few, so they always fit unless the connection is lost.
     fn send(&mut self, id: Token, mut bytes: &[u8]) {
         let Some(connection) = self.connections.get(&id) else { return };
         if stream::write(&connection.socket, &mut bytes).is_err() {
@@ -171,7 +171,7 @@ impl TlsInlet {
         self.acceptor.handle_lost(id);
     }
 
-    /// Returns how long the inlet has nothing to do if there is no event.
+    /// Returns how long the inlet may sleep if there is no event.
     fn idle_time(&self) -> Option<Duration> {
         if self.acceptor.has_input() || !self.rejections.is_empty() {
             return Some(Duration::ZERO);

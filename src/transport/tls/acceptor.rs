@@ -25,7 +25,7 @@ pub(super) const START_GRACE: Duration = Duration::from_secs(1);
 /// The shortest time between two lookups of the peers' urls. Anyone can cause one.
 pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many connections a peer may have. It uses one, but the loss of earlier ones can go unnoticed.
+/// How many connections a peer may keep open. It uses one, but the loss of earlier ones can go unnoticed.
 pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 
 /// Authenticates incoming connections, and decrypts their frames. An `Id` names a connection.
@@ -44,18 +44,18 @@ pub(crate) struct Acceptor<Id> {
     next_lookup: Instant,
     /// All unauthenticated connections.
     admission: PendingConnections<Id>,
-    /// Those of them that have had a time slice.
+    /// Those of them that already got a time slice.
     handshakes: BTreeMap<Id, Box<Handshake>>,
-    /// No handshake has a time slice before this time.
+    /// No handshake gets a time slice before this time.
     opens_at: Instant,
     established: BTreeMap<Id, Established>,
-    /// The established connections that have bytes, in the order in which they are read.
+    /// The established connections with bytes to read, in the order in which they are read.
     readable: VecDeque<Id>,
     actions: VecDeque<Action<Id>>,
     frames: VecDeque<Decrypted>,
 }
 
-/// A frame that the caller has not taken yet.
+/// A frame that is waiting for the caller to take it.
 struct Decrypted {
     peer: PeerIdentity,
     received: Received,
@@ -85,7 +85,7 @@ struct Established {
 }
 
 impl<Id: Copy + Ord> Acceptor<Id> {
-    /// Accepts frames whose bodies have up to `max_body` bytes.
+    /// Accepts frames whose bodies are up to `max_body` bytes long.
     pub(crate) fn new(
         keys: Arc<Keyring>,
         addresses: PeerAddresses,
@@ -125,7 +125,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Notes that a connection has bytes, or has ended.
+    /// Notes that a connection is readable, or was closed.
     pub(crate) fn handle_readable(&mut self, id: Id) {
         let Some(connection) = self.established.get_mut(&id) else {
             self.admission.handle_readable(id);
@@ -144,8 +144,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         Some(id)
     }
 
-    /// Returns the unauthenticated connection that the caller reads next, unless handshakes have used up
-    /// their time. The caller then calls [`end_slice`](Self::end_slice).
+    /// Returns the unauthenticated connection that the caller reads next, unless the handshakes' share of the time is
+    /// used up. The caller then calls [`end_slice`](Self::end_slice).
     pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         if now < self.opens_at {
             return None;
@@ -199,7 +199,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         self.keys = keys;
     }
 
-    /// Closes the connections whose handshake has timed out.
+    /// Closes the connections whose handshake timed out.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         while let Some(id) = self.admission.expired(now) {
             self.reject(id, Rejection::Handshake);
@@ -271,7 +271,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Closes the longest idle connection of a peer that has reached its limit.
+    /// Closes the longest idle connection of a peer that reached its limit.
     fn free_slot_for(&mut self, peer: Pid) {
         let connections = self.established.iter().filter(|(_, it)| it.peer.pid == peer);
         if connections.clone().count() < CONNECTIONS_PER_PEER {

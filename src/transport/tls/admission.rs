@@ -1,8 +1,7 @@
 //! Decides which unauthenticated connections stay, and when each may use the processor.
 //!
-//! A connection waits in one of two pools, by its [`Origin`]. Each pool has its own slots and its
-//! own share of the time, so a flood from elsewhere cannot displace or delay a handshake from a
-//! peer's address.
+//! A connection waits in one of two pools, by its [`Origin`]. Each pool gets its own slots and its own share of the
+//! time, so a flood from elsewhere cannot displace or delay a handshake from a peer's address.
 //!
 //! Within a pool, the address with the most connections loses a slot first, and is served last. A
 //! flood from a few addresses therefore cannot keep out a peer whose address is unknown.
@@ -54,7 +53,7 @@ pub(crate) struct TimeSlice<Id> {
 
 /// All unauthenticated connections of a server. An `Id` names a connection.
 pub(super) struct PendingConnections<Id> {
-    /// Has exactly the connections of both pools.
+    /// Contains exactly the connections of both pools.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
@@ -82,12 +81,12 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.sources.get(&id).copied()
     }
 
-    /// Returns the connection to close if a pool has more than this many.
+    /// Returns the connection to close if a pool holds more than this many.
     pub(super) fn surplus(&mut self, origin: Origin, slots: usize) -> Option<Id> {
         self.pool(origin).surplus(slots)
     }
 
-    /// Returns a connection whose handshake has timed out.
+    /// Returns a connection whose handshake timed out.
     pub(super) fn expired(&self, now: Instant) -> Option<Id> {
         let mut oldest = self.peer_addresses.oldest().chain(self.elsewhere.oldest());
         oldest.find(|slot| now >= slot.deadline).map(|slot| slot.id)
@@ -115,7 +114,7 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.pool(slice.origin).charge(slice.origin.cost(length), slice.began);
     }
 
-    /// Returns when a connection times out or may have a time slice.
+    /// Returns when a connection times out or may get a time slice.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
         due.into_iter().flatten().min()
@@ -170,7 +169,7 @@ impl<Id: Copy + Ord> Pool<Id> {
         self.queues.values().filter_map(VecDeque::front)
     }
 
-    /// Returns the oldest connection of the address that has the most, if there are too many.
+    /// If there are too many connections, returns the oldest one from the address with the most.
     fn surplus(&self, slots: usize) -> Option<Id> {
         if self.len <= slots {
             return None;
@@ -188,7 +187,7 @@ impl<Id: Copy + Ord> Pool<Id> {
         }
     }
 
-    /// Returns the oldest readable connection of the address that has the fewest, if there is time.
+    /// If there is time, returns the oldest readable connection from the address with the fewest.
     fn take_readable(&mut self, now: Instant) -> Option<Id> {
         if self.paid_until > now + BURST {
             return None;
@@ -213,7 +212,7 @@ impl<Id: Copy + Ord> Pool<Id> {
         if !needs_slice {
             return Some(deadline);
         }
-        // If the machine has only just started, the clock cannot go back so far.
+        // If the machine only just booted, the clock cannot go back so far.
         let next_slice = self.paid_until.checked_sub(BURST).unwrap_or(self.paid_until);
         Some(deadline.min(next_slice))
     }

@@ -1,4 +1,4 @@
-//! Rejects new connections while the process has no file descriptors left.
+//! Rejects new connections while the process is out of file descriptors.
 //!
 //! libzmq would try to accept the same connection again and again, without a pause.
 
@@ -20,7 +20,7 @@ use super::monitor::SocketMonitor;
 use crate::trace::log;
 use crate::transport::net::ClosedInChildren;
 
-/// How often to check whether the process has descriptors left.
+/// How often to check whether the process ran out of descriptors.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long connections are rejected after a check that found none. The next check may be late.
@@ -37,7 +37,7 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// Duplicates the descriptor of a socket that has just been bound. `monitor` follows that socket.
+    /// Duplicates the descriptor of a socket that was just bound. `monitor` follows that socket.
     #[allow(unsafe_code, reason = "libzmq returns only the number of its descriptor")]
     pub(super) fn new(_bound: &zmq::Socket, monitor: &mut SocketMonitor) -> io::Result<Self> {
         let number = monitor.await_listening()?;
@@ -57,7 +57,7 @@ impl Descriptors {
         self.is_exhausted.then_some(CHECK_INTERVAL)
     }
 
-    /// Rejects new connections if the process has no descriptors left.
+    /// Rejects new connections if the process is out of descriptors.
     pub(super) fn check(&mut self) {
         let now = Instant::now();
         if now < self.next_check {
@@ -79,8 +79,8 @@ impl Descriptors {
 
 /// Starts a thread that accepts and closes all new connections for some time.
 ///
-/// `accept` needs a free descriptor, and any thread could take the only one. The new thread therefore gets a
-/// descriptor table of its own. This function returns only when it has one.
+/// `accept` needs a free descriptor, and any thread could take the only one. The new thread therefore gets a descriptor
+/// table of its own. This function returns only after that table exists.
 #[allow(unsafe_code, reason = "the descriptor passes to another table")]
 fn start_rejecting(listener: &OwnedFd) -> io::Result<()> {
     let number = listener.as_raw_fd();
@@ -152,7 +152,7 @@ mod tests {
         start_rejecting(&descriptor).unwrap();
         rustix::io::dup3(&applications, &mut descriptor, rustix::io::DupFlags::CLOEXEC).unwrap();
 
-        // A connection that its listener has never accepted would be reset instead.
+        // A connection that its listener never accepted would be reset instead.
         assert_eq!(to_server.read(&mut [0]).unwrap(), 0);
         applications.accept().unwrap();
     }

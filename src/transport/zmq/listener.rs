@@ -41,7 +41,7 @@ pub(super) struct Listener {
 impl Listener {
     /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine.
     ///
-    /// If the machine does not have an IPv6 address yet, this waits for it for some seconds.
+    /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
     pub(super) fn bind(
         context: Arc<zmq::Context>,
         endpoint: &str,
@@ -77,7 +77,7 @@ impl Listener {
         &self.socket
     }
 
-    /// Returns the next connection that libzmq itself has rejected.
+    /// Returns the next connection that libzmq itself rejected.
     pub(super) fn poll_rejection(&mut self) -> Option<Rejected> {
         if !self.monitor.poll_failed_handshake() {
             return None;
@@ -85,8 +85,8 @@ impl Listener {
         Some(Rejected { reason: Rejection::Handshake, address: None })
     }
 
-    /// Waits on the file descriptors of the sockets, which takes one system call instead of five. A
-    /// descriptor shows new messages only after its socket has returned `None`.
+    /// Waits on the file descriptors of the sockets, which takes one system call instead of five. A descriptor shows
+    /// new messages only after its socket returns `None`.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         if let Some(descriptors) = &mut self.descriptors {
             descriptors.check();
@@ -117,7 +117,7 @@ impl Listener {
     fn unbind(&mut self) -> io::Result<()> {
         // The duplicate of the descriptor would keep the address in use.
         self.descriptors = None;
-        // libzmq has changed the name of the endpoint.
+        // libzmq changed the name of the endpoint.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
         self.socket.unbind(&name)?;
         self.monitor.await_closed(CLOSE_TIMEOUT)

@@ -8,7 +8,7 @@ use zmq::SocketEvent;
 
 use super::socket::{next_part, poll};
 
-/// The address of the monitor. A context has one listening socket at most.
+/// The address of the monitor. A context contains one listening socket at most.
 const ENDPOINT: &str = "inproc://monitor";
 
 /// The events that libzmq reports.
@@ -22,8 +22,8 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Follows the events of one socket.
 pub(super) struct SocketMonitor {
     events: zmq::Socket,
-    /// Whether there may be an event. Otherwise reading costs no system call. The file descriptor
-    /// of `events` is edge-triggered: it shows new events only after a read has found none.
+    /// Whether there may be an event. Otherwise reading costs no system call. The file descriptor of `events` is
+    /// edge-triggered: it shows new events only after a read finds none.
     is_ready: bool,
 }
 
@@ -41,7 +41,7 @@ impl SocketMonitor {
     /// Stops the monitor. Call this before the socket is closed. Otherwise libzmq's I/O thread blocks
     /// forever when it reports an event that is no longer read.
     pub(super) fn stop(socket: &zmq::Socket) {
-        // A monitor without events replaces it. If that fails, the socket has no monitor at all.
+        // A monitor without events replaces it. If that fails, the socket is left without a monitor.
         let _ = socket.monitor(&format!("{ENDPOINT}-none"), 0);
     }
 
@@ -50,7 +50,7 @@ impl SocketMonitor {
         self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL).is_some()
     }
 
-    /// Returns the number of the descriptor on which the socket has just begun to listen.
+    /// Returns the number of the descriptor on which the socket just began to listen.
     pub(super) fn await_listening(&mut self) -> io::Result<RawFd> {
         self.await_event(SocketEvent::LISTENING, LISTEN_TIMEOUT)
     }

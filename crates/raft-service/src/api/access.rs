@@ -12,16 +12,16 @@ use super::tokens::{Right, Token, Tokens};
 use crate::caller::Caller;
 use crate::failure::{Code, Failure};
 
-/// Who may call an [`Api`](crate::Api). The probes `/ready` and `/live` are open to all.
+/// Decides who may call an [`Api`](crate::Api). The probes `/ready` and `/live` are open to all.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Access {
     /// Every program that reaches the port, but no web page of another site. Use this at a loopback address.
     ///
-    /// A web page can point its own name at this machine (DNS rebinding). To prevent that attack,
-    /// the `Host` of a request must be `localhost`, an IP address, or the host of a `public_url` in
-    /// the configuration. The same holds for an `Origin`, whose address must also be a loopback
-    /// address, unless the program has [allowed](crate::Program::allow_origin) it.
+    /// A web page can point its own name at this machine (DNS rebinding). To prevent that attack, the `Host` of a
+    /// request must be `localhost`, an IP address, or the host of a `public_url` in the configuration. The same holds
+    /// for an `Origin`, whose address must also be a loopback address, unless the program
+    /// [allows](crate::Program::allow_origin) it.
     Loopback,
     /// Clients with a bearer token.
     Tokens(Tokens),
@@ -29,7 +29,7 @@ pub enum Access {
     Anyone,
 }
 
-/// What the sender of a request has proved.
+/// The authorization that the sender of a request proved.
 pub(super) enum Grant<'a> {
     /// The server runs without tokens.
     Open,

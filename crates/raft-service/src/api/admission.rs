@@ -21,7 +21,7 @@ pub(super) const REQUEST_LIMITS: Limits = Limits { small_requests: 8_192, large_
 /// The largest body of a small request.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// Small and large requests have separate limits. Otherwise a few large ones could keep out all others.
+/// Small and large requests count against separate limits. Otherwise a few large ones could keep out all others.
 #[derive(Debug)]
 pub(super) struct RequestLimiter {
     small_requests: Arc<Semaphore>,
@@ -32,11 +32,11 @@ pub(super) struct RequestLimiter {
 pub(super) struct Limits {
     /// How many small requests may wait.
     pub small_requests: usize,
-    /// How many bytes the bodies of all other requests may have.
+    /// The limit in bytes for the bodies of all other requests.
     pub large_bytes: usize,
 }
 
-/// A body that counts towards a limit, for as long as a task or a queue has it.
+/// A body that counts towards a limit, for as long as a task or a queue holds it.
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub payload: Payload,

@@ -66,7 +66,7 @@ impl Commands {
             *self.last_refusal.lock() = Some(Instant::now());
             return Err(self.refusal());
         };
-        // The cluster keeps working on a command whose client has given up, so it must keep counting.
+        // The cluster keeps working on a command whose client gave up, so it must keep counting.
         let execution =
             self.pool.spawn_to_completion(self.execution(caller, id, command, in_flight));
         tokio::select! {
@@ -76,7 +76,7 @@ impl Commands {
         }
     }
 
-    /// Waits until a proposed command has no prospect of a response. As long as earlier commands finish, it will
+    /// Waits until a response to a proposed command becomes unlikely. As long as earlier commands finish, it will
     /// finish too. Giving up then would discard its response, and the retry would add to the load.
     async fn give_up(&self, arrival: Instant) {
         sleep_until(arrival + REQUEST_TIMEOUT).await;

@@ -1,8 +1,9 @@
 //! Limits how many commands are in flight, which means proposed and not yet answered.
 //!
 //! A proposed command cannot be taken back, and neither its cost nor the size of its response is known in advance. The
-//! limit therefore follows the commands that have just finished. It grows by one with each of them, like TCP's window in
-//! slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see [`Measurement::next_limit`].
+//! limit therefore follows the commands that finished most recently. It grows by one with each of them, like TCP's
+//! window in slow start (RFC 5681, §3.1), unless that command shows that a lower limit is better: see
+//! [`Measurement::next_limit`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,17 +33,17 @@ const TARGET_LATENCY: Duration = Duration::from_millis(1_500);
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimit {
     state: Mutex<State>,
-    /// The permits that no command has. Commands get them in the order of their arrival.
+    /// The permits that no command holds. Commands get them in the order of their arrival.
     free_permits: Semaphore,
 }
 
 #[derive(Debug)]
 struct State {
     limit: usize,
-    /// How many permits exist. After the limit has fallen, the surplus ones disappear as they return.
+    /// How many permits exist. After the limit falls, the surplus ones disappear as they return.
     permits: usize,
     in_flight: usize,
-    /// When a command has last finished, or has started while none was in flight.
+    /// When a command last finished, or started while none was in flight.
     last_progress: Instant,
 }
 
@@ -59,7 +60,7 @@ pub(super) struct InFlight {
     load: usize,
 }
 
-/// What a finished command has shown.
+/// The measurements of a finished command.
 struct Measurement {
     /// How many commands were in flight together with it.
     load: usize,
@@ -87,7 +88,7 @@ impl ConcurrencyLimit {
         Permit(Arc::clone(self))
     }
 
-    /// Returns for how long the commands in flight have made no progress.
+    /// Returns the time since the commands in flight last made progress.
     pub(super) fn stall(&self) -> Duration {
         let state = self.state.lock();
         if state.in_flight == 0 { Duration::ZERO } else { state.last_progress.elapsed() }

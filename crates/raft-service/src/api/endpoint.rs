@@ -55,7 +55,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Returns the response to a request that has failed.
+    /// Returns the response to a failed request.
     pub(super) fn failed(self, failure: &Failure) -> Response {
         let mut response = match self {
             Self::Command => response::failed_command(failure),

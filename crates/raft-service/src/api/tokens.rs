@@ -37,7 +37,7 @@ pub(crate) struct Token {
     pub(super) caller: Caller,
 }
 
-/// What a request needs, or what a token allows. A greater right includes the lesser one.
+/// The right that a request needs, or that a token grants. A greater right includes the lesser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Right {
     Read,
@@ -61,16 +61,16 @@ enum ParseError {
 impl Tokens {
     /// Reads a file with one token per line. Empty lines and lines that begin with `#` are skipped.
     ///
-    /// A token has 16 to 512 visible ASCII characters, and `openssl rand -hex 32` creates a good one. It may be followed
-    /// by `read`, which allows only queries and metrics, and by `name=NAME`, which names its [`Caller`].
+    /// A token consists of 16 to 512 visible ASCII characters, and `openssl rand -hex 32` creates a good one. It may be
+    /// followed by `read`, which allows only queries and metrics, and by `name=NAME`, which names its [`Caller`].
     ///
     /// A [`Server`](crate::Server) reloads its file when that changes. An [`Api`](crate::Api) under your own server
-    /// keeps the tokens that this function has read.
+    /// keeps the tokens that this function read.
     ///
     /// # Errors
     ///
-    /// If the file cannot be read, has another kind of line, or gives one token different rights or names. A file
-    /// without tokens is valid, and admits nobody.
+    /// If the file cannot be read, contains a line in any other format, or gives one token different rights or names. A
+    /// file without tokens is valid, and admits no caller.
     pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
         let file = Reloadable::load(TokenFile(file.as_ref().to_owned()))?;
         Ok(Self { file, changes: watch::Sender::default() })
@@ -101,7 +101,7 @@ impl Tokens {
 
     /// Waits until [`contains`](Self::contains) is false.
     pub(super) async fn removed(&self, token: &Token) {
-        // This cannot fail, since `self` has a sender.
+        // This cannot fail, since `self` holds a sender.
         let _ = self.changes.subscribe().wait_for(|()| !self.contains(token)).await;
     }
 }

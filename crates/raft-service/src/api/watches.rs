@@ -5,8 +5,8 @@
 //! after a read index of its own, and never goes backwards after a failover.
 //!
 //! Two rules bound the cost, however often the state changes. A pause after each round limits the time spent on
-//! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP. A waiting
-//! watcher gets its answer without that delay. Only its return has to wait, and it then skips some answers.
+//! evaluations. The [`Pacer`] limits how often watchers return, and with that the time spent on HTTP. A waiting watcher
+//! gets its answer without that delay. Only its return is delayed, and it then skips some answers.
 
 use std::collections::HashMap;
 use std::mem;
@@ -73,8 +73,8 @@ impl Watches {
         Self { queries, metrics, admission, pacer, arrivals: OnceLock::new() }
     }
 
-    /// Returns the first answer with another digest. Returns `None` if the time has ended, and a linearizable read has
-    /// then found the same digest.
+    /// Returns the first answer with another digest. Returns `None` if the wait times out, and a linearizable read then
+    /// still finds the same digest.
     pub(super) async fn watch(
         &self,
         caller: Caller,
@@ -89,7 +89,7 @@ impl Watches {
         if let Ok(answer) = timeout(wait, self.next_answer(&query, Some(watch.unless))).await {
             return answer.map(Some);
         }
-        // The copy may have fallen behind meanwhile. A server that is cut off must not report that nothing has changed.
+        // The copy may have fallen behind meanwhile. A server that is cut off must not report that nothing changed.
         let last_answer = timeout(REQUEST_TIMEOUT, self.next_answer(&query, None)).await;
         let answer = last_answer.map_err(|_| Failure::timed_out())??;
         Ok((answer.digest != watch.unless).then_some(answer))
@@ -164,7 +164,7 @@ async fn run_rounds(
 #[derive(Default)]
 struct Topics {
     by_query: HashMap<Payload, Topic>,
-    /// The last round has seen at least this index.
+    /// The last round saw at least this index.
     index: u64,
 }
 
@@ -181,7 +181,7 @@ impl Topics {
         topic.has_new_watchers = true;
     }
 
-    /// Evaluates the queries that may have news for a watcher. This runs the user's code.
+    /// Evaluates the queries whose answers may be new to a watcher. This runs the user's code.
     fn evaluate(&mut self, queries: &Queries, metrics: &Metrics) {
         self.sweep();
         let index = queries.backend.applied_index();
@@ -196,7 +196,7 @@ impl Topics {
         });
     }
 
-    /// Forgets the watchers whose requests have ended.
+    /// Forgets the watchers whose requests ended.
     fn sweep(&mut self) {
         self.by_query.retain(|_, topic| {
             topic.watchers.retain(|watcher| !watcher.reply.is_closed());

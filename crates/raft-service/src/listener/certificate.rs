@@ -109,7 +109,7 @@ impl Chain {
         ends.min().unwrap_or(u64::MAX)
     }
 
-    /// Fails if a certificate of the chain has expired, or is not valid yet.
+    /// Fails if a certificate of the chain is expired, or is not valid yet.
     pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), Error> {
         for (number, CertificateFields { not_before, not_after, .. }) in (1..).zip(&self.fields) {
             if now.as_secs() < not_before.unix_duration().as_secs() {
@@ -151,7 +151,7 @@ fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<CertificateFie
 }
 
 fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
-    // rustls has one error for all keys that it cannot use, so it does not help the operator.
+    // rustls returns the same error for all keys that it cannot use, so it does not help the operator.
     provider().key_provider.load_private_key(key.clone_key()).map_err(|_| {
         let found = x509::unsupported_kind(key);
         let found = found.as_deref().unwrap_or("corrupt, or of an unsupported kind");

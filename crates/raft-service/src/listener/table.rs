@@ -1,14 +1,15 @@
-//! Decides which connections to close, and which uploads may proceed. It has no sockets and no clock.
+//! Decides which connections to close, and which uploads may proceed. It uses neither sockets nor a clock.
 //!
 //! A full server that refused new connections would be easy to block, probes included. It therefore closes old ones
-//! instead: those that have waited longest for their clients. An honest request is young, since it arrives at once.
+//! instead: those that spent the longest time waiting for their clients. An honest request is young, since it arrives
+//! at once.
 //!
 //! That does not hold for an *upload*, which is a large body. If many uploads share a slow line,
 //! the oldest one is the closest to its end. The server therefore reads only a few uploads at a
 //! time, and lets the others wait.
 //!
-//! An idle connection has no deadline. Whatever deadline the server chose, some proxy would keep
-//! its connections for longer, and would now and then send a request just as the server closes.
+//! An idle connection never times out. Whatever deadline the server chose, some proxy would keep its connections for
+//! longer, and would now and then send a request just as the server closes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem;
@@ -26,10 +27,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far an upload may fall behind the minimum rate while others are queued.
 const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 
-/// How many bytes all incomplete requests and handshakes may have, apart from uploads.
+/// How many bytes all incomplete requests and handshakes may buffer, apart from uploads.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
 
-/// How many bytes the uploads that proceed may have together.
+/// How many bytes the uploads that proceed may buffer in total.
 const MAX_UPLOADING_BYTES: usize = 16 << 20;
 
 /// The most that one upload reserves. It is also the reservation for a body of unknown length.
@@ -39,15 +40,14 @@ pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 /// would otherwise only replace each other.
 const RESERVE_RATIO: usize = 16;
 
-/// The phases of connections that are cheap to close, because the server has invested no work for
-/// the caller.
+/// The phases of connections that are cheap to close, because the server has not yet done any work for the caller.
 const EXPENDABLE: [Phase; 4] = [Phase::Receiving, Phase::Queued, Phase::Sending, Phase::Idle];
 const BUSY: [Phase; 3] = [Phase::Uploading, Phase::Working, Phase::Delivering];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ConnectionId(u64);
 
-/// What a connection waits for.
+/// The step that a connection is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// The client must complete a request. A new connection begins here.
@@ -56,7 +56,7 @@ enum Phase {
     Queued,
     /// The client must send its upload at the minimum rate.
     Uploading,
-    /// The server must respond. Each handler has a deadline of its own.
+    /// The server must respond. Each handler enforces its own deadline.
     Working,
     /// A caller, which is a client with a valid token, must read because the socket is full.
     Delivering,
@@ -76,10 +76,10 @@ pub(super) enum Activity {
     Flushed,
 }
 
-/// Who gets a response.
+/// The recipient of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
-    /// The request has passed the check of its token, if there is one. The response may be that of an applied command.
+    /// The request passed the check of its token, if there is one. The response may be that of an applied command.
     Caller,
     Anyone,
 }
@@ -107,7 +107,7 @@ struct Connection {
     received_bytes: usize,
     /// The expected size of the latest upload.
     reserved_bytes: usize,
-    /// Who gets the latest response.
+    /// The recipient of the latest response.
     recipient: Recipient,
     /// A queued upload proceeds when this is dropped.
     hold_upload: Option<oneshot::Sender<()>>,
@@ -183,7 +183,7 @@ impl Table {
         self.start_uploads(now);
     }
 
-    /// Closes the connections that have missed a deadline.
+    /// Closes the connections that missed a deadline.
     pub(super) fn expire(&mut self, now: Instant) {
         let is_contended = !self.queues[Phase::Queued as usize].is_empty();
         let max_lag = if is_contended { MAX_LAG_WHILE_OTHERS_WAIT } else { min_rate::MAX_LAG };

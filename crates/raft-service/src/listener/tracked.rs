@@ -26,10 +26,10 @@ pub(super) struct Tracker {
     pub address: SocketAddr,
     table: Arc<Mutex<Table>>,
     id: ConnectionId,
-    /// A write has blocked since the last flush.
+    /// A write blocked since the last flush.
     is_blocked: AtomicBool,
     flushed: Notify,
-    /// The body of the latest request has not been read to its end.
+    /// The body of the latest request was not read to its end.
     has_unread_body: AtomicBool,
 }
 
@@ -64,7 +64,7 @@ impl Tracker {
         self.has_unread_body.load(Ordering::Relaxed)
     }
 
-    /// Waits until the socket has taken all earlier responses.
+    /// Waits until the socket accepts all earlier responses.
     pub(super) async fn wait_until_flushed(&self) {
         while self.is_blocked.load(Ordering::Relaxed) {
             self.flushed.notified().await;
@@ -89,7 +89,7 @@ impl Drop for Tracker {
 pub(super) struct TrackedSocket {
     socket: TcpStream,
     tracker: Arc<Tracker>,
-    /// Counts the file descriptor, which closes a moment after the table has dropped the connection.
+    /// Counts the file descriptor, which closes a moment after the table drops the connection.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -181,7 +181,7 @@ impl TrackedBody {
     pub(super) fn new(body: Incoming, tracker: Arc<Tracker>) -> Self {
         let is_empty = body.is_end_stream();
         tracker.has_unread_body.store(!is_empty, Ordering::Relaxed);
-        // A pipelined request has arrived during an earlier one, so its deadline has not begun yet.
+        // A pipelined request arrived during an earlier one, so its deadline is not running yet.
         let activity =
             if is_empty { Activity::RequestComplete } else { Activity::Received { bytes: 0 } };
         tracker.record(activity);
@@ -195,7 +195,7 @@ impl TrackedBody {
             }
         }
         if let Progress::Queued(released) = &mut self.progress {
-            // The channel has no message, and only disconnects.
+            // The channel carries no message, and only disconnects.
             let _ = ready!(Pin::new(released).poll(cx));
             self.progress = Progress::Uploading;
         }

@@ -82,7 +82,7 @@ impl Cluster {
         Self { urls, certificate, servers, _site: site }
     }
 
-    /// Returns the builder of a client that trusts the servers, without a token so far.
+    /// Returns the builder of a client that trusts the servers. It sets no token.
     pub fn builder(&self, urls: &[String]) -> Builder {
         Client::builder(urls).root_certificate(self.certificate.as_str())
     }

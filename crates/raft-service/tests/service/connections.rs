@@ -120,7 +120,7 @@ fn converse(connection: &mut Connection, exchanges: &[Exchange], random: &mut Rn
     for pipeline in exchanges.chunk_by(|_, next| next.bytes.len() < LARGE_BYTES) {
         for exchange in pipeline {
             let (first, second) = exchange.bytes.split_at(random.usize(..exchange.bytes.len()));
-            // A write fails only after the server answered an earlier request and closed the connection.
+            // A write fails only after the server has answered an earlier request and closed the connection.
             let _ = connection.write(first).and_then(|()| connection.write(second));
         }
         for exchange in pipeline {

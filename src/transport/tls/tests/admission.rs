@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::*;
 use crate::transport::tls::acceptor::{LOOKUP_INTERVAL, START_GRACE};
 
-/// The connection of the peer. Those of a flood have higher ids.
+/// The connection of the peer. Those of a flood get higher ids.
 const PEER: usize = 0;
 
 /// The time that one step of a handshake takes.
@@ -25,7 +25,7 @@ fn stranger(number: usize) -> IpAddr {
 }
 
 impl Bench {
-    /// Opens a connection whose first bytes have arrived.
+    /// Opens a connection whose first bytes are ready to read.
     fn arrive(&mut self, id: usize, address: IpAddr) {
         self.acceptor.handle_connected(id, Some(address), self.now);
         self.acceptor.handle_readable(id);
@@ -53,8 +53,8 @@ impl Bench {
         served
     }
 
-    /// Connects the peer at a round trip of 200 ms, during a flood. Returns whether it is served at once,
-    /// and still has its place after the round trip.
+    /// Connects the peer at a round trip of 200 ms, during a flood. Returns whether it is served at once, and still
+    /// holds its slot after the round trip.
     fn admits_peer_during_flood(&mut self, address: AddressOf) -> bool {
         self.flood(100..2_000, address);
         self.arrive(PEER, PEER_ADDRESS);

@@ -189,7 +189,7 @@ impl Producer<'_> {
 
     /// Waits until all unacknowledged messages to a removed peer return.
     fn await_returns(&self, at: usize) -> Result<()> {
-        // When this undeliverable message leaves the outbox, all earlier ones were already handled.
+        // When this undeliverable message leaves the outbox, all earlier ones have been handled.
         self.outbox.send(Envelope::to(self.server.pid(), ""))?;
         let outstanding = || {
             // While the channel of events is full, returned messages are only counted.
