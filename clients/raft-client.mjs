@@ -24,12 +24,12 @@ const DISTRUST = 10_000;
 // For how long the client counts on from one reading of the cluster's time.
 const MAX_CLOCK_AGE = 10_000;
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
-// The errors with which Node reports that it has sent nothing. Browsers do not tell.
+// The errors with which Node reports that it sent nothing. Browsers do not tell.
 const CONNECT_ERRORS = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
 /**
- * The call has no result. A command was not applied, unless a proxy or the browser has repeated the request by itself.
+ * The call has no result. A command was not applied, unless a proxy or the browser repeated the request by itself.
  *
  * `status` and `code` are those of the last error, such as 400 and "refused". They are undefined if it had no response.
  */
@@ -47,7 +47,7 @@ export class Failed extends Error {
  * The command may have been applied, or may be applied later. Continue with `propose(command, error.id)`.
  *
  * `status` and `code` are as in `Failed`. After "expired", "response_lost", "invalid_response" or "reused", only a query
- * can show what has happened.
+ * can show what happened.
  */
 export class Unknown extends Error {
   name = "Unknown";
@@ -123,7 +123,7 @@ export class Client {
   /**
    * Yields the current answer, and then each different one. It may skip some, but never goes backwards.
    *
-   * Throws `Failed` if the query is refused, or if no server has answered for the client's `timeout`.
+   * Throws `Failed` if the query is refused, or if no server answers within the client's `timeout`.
    *
    * @param {Query} query
    * @param {{signal?: AbortSignal}} [options] The `signal` ends the watch without an error.
@@ -198,7 +198,7 @@ export class Client {
         const reply = await this.#attempt(server, request, timeout, deadline);
         yield reply;
         if (!reply.isTransient) return;
-        // Repeating a slow request as often as before would add to the load that has made it slow.
+        // Repeating a slow request as often as before would add to the load that made it slow.
         if (reply.hasTimedOut) timeout *= 2;
       }
       await sleep(pause);
@@ -306,7 +306,7 @@ function parseError(url, status, body) {
   return {
     status,
     error: new Failed(`${url}: ${status} ${problem?.detail ?? ""}`.trimEnd(), status, problem?.code),
-    // An id that is ahead of the cluster becomes valid when its time has come.
+    // An id that is ahead of the cluster becomes valid once the cluster catches up.
     isTransient: TRANSIENT_STATUSES.includes(status) || problem?.code === "wrong_clock",
     hadNoEffect: problem?.this_attempt_applied === "no",
   };

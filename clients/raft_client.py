@@ -173,7 +173,7 @@ class Client:
                 yield reply
                 if not reply.is_transient:
                     return
-                # Repeating a slow request as often as before would add to the load that has made it slow.
+                # Repeating a slow request as often as before would add to the load that made it slow.
                 if time.monotonic() - started >= timeout:
                     timeout *= 2
             time.sleep(pause)
@@ -309,7 +309,7 @@ class _Server:
         return _Reply(
             status=status,
             error=Failed(f"{self.url}: {status} {problem.get('detail', '')}".rstrip(), status, code),
-            # An id that is ahead of the cluster becomes valid when its time has come.
+            # An id that is ahead of the cluster becomes valid once the cluster catches up.
             is_transient=status in _TRANSIENT_STATUSES or code == "wrong_clock",
             had_no_effect=problem.get("this_attempt_applied") == "no",
         )

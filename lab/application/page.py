@@ -38,7 +38,7 @@ with Servers("jobs", 3, callers=["red", "blue"]) as servers, sync_playwright() a
     add_job(page, "Resize the product photos")
     expect(page.locator("#ready li")).to_contain_text(["Resize the product photos"])
 
-    # This server has also served the page, so all further requests go to other origins.
+    # This server also served the page, so all further requests go to other origins.
     servers.kill(leader)
     task = "Mail <ada@example.com>"
     client.propose({"Enqueue": {"team": "red", "task": task, "delay_seconds": 0}})

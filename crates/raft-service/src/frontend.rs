@@ -18,7 +18,8 @@ use crate::listener::{Certificate, Listener};
 use crate::stop::Stop;
 use crate::worker::Workers;
 
-/// How many clients may be connected. It leaves room beside the most watchers.
+/// How many clients may be connected. This exceeds the maximum number of watchers, so that other clients can still
+/// connect.
 const MAX_CONNECTIONS: u32 = 11_264;
 const MAX_MONITORING_CONNECTIONS: u32 = 64;
 

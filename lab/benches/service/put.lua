@@ -1,4 +1,4 @@
--- A script for wrk. Each request puts a new value, and has a new UUIDv7 as its id.
+-- A script for wrk. Each request puts a new value, with a new UUIDv7 as its id.
 -- The arguments are the first key, the number of keys, and a random seed.
 
 local ffi = require("ffi")
