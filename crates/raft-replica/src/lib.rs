@@ -69,6 +69,7 @@
 
 pub mod backup;
 mod consensus;
+mod disk;
 mod encoding;
 mod engine;
 mod entry;
@@ -91,9 +92,9 @@ mod timestamp;
 
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
-pub use event::Event;
 #[cfg(feature = "redb")]
-pub use machine::{DiskFeed, DiskMachine, OnDisk};
+pub use disk::{DiskFeed, DiskMachine, OnDisk};
+pub use event::Event;
 pub use machine::{
     Entry, EventId, Feed, Gone, InvalidEventId, Machine, Snapshot, State, StateMachine,
 };

@@ -4,18 +4,16 @@ mod applier;
 mod checksum;
 pub(crate) mod codec;
 mod digest;
-#[cfg(feature = "redb")]
-mod disk;
 mod error;
-mod excerpt;
+pub(crate) mod excerpt;
 mod feed;
 mod host;
 pub(crate) mod item;
 mod outcomes;
-mod requests;
+pub(crate) mod requests;
 mod responses;
 mod sessions;
-mod shared;
+pub(crate) mod shared;
 mod snapshot;
 
 use std::io::{self, Read};
@@ -27,11 +25,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::applier::{Applied, Applier, Deadline};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
-#[cfg(feature = "redb")]
-pub use self::disk::{DiskMachine, OnDisk};
 pub(crate) use self::error::MachineError;
-#[cfg(feature = "redb")]
-pub use self::feed::DiskFeed;
 pub use self::feed::{EventId, Feed, Gone, InvalidEventId};
 pub use self::host::Machine;
 pub(crate) use self::host::{Captured, Host};

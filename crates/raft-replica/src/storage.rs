@@ -5,7 +5,7 @@
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
 //! | `ID-00000001.log` … | the [segments](log::segment) of the log, which consist of [batches](log::batch). Old ones are the [history](log::history) |
 //! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::file) up to entry 700, which has term 3 |
-//! | `ID-000000000000-0.database` | instead of a snapshot: the [volume](database::volume) of a machine on disk, with its [checkpoints](database::checkpoints). The numbers say at which entry the member got it |
+//! | `ID-000000000000-0.database` | instead of a snapshot: the database of a machine on disk. The numbers say at which entry the member got it |
 //! | `ID.notes` | how far the log was synced: see [`log::notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
 //! | `ID.retired` | marks a member that the cluster has removed |
@@ -18,16 +18,15 @@
 //! Replacing `identity` does this in one atomic step. The old files stay until the new member has its listed role.
 
 mod compact;
-mod database;
 mod directory;
-mod error;
-mod files;
+pub(crate) mod error;
+pub(crate) mod files;
 mod identity;
 mod import;
 mod inspect;
 mod log;
 mod log_maintenance;
-mod names;
+pub(crate) mod names;
 mod open;
 pub(crate) mod record;
 mod recovery;
@@ -41,11 +40,6 @@ mod tests;
 
 pub use compact::Compacted;
 pub(crate) use compact::compact;
-#[cfg(feature = "redb")]
-pub(crate) use database::adapter::Database;
-pub(crate) use database::checkpoints::{Checkpoints, FrozenCheckpoint, Piece};
-#[cfg(feature = "redb")]
-pub(crate) use database::file::{Checkpoint, DatabaseFile};
 pub(crate) use directory::Directory;
 #[cfg(feature = "prometheus")]
 pub(crate) use directory::allocated_size;
@@ -61,6 +55,8 @@ pub(crate) use open::{Opened, Owner, Recovered, open};
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::transfer::{Incoming, Outgoing};
 pub(crate) use snapshots::{Snapshots, Verified};
+
+pub(crate) use crate::disk::checkpoints::{Checkpoints, FrozenCheckpoint, Piece};
 
 /// Returns the last cluster that the files of a member name.
 #[cfg(test)]

@@ -14,11 +14,12 @@ pub(crate) mod cluster;
 mod network;
 pub(crate) mod process;
 pub(crate) mod server;
-mod simulation;
+pub(crate) mod simulation;
 
 pub use cluster::{Cluster, Ticket};
 /// The random generator of a [`Simulation`], from the crate `fastrand`.
 pub use fastrand::Rng;
-#[cfg(feature = "redb")]
-pub use simulation::DiskSimulation;
 pub use simulation::{Failure, Simulation};
+
+#[cfg(feature = "redb")]
+pub use crate::disk::DiskSimulation;

@@ -1,8 +1,6 @@
 //! Events in the state, which readers follow with a cursor.
 
 mod id;
-#[cfg(feature = "redb")]
-mod on_disk;
 #[cfg(feature = "schemars")]
 mod schema;
 
@@ -12,8 +10,6 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::id::{EventId, InvalidEventId};
-#[cfg(feature = "redb")]
-pub use self::on_disk::DiskFeed;
 use super::Entry;
 
 /// A sequence of events, as a field of the state: a feed of changes, an audit trail, or an outbox.

@@ -66,12 +66,12 @@ pub(crate) struct Requests {
     pub(super) records: OrdMap<RequestId, RequestRecord>,
     #[serde(deserialize_with = "decode_map")]
     pub(super) responses: OrdMap<ResponseKey, Response>,
-    pub(super) summary: Summary,
+    pub(crate) summary: Summary,
 }
 
 /// A forged backup may have any numbers here. They never cause a panic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// The greatest id that the table has forgotten, or that a restore has dropped.
     floor: Option<RequestId>,
     /// The greatest id that the table has recorded. It becomes the floor if the table is deleted.
@@ -95,9 +95,9 @@ pub(crate) struct RequestRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ResponseKey {
     /// How many ids were recorded before.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The time of the entry.
-    pub(super) time: Timestamp,
+    pub(crate) time: Timestamp,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -119,10 +119,10 @@ pub(crate) trait SortedMap<K, V> {
 
 /// The recent ids, and their outcomes.
 pub(crate) struct RequestTable<'a, Records, Responses> {
-    pub(super) records: Records,
+    pub(crate) records: Records,
     /// The responses to the latest commands.
-    pub(super) responses: Responses,
-    pub(super) summary: &'a mut Summary,
+    pub(crate) responses: Responses,
+    pub(crate) summary: &'a mut Summary,
 }
 
 /// The map from each id to its record.

@@ -64,10 +64,10 @@ thread_local! {
 }
 
 /// Marks the thread until it is dropped.
-pub(super) struct Inside;
+pub(crate) struct Inside;
 
 impl Inside {
-    pub(super) fn enter() -> Self {
+    pub(crate) fn enter() -> Self {
         assert_outside();
         IS_INSIDE.set(true);
         Self

@@ -10,15 +10,15 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::database::adapter;
-use super::database::tree::PageMap;
-use super::database::volume::Volume;
 use super::error::{OpenError, is_shortage};
 use super::files::Files;
 use super::identity::StoredMembers;
 use super::names::{MemberFiles, Name};
 use super::recovery::Found;
 use super::salvage::Salvage;
+use crate::disk::adapter;
+use crate::disk::tree::PageMap;
+use crate::disk::volume::Volume;
 
 /// The result of [`compact_directory`](crate::backup::compact_directory).
 ///

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use crate::id::MachineKind;
 
 /// How often a read must fail in the same way, on a disk that works otherwise, to prove corruption.
-pub(super) const READ_ATTEMPTS: usize = 3;
+pub(crate) const READ_ATTEMPTS: usize = 3;
 
 /// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ pub(crate) struct Corruption {
 
 impl Corruption {
     /// Returns the corruption that an error reports, if it does.
-    pub(super) fn of(error: &io::Error) -> Option<&Self> {
+    pub(crate) fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
@@ -97,24 +97,24 @@ impl From<io::Error> for WriteError {
 }
 
 /// Returns whether space or file descriptors have run out.
-pub(super) fn is_shortage(error: &io::Error) -> bool {
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
         || matches!(error_code(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Returns whether the disk has failed. btrfs and ZFS also use these errors for a flipped bit, and
 /// ext4 and XFS use them for a wrong checksum in their metadata.
-pub(super) fn is_disk_error(error: &io::Error) -> bool {
+pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
 }
 
 /// Returns whether a corrupt file can cause this read error.
-pub(super) fn may_be_corruption(error: &io::Error) -> bool {
+pub(crate) fn may_be_corruption(error: &io::Error) -> bool {
     Corruption::of(error).is_some() || is_disk_error(error)
 }
 
 /// Returns the code that the operating system has reported, even if a path or an offset was added to the error.
-pub(super) fn error_code(error: &io::Error) -> Option<Errno> {
+pub(crate) fn error_code(error: &io::Error) -> Option<Errno> {
     let Some(inner) = error.get_ref() else { return Errno::from_io_error(error) };
     match inner.downcast_ref::<PathError>() {
         Some(with_path) => error_code(&with_path.error),
@@ -130,7 +130,7 @@ struct OffsetError {
 }
 
 /// Adds the offset in a file to the message of an error.
-pub(super) fn with_offset(offset: u64, error: io::Error) -> io::Error {
+pub(crate) fn with_offset(offset: u64, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), OffsetError { offset, error })
 }
 
@@ -150,7 +150,7 @@ pub(super) fn with_path<T>(path: &Path, result: Result<T, impl Into<io::Error>>)
 }
 
 /// Turns the error for a missing file into `None`.
-pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

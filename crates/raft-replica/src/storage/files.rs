@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// The unit that a disk writes atomically, in bytes. Larger sectors consist of whole ones of this size.
-pub(super) const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 
 /// The files of one data directory. A clone is another handle to the same directory.
 ///
@@ -110,7 +110,7 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     }
 }
 
-pub(super) fn is_zero(bytes: &[u8]) -> bool {
+pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: [u8; SECTOR] = [0; SECTOR];
     bytes.chunks(SECTOR).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::database::checkpoints::{Access, Checkpoints};
 use super::error::{OpenError, if_found};
 use super::files::Files;
 use super::identity::{IDENTITY, Identity};
@@ -18,6 +17,7 @@ use super::names::{self, MemberFiles, Name};
 use super::open::{Owner, create_member, remove_unfinished, write_cluster_name};
 use super::recovery::Found;
 use super::snapshots::Snapshots;
+use crate::disk::checkpoints::{Access, Checkpoints};
 use crate::id::MemberId;
 
 /// A new volume has this directory.

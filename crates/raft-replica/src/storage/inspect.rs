@@ -10,7 +10,6 @@ use std::io;
 
 use raft_cluster::Pid;
 
-use super::database::checkpoints::{Access, Checkpoints, Depth};
 use super::error::OpenError;
 use super::files::Files;
 use super::identity::StoredMembers;
@@ -20,6 +19,7 @@ use super::open::Recovered;
 use super::recovery::Found;
 use super::salvage::Salvage;
 use super::snapshots::Snapshots;
+use crate::disk::checkpoints::{Access, Checkpoints, Depth};
 use crate::id::{ClusterId, MachineKind, MemberId};
 
 /// A data directory that was only read.

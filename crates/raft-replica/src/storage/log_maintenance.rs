@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::database::checkpoints::Checkpoints;
 use super::error::{WriteError, is_disk_error};
 use super::files::{DiskSpace, File, Files};
 use super::identity::IDENTITY;
@@ -24,6 +23,7 @@ use super::log::notes::{Note, Notes};
 use super::log::segment::{Segment, Spare};
 use super::names::{MemberFiles, Name};
 use super::recovery;
+use crate::disk::checkpoints::Checkpoints;
 use crate::id::{ClusterId, MemberId};
 
 /// Writes the notes, notices deleted files, deletes obsolete ones, and allocates the next segment.

@@ -35,7 +35,7 @@ pub(crate) enum Name {
 }
 
 impl Name {
-    pub(super) fn of(self, member: MemberId) -> String {
+    pub(crate) fn of(self, member: MemberId) -> String {
         match self {
             Self::NewIdentity => format!("{member}.new"),
             Self::Notes => format!("{member}.notes"),
@@ -56,7 +56,7 @@ impl Name {
     }
 
     /// Returns whether a durable snapshot makes this file useless.
-    pub(super) fn is_superseded_by(self, snapshot: LogId) -> bool {
+    pub(crate) fn is_superseded_by(self, snapshot: LogId) -> bool {
         match self {
             Self::Snapshot(other) => other.index < snapshot.index,
             Self::Incoming(other, _) | Self::IncomingDatabase(other, ..) => {
@@ -119,11 +119,11 @@ impl<F: Files> MemberFiles<F> {
         Ok(all.filter_map(|(member, name)| (member == self.member).then_some(name)).collect())
     }
 
-    pub(super) fn create(&self, name: Name) -> io::Result<F::File> {
+    pub(crate) fn create(&self, name: Name) -> io::Result<F::File> {
         self.directory.create(&name.of(self.member))
     }
 
-    pub(super) fn open(&self, name: Name) -> io::Result<F::File> {
+    pub(crate) fn open(&self, name: Name) -> io::Result<F::File> {
         self.directory.open(&name.of(self.member))
     }
 
@@ -136,17 +136,17 @@ impl<F: Files> MemberFiles<F> {
     }
 
     /// Renames a file durably.
-    pub(super) fn rename(&self, from: Name, to: Name) -> io::Result<()> {
+    pub(crate) fn rename(&self, from: Name, to: Name) -> io::Result<()> {
         self.directory.rename(&from.of(self.member), &to.of(self.member))
     }
 
     /// Removes a file, if it exists.
-    pub(super) fn remove(&self, name: Name) -> io::Result<()> {
+    pub(crate) fn remove(&self, name: Name) -> io::Result<()> {
         if_found(self.directory.remove(&name.of(self.member)))?;
         Ok(())
     }
 
-    pub(super) fn remove_if(&self, select: impl Fn(Name) -> bool) -> io::Result<()> {
+    pub(crate) fn remove_if(&self, select: impl Fn(Name) -> bool) -> io::Result<()> {
         for name in self.list()? {
             if select(name) {
                 self.remove(name)?;
@@ -156,16 +156,16 @@ impl<F: Files> MemberFiles<F> {
     }
 
     /// Returns the path of a file, for messages.
-    pub(super) fn path(&self, name: Name) -> PathBuf {
+    pub(crate) fn path(&self, name: Name) -> PathBuf {
         self.directory.path(&name.of(self.member))
     }
 
-    pub(super) fn corruption(&self, name: Name, offset: u64) -> Corruption {
+    pub(crate) fn corruption(&self, name: Name, offset: u64) -> Corruption {
         Corruption { path: self.path(name), offset }
     }
 
     /// Returns the error for an open file that is no longer in its place.
-    pub(super) fn displaced(&self, name: &str) -> io::Error {
+    pub(crate) fn displaced(&self, name: &str) -> io::Error {
         let text = "or its directory was deleted or replaced while the server was running";
         let text = format!("{} {text}", self.directory.path(name).display());
         io::Error::new(io::ErrorKind::NotFound, text)

@@ -12,7 +12,6 @@ use std::io;
 
 use raft_cluster::Pid;
 
-use super::database::checkpoints::{Access, Checkpoints, Depth};
 use super::error::{Corruption, OpenError, READ_ATTEMPTS, is_shortage};
 use super::files::{File, Files};
 use super::identity::{IDENTITY, Identity, StoredMembers};
@@ -27,6 +26,7 @@ use super::record;
 use super::recovery::Found;
 use super::salvage::Salvage;
 use super::snapshots::Snapshots;
+use crate::disk::checkpoints::{Access, Checkpoints, Depth};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 

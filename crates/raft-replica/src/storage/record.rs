@@ -41,7 +41,7 @@ pub(crate) fn append(value: &impl Serialize, seed: u64, buffer: &mut Vec<u8>) ->
     checksum
 }
 
-pub(super) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
+pub(crate) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
     let mut buffer = Vec::new();
     append(value, seed, &mut buffer);
     buffer
@@ -66,7 +66,7 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
 }
 
 /// Returns the value of the record at the front, if the record is intact.
-pub(super) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
+pub(crate) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
     let record = take(&mut bytes, seed)?;
     Some(record.value)
 }

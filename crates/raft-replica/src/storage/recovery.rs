@@ -15,7 +15,6 @@
 use std::io;
 use std::ops::Range;
 
-use super::database::checkpoints::{Depth, FoundDatabase};
 use super::error::{Corruption, OpenError, if_found};
 use super::files::Files;
 use super::log::batch::{self, BatchInfo};
@@ -24,6 +23,7 @@ use super::log::segment::{self, Needed, SegmentContent};
 use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
 use super::snapshots::file::SnapshotReader;
+use crate::disk::checkpoints::{Depth, FoundDatabase};
 use crate::entry::LogEntry;
 use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
 

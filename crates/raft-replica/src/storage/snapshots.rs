@@ -18,10 +18,10 @@ use bytes::Bytes;
 use rustix::io::Errno;
 
 use self::file::{Appender, BLOCK, ChecksumChain, SnapshotReader};
-use super::database::checkpoints::Checkpoints;
 use super::error::{error_code, if_found, is_shortage};
 use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
+use crate::disk::checkpoints::Checkpoints;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
 /// The snapshots of a member. A clone can use them in another thread.

@@ -2,7 +2,6 @@
 
 mod corruption;
 mod crashes;
-mod databases;
 mod directory;
 mod disk_errors;
 mod fuzz;

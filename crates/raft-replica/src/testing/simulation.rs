@@ -7,15 +7,13 @@
 mod clock;
 mod copies;
 mod difference;
-#[cfg(feature = "redb")]
-mod disk;
-mod effect;
-mod extremes;
-mod failure;
-mod generator;
-mod log;
-mod proposer;
-mod shrinking;
+pub(crate) mod effect;
+pub(crate) mod extremes;
+pub(crate) mod failure;
+pub(crate) mod generator;
+pub(crate) mod log;
+pub(crate) mod proposer;
+pub(crate) mod shrinking;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -26,8 +24,6 @@ use std::ops::Range;
 use fastrand::Rng;
 
 use self::copies::{Copies, Subject};
-#[cfg(feature = "redb")]
-pub use self::disk::DiskSimulation;
 use self::extremes::Extremes;
 pub use self::failure::Failure;
 use self::failure::{Finding, catch};

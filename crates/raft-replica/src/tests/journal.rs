@@ -20,8 +20,9 @@ use self::flaw::FlawedValue;
 pub(super) use self::labelled::Labelled;
 use self::on_disk::FEED;
 pub(super) use self::on_disk::{CACHE_BYTES, DELETION_INTERVAL, DiskJournal};
+use crate::disk::OnDisk;
 use crate::id::MachineKind;
-use crate::machine::{Entry, EventId, Feed, Gone, OnDisk, Snapshot, State, StateMachine};
+use crate::machine::{Entry, EventId, Feed, Gone, Snapshot, State, StateMachine};
 use crate::testing::Cluster;
 use crate::testing::process::Program;
 

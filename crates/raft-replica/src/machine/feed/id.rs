@@ -26,9 +26,9 @@ use crate::machine::Entry;
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct EventId {
-    pub(super) index: u64,
-    pub(super) number: u32,
-    pub(super) seed: u64,
+    pub(crate) index: u64,
+    pub(crate) number: u32,
+    pub(crate) seed: u64,
 }
 
 /// A text is not an [`EventId`].
@@ -44,7 +44,7 @@ impl EventId {
     /// Returns the id of the event that follows this one.
     ///
     /// It is greater even if the entry's index is lower, as in a unit test or in a feed that was copied to another cluster.
-    pub(super) fn next(self, entry: &Entry) -> Self {
+    pub(crate) fn next(self, entry: &Entry) -> Self {
         let seed = entry.seed;
         if entry.index > self.index {
             return Self { index: entry.index, number: 0, seed };

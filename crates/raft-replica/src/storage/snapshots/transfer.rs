@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind};
 use bytes::Bytes;
 
 use super::{IncomingSnapshot, SnapshotFile, Snapshots};
+use crate::disk::checkpoints::{Checkpoints, FrozenCheckpoint, IncomingDatabase};
 use crate::encoding::{decode, encode};
 use crate::id::SnapshotId;
-use crate::storage::database::checkpoints::{Checkpoints, FrozenCheckpoint, IncomingDatabase};
 use crate::storage::files::Files;
 
 /// A snapshot that is being sent. It stays readable when another one replaces it.

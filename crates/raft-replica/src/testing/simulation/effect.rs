@@ -17,20 +17,20 @@ impl<M: StateMachine<Response: Debug> + PartialEq + Debug> Comparable for M {}
 
 /// The results of an entry, apart from the state.
 #[derive(Debug, PartialEq)]
-pub(super) struct Effect {
+pub(crate) struct Effect {
     pub response: Option<Response>,
     pub deadline: Option<SystemTime>,
 }
 
 /// Compares by the encoding, as the servers do.
-pub(super) struct Response {
+pub(crate) struct Response {
     bytes: Vec<u8>,
     text: String,
 }
 
 impl Response {
     /// Fails if the response does not survive encoding.
-    pub(super) fn new<R: Serialize + DeserializeOwned + Debug>(
+    pub(crate) fn new<R: Serialize + DeserializeOwned + Debug>(
         response: &R,
     ) -> Result<Self, Finding> {
         let text = format!("{response:?}");

@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 16;
 const ADVICE: &str = "These are extreme variants of the generated commands. Let `apply` handle such values, or refuse them \
                       before they are proposed, and pass that function to `check`.";
 
-pub(super) struct Extremes<'a> {
+pub(crate) struct Extremes<'a> {
     /// Turns an encoded command into a request, unless a server would refuse it.
     pub admit: &'a Admit<'a>,
     /// Applies a log to a single copy, and returns it up to the first failure.
@@ -37,7 +37,7 @@ type Replay<'a> = dyn Fn(&[Step]) -> Option<FailedLog> + 'a;
 
 impl Extremes<'_> {
     /// Tries variants of a log that passed all checks.
-    pub(super) fn search(&self, seed: u64, log: &[Step]) -> Result<(), Failure> {
+    pub(crate) fn search(&self, seed: u64, log: &[Step]) -> Result<(), Failure> {
         let mut random = Rng::with_seed(seed).fork();
         for one_in in ONE_IN {
             let varied = self.vary_log(log, one_in, &mut random);

@@ -31,7 +31,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(
+    pub(crate) fn new(
         seed: u64,
         log: &[impl Display],
         Finding { check, details }: Finding,
@@ -64,7 +64,7 @@ impl Debug for Failure {
 impl Error for Failure {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Check {
+pub(crate) enum Check {
     #[error(
         "two copies differ after the same entries; look for a clock, a random number or the order of a `HashMap`"
     )]
@@ -121,18 +121,18 @@ pub(super) enum Check {
 }
 
 #[derive(Debug)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     pub check: Check,
     details: String,
 }
 
 impl Check {
-    pub(super) fn failed(self, details: impl Display) -> Finding {
+    pub(crate) fn failed(self, details: impl Display) -> Finding {
         Finding { check: self, details: details.to_string() }
     }
 
     /// Fails if two named values differ.
-    pub(super) fn compare<T: PartialEq + Debug>(
+    pub(crate) fn compare<T: PartialEq + Debug>(
         self,
         (left_name, left): (&str, &T),
         (right_name, right): (&str, &T),
@@ -145,7 +145,7 @@ impl Check {
 }
 
 /// Runs code of the user, and turns a panic into a finding.
-pub(super) fn catch<R>(run: impl FnOnce() -> Result<R, Finding>) -> Result<R, Finding> {
+pub(crate) fn catch<R>(run: impl FnOnce() -> Result<R, Finding>) -> Result<R, Finding> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let formatted = panic.downcast_ref::<String>().map(String::as_str);
         Err(Check::Panic.failed(formatted.or(panic.downcast_ref().copied()).unwrap_or_default()))

@@ -20,7 +20,7 @@ const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
 /// A client repeats a command within this time, and within this many entries.
 const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
 
-pub(super) struct Generator {
+pub(crate) struct Generator {
     random: Rng,
     pace: u64,
     /// An old server refuses new commands until the log reaches this length.
@@ -29,7 +29,7 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64, version: u32, entries: usize) -> Self {
+    pub(crate) fn new(seed: u64, version: u32, entries: usize) -> Self {
         let mut random = Rng::with_seed(seed);
         Self {
             pace: PACES[random.usize(..PACES.len())],
@@ -40,7 +40,7 @@ impl Generator {
     }
 
     /// Returns the next entry for a log. `deadline` belongs to the state at the end of that log.
-    pub(super) fn next<M: Machine<Command: Debug>>(
+    pub(crate) fn next<M: Machine<Command: Debug>>(
         &mut self,
         log: &[Step],
         deadline: Option<SystemTime>,

@@ -14,7 +14,7 @@ pub(super) const NO_ENTRIES: &[Step] = &[];
 
 /// An entry of the log. It stays the same when others are removed.
 #[derive(Clone, Debug)]
-pub(super) struct Step {
+pub(crate) struct Step {
     pub index: u64,
     /// The time since the start of the log.
     pub elapsed: Duration,
@@ -25,7 +25,7 @@ pub(super) struct Step {
 
 /// A command. Its repetitions share it.
 #[derive(Debug)]
-pub(super) struct Request {
+pub(crate) struct Request {
     pub id: usize,
     pub command: CommandBatch,
     pub text: String,
@@ -34,14 +34,14 @@ pub(super) struct Request {
 
 impl Request {
     /// Returns the encoded command.
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         self.command.commands().next().expect("a batch has a command")
     }
 }
 
 impl Step {
     /// Returns the entry for a log that begins at `start`.
-    pub(super) fn entry(&self, start: SystemTime) -> Entry {
+    pub(crate) fn entry(&self, start: SystemTime) -> Entry {
         Entry {
             index: self.index,
             time: start + self.elapsed,
@@ -59,7 +59,7 @@ impl fmt::Display for Step {
 }
 
 /// Returns the time at which each log begins.
-pub(super) fn start() -> SystemTime {
+pub(crate) fn start() -> SystemTime {
     SystemTime::UNIX_EPOCH + EPOCH
 }
 

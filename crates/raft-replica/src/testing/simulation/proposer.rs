@@ -9,7 +9,7 @@ use super::log::Request;
 use super::upgrade;
 use crate::machine::{Host, Machine, TextExcerpt, codec, encode_command};
 
-pub(super) struct Proposer<M: Machine> {
+pub(crate) struct Proposer<M: Machine> {
     /// Refuses the commands that clients cannot send.
     pub check: Box<CheckCommand<M::Command>>,
     pub may_repeat: fn(&M::Command) -> bool,
@@ -20,11 +20,11 @@ pub(super) struct Proposer<M: Machine> {
 type CheckCommand<C> = dyn Fn(&C) -> Result<(), String>;
 
 impl<M: Machine<Command: Debug>> Proposer<M> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { check: Box::new(|_| Ok(())), may_repeat: |_| false, check_upgrade: |_| Ok(()) }
     }
 
-    pub(super) fn upgrade_from<Old: Machine>(&mut self) {
+    pub(crate) fn upgrade_from<Old: Machine>(&mut self) {
         self.check_upgrade = upgrade::check_command::<M, Old>;
     }
 
@@ -36,7 +36,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
     }
 
     /// Takes an encoded command from a client. Returns `None` if a server would refuse it, so that it does no harm.
-    pub(super) fn admit(&self, bytes: &[u8]) -> Result<Option<Rc<Request>>, Finding> {
+    pub(crate) fn admit(&self, bytes: &[u8]) -> Result<Option<Rc<Request>>, Finding> {
         let admit = || {
             let command = codec::decode_command(bytes).ok()?;
             (self.check)(&command).ok()?;

@@ -7,14 +7,14 @@ use super::log::{self, Step};
 const ATTEMPTS: usize = 16;
 
 /// A log whose last entry fails a check.
-pub(super) struct FailedLog {
+pub(crate) struct FailedLog {
     pub log: Vec<Step>,
     pub finding: Finding,
 }
 
 impl FailedLog {
     /// Removes entries as long as the same check fails. `replay` returns a log up to its first failed check.
-    pub(super) fn shrink(mut self, seed: u64, replay: impl Fn(&[Step]) -> Option<Self>) -> Failure {
+    pub(crate) fn shrink(mut self, seed: u64, replay: impl Fn(&[Step]) -> Option<Self>) -> Failure {
         let check = self.finding.check;
         loop {
             let shorter =

@@ -6,7 +6,8 @@
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use super::*;
-use crate::machine::{DiskMachine, Entry, OnDisk};
+use crate::disk::{DiskMachine, OnDisk};
+use crate::machine::Entry;
 use crate::request_id::RequestId;
 use crate::testing::Cluster;
 use crate::testing::server::{EPOCH, file};

@@ -7,7 +7,8 @@ use std::time::SystemTime;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 
 use super::{Command, Content, FEED_LENGTH, Journal, Record, Response};
-use crate::machine::{DiskFeed, DiskMachine, Entry, OnDisk, StateMachine};
+use crate::disk::{DiskFeed, DiskMachine, OnDisk};
+use crate::machine::{Entry, StateMachine};
 
 /// The ids by their positions. The padding lets a short journal fill several pages.
 const IDS: TableDefinition<u64, (u64, &[u8])> = TableDefinition::new("ids");

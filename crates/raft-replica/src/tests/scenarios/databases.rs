@@ -9,10 +9,11 @@ use redb::{ReadableTableMetadata, TableDefinition, WriteTransaction};
 
 use super::*;
 use crate::backup::{BackupError, verify};
+use crate::disk::{DiskMachine, OnDisk};
 use crate::encoding::Slice;
 use crate::engine::packet::{self, Chunk, ChunkResult};
 use crate::id::{LogId, MemberId, SnapshotId};
-use crate::machine::{DiskMachine, Entry, NoResponse, OnDisk};
+use crate::machine::{Entry, NoResponse};
 use crate::replica::ProposeError;
 use crate::request_id::RequestId;
 use crate::storage::{SimulatedDisk, inspect};

@@ -124,7 +124,7 @@ mod on_disk {
     use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
     use super::*;
-    use crate::machine::{DiskMachine, OnDisk};
+    use crate::disk::{DiskMachine, DiskSimulation, OnDisk};
 
     const SHARDS: TableDefinition<(), u16> = TableDefinition::new("shards");
 

@@ -3,7 +3,7 @@
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use super::{Cell, Check, Deserialize, Entry, Failure, Rng, Serialize, assert_finds};
-use crate::machine::{DiskMachine, OnDisk};
+use crate::disk::{DiskMachine, OnDisk};
 use crate::testing::DiskSimulation;
 
 #[derive(Clone, Copy, PartialEq)]

@@ -10,11 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use crate::disk::adapter::Database;
 use crate::encoding::{decode, encode};
-use crate::machine::error::MachineError;
+use crate::machine::MachineError;
 use crate::machine::requests::{ResponseKey, SortedMap};
 use crate::request_id::RequestId;
-use crate::storage::Database;
 use crate::timestamp::Timestamp;
 
 /// A table from numbers to encoded values.

@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use super::piece::{Piece, Run};
+use crate::disk::volume::Volume;
+use crate::disk::volume::blocks::BLOCK;
 use crate::id::SnapshotId;
-use crate::storage::database::volume::Volume;
-use crate::storage::database::volume::blocks::BLOCK;
 use crate::storage::error::{if_found, may_be_corruption};
 use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};

@@ -18,15 +18,16 @@ use serde::de::DeserializeOwned;
 
 use self::stored_map::StoredMap;
 use self::table::Table;
-use super::Entry;
-use super::error::MachineError;
-use super::excerpt::TextExcerpt;
-use super::host::{Captured, Host, Machine};
-use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
-use super::shared::{Inside, Unreadable};
-use super::snapshot::{SnapshotHeader, StoredState};
+use super::adapter::Database;
+use super::file::{Checkpoint, DatabaseFile};
 use crate::id::MachineKind;
-use crate::storage::{Checkpoint, Database, DatabaseFile, Files, Snapshots};
+use crate::machine::excerpt::TextExcerpt;
+use crate::machine::requests::{RecordMap, RequestTable, Requests, ResponseMap};
+use crate::machine::shared::Inside;
+use crate::machine::{
+    Captured, Entry, Host, Machine, MachineError, SnapshotHeader, StoredState, Unreadable,
+};
+use crate::storage::{Files, Snapshots};
 
 /// The default size of redb's cache, in bytes.
 const CACHE_BYTES: usize = 32 << 20;

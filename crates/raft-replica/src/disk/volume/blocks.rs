@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-pub(in crate::storage) const BLOCK: usize = 4096;
-pub(in crate::storage) const BLOCK_BYTES: u64 = BLOCK as u64;
+pub(in crate::disk) const BLOCK: usize = 4096;
+pub(in crate::disk) const BLOCK_BYTES: u64 = BLOCK as u64;
 
 /// How many words of a bitmap are allocated together.
 const WORDS: usize = 8;
@@ -17,23 +17,23 @@ pub(crate) struct BlockSet {
 }
 
 impl BlockSet {
-    pub(in crate::storage) fn count(&self) -> u64 {
+    pub(in crate::disk) fn count(&self) -> u64 {
         self.count
     }
 
-    pub(in crate::storage) fn contains(&self, block: u64) -> bool {
+    pub(in crate::disk) fn contains(&self, block: u64) -> bool {
         let bitmap = self.bitmaps.get(&(block / BLOCKS_PER_BITMAP));
         bitmap.is_some_and(|words| words[word_of(block)] & bit_of(block) != 0)
     }
 
-    pub(in crate::storage) fn last(&self) -> Option<u64> {
+    pub(in crate::disk) fn last(&self) -> Option<u64> {
         let (position, _) = self.bitmaps.last_key_value()?;
         let first = position * BLOCKS_PER_BITMAP;
         (first..first + BLOCKS_PER_BITMAP).rfind(|&block| self.contains(block))
     }
 
     /// Adds a block. Returns whether it is new.
-    pub(in crate::storage) fn insert(&mut self, block: u64) -> bool {
+    pub(in crate::disk) fn insert(&mut self, block: u64) -> bool {
         let words = self.bitmaps.entry(block / BLOCKS_PER_BITMAP).or_default();
         let word = &mut words[word_of(block)];
         let is_new = *word & bit_of(block) == 0;
@@ -42,7 +42,7 @@ impl BlockSet {
         is_new
     }
 
-    pub(in crate::storage) fn extend(&mut self, other: &Self) {
+    pub(in crate::disk) fn extend(&mut self, other: &Self) {
         for (&position, others) in &other.bitmaps {
             for (word, bits) in self.bitmaps.entry(position).or_default().iter_mut().zip(others) {
                 self.count += u64::from((bits & !*word).count_ones());

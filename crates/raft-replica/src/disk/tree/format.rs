@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::storage::database::volume::blocks::BLOCK;
+use crate::disk::volume::blocks::BLOCK;
 
 /// The size of the header of a database.
 pub(crate) const HEADER_BYTES: usize = SLOTS + 2 * SLOT_BYTES;

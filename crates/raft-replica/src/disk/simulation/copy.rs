@@ -8,9 +8,12 @@ use std::time::SystemTime;
 use raft_cluster::Pid;
 use redb::{ReadTransaction, WriteTransaction};
 
+use crate::disk::adapter::Database;
+use crate::disk::file::{Checkpoint, DatabaseFile};
+use crate::disk::{DiskMachine, OnDisk};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
-use crate::machine::{DiskMachine, Entry, OnDisk, codec};
-use crate::storage::{self, Checkpoint, Database, DatabaseFile, Owner, SimulatedDisk};
+use crate::machine::{Entry, codec};
+use crate::storage::{self, Owner, SimulatedDisk};
 use crate::testing::simulation::effect::{Effect, Response};
 use crate::testing::simulation::failure::{Check, Finding};
 use crate::testing::simulation::log::{self, Step};

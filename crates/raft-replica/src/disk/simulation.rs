@@ -1,5 +1,7 @@
 //! Finds the mistakes in a user's machine on disk.
 
+#![allow(clippy::expect_used, reason = "a test that goes wrong must panic")]
+
 mod copy;
 #[cfg(test)]
 mod tests;
@@ -11,14 +13,14 @@ use fastrand::Rng;
 use redb::ReadTransaction;
 
 use self::copy::{DiskCopy, Program};
-use super::effect::Effect;
-use super::extremes::Extremes;
-use super::failure::{Check, Failure, Finding, catch};
-use super::generator::Generator;
-use super::log::Step;
-use super::proposer::Proposer;
-use super::shrinking::FailedLog;
-use crate::machine::{DiskMachine, OnDisk};
+use super::{DiskMachine, OnDisk};
+use crate::testing::simulation::effect::Effect;
+use crate::testing::simulation::extremes::Extremes;
+use crate::testing::simulation::failure::{Check, Failure, Finding, catch};
+use crate::testing::simulation::generator::Generator;
+use crate::testing::simulation::log::Step;
+use crate::testing::simulation::proposer::Proposer;
+use crate::testing::simulation::shrinking::FailedLog;
 
 /// The most entries in one transaction.
 const MAX_BATCH: usize = 8;
@@ -57,9 +59,9 @@ const MAX_BATCH: usize = 8;
 /// - both copies agree on their responses and deadlines, and on the rows in the [declared tables](OnDisk::table);
 /// - `on_deadline` handles everything that is due;
 /// - commands and responses survive encoding, and nothing fails or panics;
-/// - no [extreme variant](super::Simulation#extreme-variants) of a command fails or panics.
+/// - no [extreme variant](crate::testing::Simulation#extreme-variants) of a command fails or panics.
 ///
-/// Unlike a [`Simulation`](super::Simulation), it does not wait for the wall clock to advance, so
+/// Unlike a [`Simulation`](crate::testing::Simulation), it does not wait for the wall clock to advance, so
 /// it can miss a clock that is read in whole seconds, or only compared. A [`Failure`] is shrunk to
 /// a few commands.
 #[must_use = "a simulation does nothing until you call `run`"]
@@ -111,7 +113,7 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         self
     }
 
-    /// Skips the extreme variants that your program refuses, as [`Simulation::check`](super::Simulation::check) does.
+    /// Skips the extreme variants that your program refuses, as [`Simulation::check`](crate::testing::Simulation::check) does.
     pub fn check(mut self, check: impl Fn(&D::Command) -> Result<(), String> + 'static) -> Self {
         self.proposer.check = Box::new(check);
         self
@@ -121,7 +123,7 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
     /// first command that [requires](DiskMachine::required_version) a later version.
     ///
     /// Until then, both versions must respond alike, open each other's database, and write the same rows. Commands are
-    /// checked as by [`Simulation::upgrade_from`](super::Simulation::upgrade_from).
+    /// checked as by [`Simulation::upgrade_from`](crate::testing::Simulation::upgrade_from).
     pub fn upgrade_from<Old: DiskMachine<Response: Debug>>(mut self, machine: OnDisk<Old>) -> Self {
         self.old = Some(Box::new(machine));
         self.proposer.upgrade_from::<OnDisk<Old>>();

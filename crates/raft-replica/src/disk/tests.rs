@@ -1,12 +1,17 @@
 //! The real redb on a simulated disk, with power cuts, flipped bits and full disks.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use fastrand::Rng;
+use raft_cluster::Pid;
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
-use super::*;
-use crate::storage::{Checkpoint, Checkpoints, Database, DiskFault, FrozenCheckpoint, inspect};
+use super::adapter::Database;
+use super::checkpoints::{Checkpoints, FrozenCheckpoint};
+use super::file::Checkpoint;
+use crate::id::{Index, LogId, MachineKind, MemberId, SnapshotId, Term};
+use crate::storage::{DiskFault, OpenError, Owner, SimulatedDisk, SimulatedFiles, inspect, open};
 
 mod compaction;
 mod copies;
@@ -121,6 +126,16 @@ impl Process {
     fn scrub(&self) -> io::Result<()> {
         while self.checkpoints.scrub()? {}
         Ok(())
+    }
+}
+
+fn owner(new_member: u64) -> Owner {
+    Owner {
+        pid: Pid::new(1),
+        machine: MachineKind::InMemory,
+        cluster_name: Some("test".into()),
+        new_member: MemberId(new_member),
+        listed_servers: 3,
     }
 }
 

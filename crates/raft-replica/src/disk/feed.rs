@@ -14,8 +14,8 @@ use redb::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{EventId, Gone};
-use crate::machine::{DiskMachine, Entry, OnDisk};
+use super::{DiskMachine, OnDisk};
+use crate::machine::{Entry, EventId, Gone};
 
 /// The parts of an [`EventId`].
 type EventKey = (u64, u32, u64);
@@ -26,8 +26,8 @@ const FLOOR: &[u8] = &[];
 /// Events with their ids, oldest first.
 type EventPage<T> = Vec<(EventId, T)>;
 
-/// A [`Feed`](super::Feed) in a table of a [`DiskMachine`]. It has the same ids, and the same rules for
-/// [cursors](super::Feed#cursors).
+/// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`]. It has the same ids, and the same rules for
+/// [cursors](crate::Feed#cursors).
 ///
 /// Like a [`TableDefinition`], it is only a name. Declare it with [`OnDisk::feed`]. The events are MessagePack with the
 /// names of their fields.

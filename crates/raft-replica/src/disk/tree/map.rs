@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use super::format::{PageReference, Widths};
 use super::{Forest, MAX_DEPTH};
-use crate::storage::database::volume::View;
-use crate::storage::database::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
+use crate::disk::volume::View;
+use crate::disk::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
 
 /// The reachable pages of a view.
 #[derive(Debug, Default)]

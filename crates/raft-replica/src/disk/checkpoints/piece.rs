@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk::tree::{HEADER_BYTES, PageMap};
+use crate::disk::volume::View;
+use crate::disk::volume::blocks::{BLOCK, BLOCK_BYTES};
 use crate::encoding::Slice;
-use crate::storage::database::tree::{HEADER_BYTES, PageMap};
-use crate::storage::database::volume::View;
-use crate::storage::database::volume::blocks::{BLOCK, BLOCK_BYTES};
 
 /// A part of a plain file of redb. It has only the used bytes of reachable pages, and all other bytes count as zeros.
 ///

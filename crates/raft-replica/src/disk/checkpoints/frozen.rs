@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use super::Access;
 use super::piece::Piece;
+use crate::disk::adapter;
+use crate::disk::file::DatabaseFile;
+use crate::disk::tree::{self, PageMap, Position};
+use crate::disk::volume::View;
 use crate::id::SnapshotId;
-use crate::storage::database::adapter;
-use crate::storage::database::file::DatabaseFile;
-use crate::storage::database::tree::{self, PageMap, Position};
-use crate::storage::database::volume::View;
 use crate::storage::files::File;
 
 /// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view

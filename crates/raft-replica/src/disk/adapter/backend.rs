@@ -9,8 +9,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
-use crate::storage::database::tree::primary_slot;
-use crate::storage::database::volume::{View, Volume};
+use crate::disk::tree::primary_slot;
+use crate::disk::volume::{View, Volume};
 
 #[derive(Debug)]
 pub(super) struct Backend {
