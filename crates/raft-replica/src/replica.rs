@@ -5,6 +5,7 @@ mod builder;
 mod error;
 mod operator;
 mod pending;
+mod start;
 
 use std::future::poll_fn;
 use std::io::Write;

@@ -123,7 +123,7 @@ impl Threads {
             maintain_log(maintenance, &log_ended, shared)
         })?;
         threads.spawn_with(large_stack_thread(), "apply", apply_jobs, move |jobs, shared| {
-            apply_entries(&mut *apply, jobs, shared)
+            apply_entries(&mut apply, jobs, shared)
         })?;
         threads.spawn_with(
             large_stack_thread(),
@@ -202,8 +202,8 @@ fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
 }
 
 /// Runs the state machine, and passes its results to the engine and to the callers.
-fn apply_entries(
-    apply: &mut dyn ApplyWorker,
+fn apply_entries<F: Files>(
+    apply: &mut ApplyWorker<F>,
     jobs: &Receiver<ApplyJob>,
     shared: &Shared,
 ) -> Result<(), Failure> {

@@ -22,10 +22,12 @@ use super::adapter::Database;
 use super::file::{Checkpoint, DatabaseFile};
 use crate::id::MachineKind;
 use crate::machine::excerpt::TextExcerpt;
-use crate::machine::requests::{RecordMap, RequestTable, Requests, ResponseMap};
+use crate::machine::host::{Change, EncodedResponse, StateWriter, apply_encoded};
+use crate::machine::requests::StoredRequests;
 use crate::machine::shared::Inside;
 use crate::machine::{
-    Captured, Entry, Host, Machine, MachineError, SnapshotHeader, StoredState, Unreadable,
+    Captured, DynMachine, Entry, Host, Machine, MachineError, SnapshotHeader, StoredState,
+    Unreadable,
 };
 use crate::storage::{Files, Snapshots};
 
@@ -256,9 +258,25 @@ impl<D: DiskMachine> Machine for OnDisk<D> {
 /// The database of a running server.
 pub struct SharedDatabase {
     options: Options,
+    methods: Methods,
     /// A checkpoint from the leader replaces it. A read that has begun keeps the old one.
     current: RwLock<Arc<Database>>,
 }
+
+/// The methods of a [`DiskMachine`], with encoded commands and responses.
+struct Methods {
+    version: u32,
+    apply: EncodedApply,
+    deadline: fn(&WriteTransaction) -> Result<Option<SystemTime>, redb::Error>,
+    on_deadline: fn(&WriteTransaction, &Entry) -> Result<(), redb::Error>,
+}
+
+type EncodedApply = for<'a> fn(
+    &DiskWriter<'_>,
+    &[u8],
+    &Entry,
+    &'a mut Vec<u8>,
+) -> Result<EncodedResponse<'a>, MachineError>;
 
 impl SharedDatabase {
     fn database(&self) -> Arc<Database> {
@@ -279,8 +297,6 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
     const KIND: MachineKind = MachineKind::OnDisk;
     const VERSION: u32 = D::VERSION;
 
-    type Writer = WriteTransaction;
-
     fn required_version(command: &D::Command) -> u32 {
         D::required_version(command)
     }
@@ -295,7 +311,18 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
     ) -> io::Result<Self> {
         let checkpoints = snapshots.checkpoints().ok_or(io::ErrorKind::Unsupported)?;
         let database = options.open(checkpoints.open_or_create()?)?;
-        Ok(Self { options, current: RwLock::new(Arc::new(database)) })
+        let methods = Methods {
+            version: D::VERSION,
+            apply: |writer, command, entry, buffer| {
+                apply_encoded(command, entry, buffer, |command| {
+                    let result = D::apply(writer.tx, command, entry);
+                    result.map_err(|error| writer.shared.blame("apply", entry.index, &error))
+                })
+            },
+            deadline: D::deadline,
+            on_deadline: D::on_deadline,
+        };
+        Ok(Self { options, methods, current: RwLock::new(Arc::new(database)) })
     }
 
     fn read<R>(
@@ -307,48 +334,18 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         // redb refuses a read only after a panic of its own, which has stopped the server.
         self.database().read(read).map_err(|_| Unreadable::Poisoned)
     }
+}
 
-    fn write(
-        &self,
-        write: impl FnOnce(&mut WriteTransaction) -> Result<(), MachineError>,
-    ) -> Result<(), MachineError> {
+impl DynMachine for SharedDatabase {
+    fn version(&self) -> u32 {
+        self.methods.version
+    }
+
+    fn write(&self, change: &mut Change<'_>) -> Result<(), MachineError> {
         let _inside = Inside::enter();
-        let mut transaction = self.database().begin().map_err(MachineError::Database)?;
-        write(&mut transaction)?;
-        transaction.commit().map_err(|error| MachineError::Database(self.database().explain(error)))
-    }
-
-    fn apply(
-        &self,
-        tx: &mut WriteTransaction,
-        command: D::Command,
-        entry: &Entry,
-    ) -> Result<D::Response, MachineError> {
-        D::apply(tx, command, entry).map_err(|error| self.blame("apply", entry.index, &error))
-    }
-
-    fn deadline(
-        &self,
-        tx: &WriteTransaction,
-        last_change: u64,
-    ) -> Result<Option<SystemTime>, MachineError> {
-        D::deadline(tx).map_err(|error| self.blame("deadline", last_change, &error))
-    }
-
-    fn on_deadline(&self, tx: &mut WriteTransaction, entry: &Entry) -> Result<(), MachineError> {
-        D::on_deadline(tx, entry).map_err(|error| self.blame("on_deadline", entry.index, &error))
-    }
-
-    fn request_table<'a>(
-        &'a self,
-        tx: &'a WriteTransaction,
-        requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError> {
-        Ok(RequestTable {
-            records: StoredMap::open(self.database(), tx, "raft_replica::requests")?,
-            responses: StoredMap::open(self.database(), tx, "raft_replica::responses")?,
-            summary: &mut requests.summary,
-        })
+        let tx = self.database().begin().map_err(MachineError::Database)?;
+        change(&mut DiskWriter { shared: self, tx: &tx })?;
+        tx.commit().map_err(|error| MachineError::Database(self.database().explain(error)))
     }
 
     fn changed_bytes(&self) -> u64 {
@@ -381,5 +378,38 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
 impl fmt::Debug for SharedDatabase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SharedDatabase").finish_non_exhaustive()
+    }
+}
+
+struct DiskWriter<'a> {
+    shared: &'a SharedDatabase,
+    tx: &'a WriteTransaction,
+}
+
+impl StateWriter for DiskWriter<'_> {
+    fn apply<'a>(
+        &mut self,
+        command: &[u8],
+        entry: &Entry,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<EncodedResponse<'a>, MachineError> {
+        (self.shared.methods.apply)(self, command, entry, buffer)
+    }
+
+    fn deadline(&self, last_change: u64) -> Result<Option<SystemTime>, MachineError> {
+        let result = (self.shared.methods.deadline)(self.tx);
+        result.map_err(|error| self.shared.blame("deadline", last_change, &error))
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError> {
+        let result = (self.shared.methods.on_deadline)(self.tx, entry);
+        result.map_err(|error| self.shared.blame("on_deadline", entry.index, &error))
+    }
+
+    fn stored_requests(&self) -> Result<Option<StoredRequests<'_>>, MachineError> {
+        let open = |name| StoredMap::open(self.shared.database(), self.tx, name);
+        let records = Box::new(open("raft_replica::requests")?);
+        let responses = Box::new(open("raft_replica::responses")?);
+        Ok(Some(StoredRequests { records, responses }))
     }
 }

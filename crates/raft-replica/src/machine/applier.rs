@@ -8,27 +8,25 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use raft_cluster::Pid;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Entry;
 use super::checksum::Checksums;
-use super::codec;
 use super::error::MachineError;
 use super::excerpt::TextExcerpt;
-use super::host::{Captured, Host, Machine};
+use super::host::{Captured, DynMachine, EncodedResponse, StateWriter};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
-use super::requests::{KnownOutcome, Request, RequestLimits};
+use super::requests::{KnownOutcome, Request, RequestLimits, RequestTable};
 use super::snapshot::{SnapshotHeader, StoredSnapshot, UnfinishedBatch};
 use crate::entry::{Command, LogEntry, Payload};
 use crate::id::{Index, SessionId};
 use crate::timestamp::Timestamp;
 
 /// Applies entries in order, each command once.
-pub(crate) struct Applier<M: Machine> {
-    machine: Arc<M::Host>,
+pub(crate) struct Applier {
+    machine: Arc<dyn DynMachine>,
     header: SnapshotHeader,
     checksums: Checksums,
     /// The result of `deadline` after the last job.
@@ -41,8 +39,6 @@ pub(crate) struct Applier<M: Machine> {
     max_response_bytes: usize,
     request_limits: RequestLimits,
 }
-
-type Writer<M> = <<M as Machine>::Host as Host<M>>::Writer;
 
 /// The deadline of the state machine after the entry with this index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,10 +70,10 @@ pub(crate) struct Transaction {
     pub outcomes: Vec<Arc<Outcomes>>,
 }
 
-impl<M: Machine> Applier<M> {
+impl Applier {
     /// `machine` must have the state before the first entry.
     pub(crate) fn new(
-        machine: Arc<M::Host>,
+        machine: Arc<dyn DynMachine>,
         own: SessionId,
         max_response_bytes: usize,
         request_limits: RequestLimits,
@@ -123,7 +119,7 @@ impl<M: Machine> Applier<M> {
         max_changed_bytes: u64,
     ) -> Result<Transaction, MachineError> {
         let mut transaction = Transaction::default();
-        Arc::clone(&self.machine).write(|writer| {
+        Arc::clone(&self.machine).write(&mut |writer| {
             for entry in entries {
                 if let Some(own) = self.apply_entry(writer, entry, max_changed_bytes)? {
                     transaction.outcomes.push(own);
@@ -144,7 +140,7 @@ impl<M: Machine> Applier<M> {
     /// Returns the outcomes if this finishes a batch of this process.
     fn apply_entry(
         &mut self,
-        writer: &mut Writer<M>,
+        writer: &mut dyn StateWriter,
         entry: &LogEntry,
         max_changed_bytes: u64,
     ) -> Result<Option<Arc<Outcomes>>, MachineError> {
@@ -156,12 +152,11 @@ impl<M: Machine> Applier<M> {
         }
         // The time goes back only at the first entry of a cluster that was started from a backup.
         if entry.time < self.header.time {
-            let mut requests = self.machine.request_table(writer, &mut self.header.requests)?;
-            requests.reset_time(entry.time)?;
+            self.with_requests(writer, |requests| requests.reset_time(entry.time))?;
         }
         let unfinished = self.header.unfinished.take();
         let takes_effect = self.header.apply(entry);
-        self.header.sessions.check_version(M::Host::VERSION)?;
+        self.header.sessions.check_version(self.machine.version())?;
         let command = match &entry.payload {
             Payload::Command(command) if takes_effect => command,
             _ => {
@@ -190,7 +185,7 @@ impl<M: Machine> Applier<M> {
     /// Applies each item that has no outcome yet as if it were an entry of its own, until too many bytes have changed.
     fn apply_batch(
         &mut self,
-        writer: &mut Writer<M>,
+        writer: &mut dyn StateWriter,
         Command { session, body, .. }: &Command,
         previous: Index,
         outcomes: &mut Outcomes,
@@ -201,6 +196,7 @@ impl<M: Machine> Applier<M> {
         let older = older.as_deref();
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
         let now = self.header.time;
+        let limits = self.request_limits;
         outcomes.first_index = Some(self.entry_at(previous + 1).index);
         let mut buffer = Vec::new();
         for (number, item) in (1..).zip(body.commands()).skip(outcomes.count()) {
@@ -219,9 +215,9 @@ impl<M: Machine> Applier<M> {
                     None => {
                         let outcome =
                             self.apply_command(writer, command, index, older, &mut buffer)?;
-                        let mut requests =
-                            self.machine.request_table(writer, &mut self.header.requests)?;
-                        requests.record(request, outcome.as_deref(), now, self.request_limits)?;
+                        self.with_requests(writer, |requests| {
+                            requests.record(request, outcome.as_deref(), now, limits)
+                        })?;
                         outcomes.push(outcome, max_bytes);
                     }
                 },
@@ -236,24 +232,39 @@ impl<M: Machine> Applier<M> {
     /// Returns the outcome of a request, unless it is new.
     fn answer(
         &mut self,
-        writer: &Writer<M>,
+        writer: &dyn StateWriter,
         request: Request,
     ) -> Result<Option<KnownOutcome>, MachineError> {
         let now = self.header.time;
-        let mut requests = self.machine.request_table(writer, &mut self.header.requests)?;
-        requests.forget_old(now, self.request_limits)?;
-        requests.answer(request, now)
+        let limits = self.request_limits;
+        self.with_requests(writer, |requests| {
+            requests.forget_old(now, limits)?;
+            requests.answer(request, now)
+        })
+    }
+
+    /// Opens the table of request ids for one step. It must be closed while the application runs, which may delete it.
+    fn with_requests<R>(
+        &mut self,
+        writer: &dyn StateWriter,
+        step: impl FnOnce(&mut RequestTable<'_>) -> Result<R, MachineError>,
+    ) -> Result<R, MachineError> {
+        let requests = &mut self.header.requests;
+        match writer.stored_requests()? {
+            Some(mut stored) => step(&mut requests.table_with(&mut stored)),
+            None => step(&mut requests.table()),
+        }
     }
 
     /// Applies a command, unless there are `older` servers that do not know it. Adds its response to the checksum.
     fn apply_command<'a>(
         &mut self,
-        writer: &mut Writer<M>,
+        writer: &mut dyn StateWriter,
         command: &[u8],
         index: Index,
         older: Option<&[Pid]>,
         buffer: &'a mut Vec<u8>,
-    ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
+    ) -> Result<EncodedResponse<'a>, MachineError> {
         let outcome = match older {
             Some(pids) => Err(NoResponse::NotUpgraded(pids.to_vec())),
             None => {
@@ -263,32 +274,17 @@ impl<M: Machine> Applier<M> {
                     index: entry.index,
                     command: TextExcerpt::of_command(command),
                 };
-                MachineError::catch(|| self.call_apply(writer, command, &entry, buffer), on_panic)?
+                MachineError::catch(|| writer.apply(command, &entry, buffer), on_panic)?
             }
         };
         self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
         Ok(outcome)
     }
 
-    /// Decodes a command, calls `apply`, and encodes the response. Each step runs code of the application.
-    fn call_apply<'a>(
-        &self,
-        writer: &mut Writer<M>,
-        command: &[u8],
-        entry: &Entry,
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<Result<&'a [u8], NoResponse>, MachineError> {
-        let command = codec::decode_command(command).map_err(|cause| {
-            MachineError::UnknownCommand { index: entry.index, cause: TextExcerpt::of_text(cause) }
-        })?;
-        let response = self.machine.apply(writer, command, entry)?;
-        Ok(encode_response(&response, buffer))
-    }
-
     /// Calls `on_deadline` if the time of the current entry has reached the deadline.
     fn handle_deadline(
         &mut self,
-        writer: &mut Writer<M>,
+        writer: &mut dyn StateWriter,
         index: Index,
     ) -> Result<(), MachineError> {
         self.update_deadline(writer)?;
@@ -300,7 +296,7 @@ impl<M: Machine> Applier<M> {
         let entry = Entry { seed: !entry.seed, ..entry };
         self.last_change = entry.index;
         let on_panic = || MachineError::OnDeadlinePanicked { index: entry.index };
-        MachineError::catch(|| self.machine.on_deadline(writer, &entry), on_panic)
+        MachineError::catch(|| writer.on_deadline(&entry), on_panic)
     }
 
     /// Describes an index of the current entry to the application.
@@ -318,10 +314,9 @@ impl<M: Machine> Applier<M> {
         self.deadline.filter(|_| !self.header.membership.awaits_voters)
     }
 
-    fn update_deadline(&mut self, writer: &Writer<M>) -> Result<(), MachineError> {
+    fn update_deadline(&mut self, writer: &dyn StateWriter) -> Result<(), MachineError> {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
-        let deadline =
-            MachineError::catch(|| self.machine.deadline(writer, self.last_change), on_panic)?;
+        let deadline = MachineError::catch(|| writer.deadline(self.last_change), on_panic)?;
         self.deadline = deadline.map(|time| {
             // A time before 1970 is due. Entries have whole microseconds, so the time is rounded up.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
@@ -348,13 +343,13 @@ impl<M: Machine> Applier<M> {
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, state, .. } = snapshot;
-        header.sessions.check_version(M::Host::VERSION)?;
+        header.sessions.check_version(self.machine.version())?;
         self.machine.load(state)?;
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last_applied());
         self.header = header;
         self.last_change = self.entry_at(self.header.last_applied()).index;
-        Arc::clone(&self.machine).write(|writer| self.update_deadline(writer))?;
+        Arc::clone(&self.machine).write(&mut |writer| self.update_deadline(writer))?;
         // A batch whose outcomes were dropped gets empty ones, which count as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
@@ -362,25 +357,13 @@ impl<M: Machine> Applier<M> {
 }
 
 #[cfg(test)]
-impl<M: Machine> Applier<M> {
+impl Applier {
     /// Applies entries without a limit. Returns the outcomes of the batches of this process.
     pub(crate) fn apply(
         &mut self,
         entries: &[LogEntry],
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         Ok(self.transact(entries, u64::MAX)?.outcomes)
-    }
-}
-
-/// Replaces the content of the buffer by a response, and returns that.
-fn encode_response<'a, R: Serialize + DeserializeOwned>(
-    response: &R,
-    buffer: &'a mut Vec<u8>,
-) -> Result<&'a [u8], NoResponse> {
-    buffer.clear();
-    match codec::encode_response(response, buffer) {
-        Ok(()) => Ok(buffer),
-        Err(error) => Err(NoResponse::Invalid(error.to_string())),
     }
 }
 
@@ -427,7 +410,7 @@ mod tests {
     #[test]
     fn loading_a_snapshot_fails_although_the_application_ignores_a_read_error() {
         let machine = Arc::new(SharedMachine::new(Careless));
-        let mut applier = Applier::<Careless>::new(machine, OWN, 0, RequestLimits::default());
+        let mut applier = Applier::new(machine, OWN, 0, RequestLimits::default());
         let result = applier.load_snapshot(StoredSnapshot::of(LogId::default(), BrokenFile));
         assert!(matches!(result, Err(MachineError::LoadSnapshot(_))), "{result:?}");
     }

@@ -1,4 +1,7 @@
 //! What the two kinds of state machine have in common.
+//!
+//! The applier sees a state machine only as a [`DynMachine`], whose commands and responses are bytes. The library can
+//! therefore compile the applier, and an application compiles little more than its own `apply` and its encodings.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -6,8 +9,11 @@ use std::time::{Duration, SystemTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::codec;
 use super::error::MachineError;
-use super::requests::{RecordMap, RequestTable, Requests, ResponseMap};
+use super::excerpt::TextExcerpt;
+use super::outcomes::NoResponse;
+use super::requests::StoredRequests;
 use super::shared::{SharedMachine, Unreadable};
 use super::snapshot::{CapturedSnapshot, SnapshotHeader, StoredState, catch_panic};
 use super::{Entry, StateMachine};
@@ -33,53 +39,30 @@ pub trait Machine: Sized + 'static {
 }
 
 /// Holds the state of a running server. One thread changes it, and any thread reads it.
-pub(crate) trait Host<M: Machine>: Sized + Send + Sync + 'static {
+pub(crate) trait Host<M: Machine>: DynMachine + Sized {
     const KIND: MachineKind;
     const VERSION: u32;
-
-    /// What the commands of one job change.
-    type Writer;
 
     fn required_version(command: &M::Command) -> u32;
 
     fn frees_space(command: &M::Command) -> bool;
 
-    /// Takes the machine that the application has passed to a start.
+    /// Takes the machine that the application passed to a start.
     fn open(machine: M, snapshots: &Snapshots<impl Files>) -> io::Result<Self>;
 
     fn read<R>(&self, timeout: Duration, read: impl FnOnce(&M::View) -> R)
     -> Result<R, Unreadable>;
+}
 
-    /// Changes the state. Readers see all of the change, or nothing.
-    fn write(
-        &self,
-        write: impl FnOnce(&mut Self::Writer) -> Result<(), MachineError>,
-    ) -> Result<(), MachineError>;
+/// The part of a [`Host`] that the applier uses. It names no type of the application.
+pub(crate) trait DynMachine: Send + Sync + 'static {
+    /// Returns [`Host::VERSION`].
+    fn version(&self) -> u32;
 
-    fn apply(
-        &self,
-        writer: &mut Self::Writer,
-        command: M::Command,
-        entry: &Entry,
-    ) -> Result<M::Response, MachineError>;
+    /// Calls `change` once. Readers see all of the change, or nothing.
+    fn write(&self, change: &mut Change<'_>) -> Result<(), MachineError>;
 
-    /// `last_change` is the `Entry::index` that an error names.
-    fn deadline(
-        &self,
-        writer: &Self::Writer,
-        last_change: u64,
-    ) -> Result<Option<SystemTime>, MachineError>;
-
-    fn on_deadline(&self, writer: &mut Self::Writer, entry: &Entry) -> Result<(), MachineError>;
-
-    /// Opens the table of request ids. `requests` is its part in the header.
-    fn request_table<'a>(
-        &'a self,
-        writer: &'a Self::Writer,
-        requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError>;
-
-    /// Returns how many bytes on the disk have changed since the last checkpoint, including those of an open transaction.
+    /// Returns how many bytes on the disk changed since the last checkpoint, including those of an open transaction.
     fn changed_bytes(&self) -> u64;
 
     /// Begins a snapshot of the present state, which belongs to this header.
@@ -87,6 +70,48 @@ pub(crate) trait Host<M: Machine>: Sized + Send + Sync + 'static {
 
     /// Replaces the state by that of a snapshot.
     fn load(&self, state: StoredState) -> Result<(), MachineError>;
+}
+
+pub(crate) type Change<'a> = dyn FnMut(&mut dyn StateWriter) -> Result<(), MachineError> + 'a;
+
+/// The state during a change. Its methods run code of the application, which may panic.
+pub(crate) trait StateWriter {
+    /// Applies an encoded command, and replaces the content of the buffer by the encoded response.
+    fn apply<'a>(
+        &mut self,
+        command: &[u8],
+        entry: &Entry,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<EncodedResponse<'a>, MachineError>;
+
+    /// `last_change` is the `Entry::index` that an error names.
+    fn deadline(&self, last_change: u64) -> Result<Option<SystemTime>, MachineError>;
+
+    fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError>;
+
+    /// Opens the maps of the request ids, unless they are part of the header.
+    fn stored_requests(&self) -> Result<Option<StoredRequests<'_>>, MachineError>;
+}
+
+pub(crate) type EncodedResponse<'a> = Result<&'a [u8], NoResponse>;
+
+/// Implements [`StateWriter::apply`] for a function that takes and returns the application's types.
+pub(crate) fn apply_encoded<'a, C: DeserializeOwned, R: Serialize + DeserializeOwned>(
+    command: &[u8],
+    entry: &Entry,
+    buffer: &'a mut Vec<u8>,
+    apply: impl FnOnce(C) -> Result<R, MachineError>,
+) -> Result<EncodedResponse<'a>, MachineError> {
+    let command = codec::decode_command(command).map_err(|cause| MachineError::UnknownCommand {
+        index: entry.index,
+        cause: TextExcerpt::of_text(cause),
+    })?;
+    let response = apply(command)?;
+    buffer.clear();
+    match codec::encode_response(&response, buffer) {
+        Ok(()) => Ok(Ok(buffer)),
+        Err(error) => Ok(Err(NoResponse::Invalid(error.to_string()))),
+    }
 }
 
 /// The beginning of a snapshot.
@@ -110,8 +135,6 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
     const KIND: MachineKind = MachineKind::InMemory;
     const VERSION: u32 = M::VERSION;
 
-    type Writer = M;
-
     fn required_version(command: &M::Command) -> u32 {
         M::required_version(command)
     }
@@ -127,38 +150,15 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
     fn read<R>(&self, timeout: Duration, read: impl FnOnce(&M) -> R) -> Result<R, Unreadable> {
         Self::read(self, timeout, read)
     }
+}
 
-    fn write(
-        &self,
-        write: impl FnOnce(&mut M) -> Result<(), MachineError>,
-    ) -> Result<(), MachineError> {
-        Self::write(self, write)
+impl<M: StateMachine> DynMachine for SharedMachine<M> {
+    fn version(&self) -> u32 {
+        M::VERSION
     }
 
-    fn apply(
-        &self,
-        machine: &mut M,
-        command: M::Command,
-        entry: &Entry,
-    ) -> Result<M::Response, MachineError> {
-        Ok(machine.apply(command, entry))
-    }
-
-    fn deadline(&self, machine: &M, _: u64) -> Result<Option<SystemTime>, MachineError> {
-        Ok(machine.deadline())
-    }
-
-    fn on_deadline(&self, machine: &mut M, entry: &Entry) -> Result<(), MachineError> {
-        machine.on_deadline(entry);
-        Ok(())
-    }
-
-    fn request_table<'a>(
-        &'a self,
-        _: &'a M,
-        requests: &'a mut Requests,
-    ) -> Result<RequestTable<'a, impl RecordMap, impl ResponseMap>, MachineError> {
-        Ok(requests.table())
+    fn write(&self, change: &mut Change<'_>) -> Result<(), MachineError> {
+        Self::write(self, |machine| change(&mut MemoryWriter(machine)))
     }
 
     fn changed_bytes(&self) -> u64 {
@@ -186,5 +186,31 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
             io::copy(&mut file, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
             Ok(())
         })
+    }
+}
+
+struct MemoryWriter<'a, M>(&'a mut M);
+
+impl<M: StateMachine> StateWriter for MemoryWriter<'_, M> {
+    fn apply<'a>(
+        &mut self,
+        command: &[u8],
+        entry: &Entry,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<EncodedResponse<'a>, MachineError> {
+        apply_encoded(command, entry, buffer, |command| Ok(self.0.apply(command, entry)))
+    }
+
+    fn deadline(&self, _: u64) -> Result<Option<SystemTime>, MachineError> {
+        Ok(self.0.deadline())
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError> {
+        self.0.on_deadline(entry);
+        Ok(())
+    }
+
+    fn stored_requests(&self) -> Result<Option<StoredRequests<'_>>, MachineError> {
+        Ok(None)
     }
 }

@@ -63,15 +63,15 @@ pub(crate) struct Request {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]
-    pub(super) records: OrdMap<RequestId, RequestRecord>,
+    records: OrdMap<RequestId, RequestRecord>,
     #[serde(deserialize_with = "decode_map")]
-    pub(super) responses: OrdMap<ResponseKey, Response>,
-    pub(crate) summary: Summary,
+    responses: OrdMap<ResponseKey, Response>,
+    summary: Summary,
 }
 
 /// A forged backup may have any numbers here. They never cause a panic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Summary {
+struct Summary {
     /// The greatest id that the table has forgotten, or that a restore has dropped.
     floor: Option<RequestId>,
     /// The greatest id that the table has recorded. It becomes the floor if the table is deleted.
@@ -117,32 +117,41 @@ pub(crate) trait SortedMap<K, V> {
     fn remove(&mut self, key: K) -> Result<Option<V>, MachineError>;
 }
 
-/// The recent ids, and their outcomes.
-pub(crate) struct RequestTable<'a, Records, Responses> {
-    pub(crate) records: Records,
-    /// The responses to the latest commands.
-    pub(crate) responses: Responses,
-    pub(crate) summary: &'a mut Summary,
+/// The maps of a machine that stores the request ids itself, in the transaction of their commands.
+pub(crate) struct StoredRequests<'a> {
+    pub records: Box<dyn SortedMap<RequestId, RequestRecord> + 'a>,
+    pub responses: Box<dyn SortedMap<ResponseKey, Response> + 'a>,
 }
 
-/// The map from each id to its record.
-pub(crate) trait RecordMap: SortedMap<RequestId, RequestRecord> {}
-
-impl<T: SortedMap<RequestId, RequestRecord>> RecordMap for T {}
-
-/// The map with the responses, oldest first.
-pub(crate) trait ResponseMap: SortedMap<ResponseKey, Response> {}
-
-impl<T: SortedMap<ResponseKey, Response>> ResponseMap for T {}
+/// The recent ids, and their outcomes.
+pub(super) struct RequestTable<'a> {
+    records: &'a mut dyn SortedMap<RequestId, RequestRecord>,
+    /// The responses to the latest commands, oldest first.
+    responses: &'a mut dyn SortedMap<ResponseKey, Response>,
+    summary: &'a mut Summary,
+}
 
 /// The outcome of a request whose command must not be applied.
 pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
 
 impl Requests {
     /// Returns the table of a machine in memory.
-    pub(super) fn table(&mut self) -> RequestTable<'_, impl RecordMap, impl ResponseMap> {
+    pub(super) fn table(&mut self) -> RequestTable<'_> {
         let Self { records, responses, summary } = self;
         RequestTable { records, responses, summary }
+    }
+
+    /// Returns the table of a machine that stores the maps itself.
+    pub(super) fn table_with<'a>(
+        &'a mut self,
+        stored: &'a mut StoredRequests<'_>,
+    ) -> RequestTable<'a> {
+        let StoredRequests { records, responses } = stored;
+        RequestTable {
+            records: &mut **records,
+            responses: &mut **responses,
+            summary: &mut self.summary,
+        }
     }
 
     /// Refuses the unknown ids up to this one. The ids in the table keep their outcomes.
@@ -161,7 +170,7 @@ pub(crate) fn is_from_the_future(id: RequestId, now: Timestamp) -> bool {
     id.time().ahead_of(now) > MAX_AHEAD
 }
 
-impl<Records: RecordMap, Responses: ResponseMap> RequestTable<'_, Records, Responses> {
+impl RequestTable<'_> {
     /// Forgets the smallest ids while they are too many, and raises the floor. Drops some of the old responses.
     pub(super) fn forget_old(
         &mut self,
@@ -310,7 +319,7 @@ impl Response {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for &mut OrdMap<K, V> {
+impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for OrdMap<K, V> {
     fn count(&self) -> Result<usize, MachineError> {
         Ok(self.len())
     }

@@ -19,7 +19,7 @@ use crate::engine::{Engine, Settings, Setup};
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind};
 use crate::machine::{
-    Applied, Applier, Captured, CapturedSnapshot, Host, Machine, MachineError, Outcomes,
+    Applied, Applier, Captured, CapturedSnapshot, DynMachine, MachineError, Outcomes,
     SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
@@ -53,38 +53,31 @@ pub(crate) struct ProcessParts<F: Files> {
     pub engine: Engine,
     pub log: LogWorker<F>,
     pub maintenance: LogMaintenance<F>,
-    pub apply: Box<dyn ApplyWorker>,
+    pub apply: ApplyWorker<F>,
     pub snapshots: SnapshotWorker<F>,
     pub reader: ReadWorker<F>,
 }
 
 impl<F: Files> ProcessParts<F> {
-    /// Returns the parts, and the state machine for its readers.
-    pub(crate) fn new<M: Machine>(
+    pub(crate) fn new(
         mut setup: Setup,
         opened: Opened<F>,
-        machine: M,
+        machine: Arc<dyn DynMachine>,
         check: CheckPolicy,
-    ) -> io::Result<(Self, Arc<M::Host>)> {
+    ) -> io::Result<Self> {
         let Opened { wal, maintenance, snapshots, history, recovered } = opened;
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
-        let machine = Arc::new(M::Host::open(machine, &snapshots)?);
         // The syncs of a checkpoint delay the log of its server.
-        if M::Host::KIND == MachineKind::OnDisk {
+        if setup.machine == MachineKind::OnDisk {
             setup.stagger_snapshots();
         }
         let database_reserve_bytes = setup.settings.database_reserve_bytes;
         let response_bytes = setup.settings.response_bytes;
         let request_limits = setup.settings.requests;
         let engine = Engine::new(setup, recovered, snapshot);
-        let applier = Applier::<M>::new(
-            Arc::clone(&machine),
-            engine.session(),
-            response_bytes,
-            request_limits,
-        );
-        let apply = MachineWorker {
+        let applier = Applier::new(machine, engine.session(), response_bytes, request_limits);
+        let apply = ApplyWorker {
             applier,
             database_reserve_bytes,
             needs_snapshot: false,
@@ -92,10 +85,10 @@ impl<F: Files> ProcessParts<F> {
         };
         // If a full disk has stopped the last process, its unfinished writes take the space that the replay needs.
         apply.trim_if_low_on_space(apply.max_changed_bytes());
-        let parts = Self {
+        Ok(Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
             maintenance,
-            apply: Box::new(apply),
+            apply,
             reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
             snapshots: SnapshotWorker {
                 snapshots,
@@ -105,8 +98,7 @@ impl<F: Files> ProcessParts<F> {
                 completed: Index::ZERO,
             },
             engine,
-        };
-        Ok((parts, machine))
+        })
     }
 }
 
@@ -216,19 +208,15 @@ pub(crate) fn run_maintenance<F: Files>(
     Ok(MaintenanceResult { report: JobResult::Measured(usage), pause })
 }
 
-/// Runs the state machine, and hides its type.
-pub(crate) trait ApplyWorker: Send {
-    fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError>;
-}
-
 /// A report of the state machine, and the outcomes of the next batches of this process.
 pub(crate) struct ApplyResult {
     pub report: JobResult,
     pub outcomes: Vec<Arc<Outcomes>>,
 }
 
-struct MachineWorker<M: Machine, F: Files> {
-    applier: Applier<M>,
+/// Runs the state machine.
+pub(crate) struct ApplyWorker<F: Files> {
+    applier: Applier,
     /// Keeps the directory locked for as long as the machine can write to its database.
     checkpoints: Option<Checkpoints<F>>,
     database_reserve_bytes: u64,
@@ -236,7 +224,35 @@ struct MachineWorker<M: Machine, F: Files> {
     needs_snapshot: bool,
 }
 
-impl<M: Machine, F: Files> MachineWorker<M, F> {
+impl<F: Files> ApplyWorker<F> {
+    pub(crate) fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError> {
+        let outcomes = match job {
+            ApplyJob::Apply(entries) => self.apply(&entries)?,
+            ApplyJob::LoadSnapshot(snapshot) => self.applier.load_snapshot(snapshot)?,
+            ApplyJob::Capture => {
+                self.needs_snapshot = false;
+                let report = match self.applier.capture()? {
+                    Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
+                    Captured::Checkpoint { id, has_old_reader } => {
+                        let written = WrittenSnapshot {
+                            id,
+                            changed: None,
+                            is_read_back: false,
+                            is_unchecked: false,
+                            has_old_reader,
+                        };
+                        SnapshotReport::Written(Ok(written))
+                    }
+                };
+                return Ok(ApplyResult {
+                    report: JobResult::Snapshot(report),
+                    outcomes: Vec::new(),
+                });
+            }
+        };
+        Ok(ApplyResult { report: JobResult::Applied(self.applied()), outcomes })
+    }
+
     /// Applies entries, and takes checkpoints in between. A backlog of small commands, or even one batch, could otherwise
     /// change gigabytes before the engine's checkpoint begins.
     fn apply(&mut self, mut entries: &[LogEntry]) -> Result<Vec<Arc<Outcomes>>, MachineError> {
@@ -290,37 +306,7 @@ impl<M: Machine, F: Files> MachineWorker<M, F> {
     }
 }
 
-impl<M: Machine, F: Files> ApplyWorker for MachineWorker<M, F> {
-    fn run(&mut self, job: ApplyJob) -> Result<ApplyResult, MachineError> {
-        let outcomes = match job {
-            ApplyJob::Apply(entries) => self.apply(&entries)?,
-            ApplyJob::LoadSnapshot(snapshot) => self.applier.load_snapshot(snapshot)?,
-            ApplyJob::Capture => {
-                self.needs_snapshot = false;
-                let report = match self.applier.capture()? {
-                    Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
-                    Captured::Checkpoint { id, has_old_reader } => {
-                        let written = WrittenSnapshot {
-                            id,
-                            changed: None,
-                            is_read_back: false,
-                            is_unchecked: false,
-                            has_old_reader,
-                        };
-                        SnapshotReport::Written(Ok(written))
-                    }
-                };
-                return Ok(ApplyResult {
-                    report: JobResult::Snapshot(report),
-                    outcomes: Vec::new(),
-                });
-            }
-        };
-        Ok(ApplyResult { report: JobResult::Applied(self.applied()), outcomes })
-    }
-}
-
-impl<M: Machine, F: Files> Drop for MachineWorker<M, F> {
+impl<F: Files> Drop for ApplyWorker<F> {
     /// The application may keep its handle, and read through it, while the next process has the directory.
     fn drop(&mut self) {
         if let Some(checkpoints) = &self.checkpoints {

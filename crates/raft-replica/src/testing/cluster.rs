@@ -201,7 +201,7 @@ impl<M: Machine> Cluster<M> {
             settings: self.settings.clone(),
             seed: self.random.u64(..),
         };
-        let process = (program.start)(setup, server.disk.start_process(), now)?;
+        let process = Process::start(program, setup, server.disk.start_process(), now)?;
         server.process = Some(Box::new(process));
         server.starts += 1;
         server.suspended_until = Duration::ZERO;

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use crate::engine::packet::Packet;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
 use crate::entry::Terms;
 use crate::id::{Index, MachineKind, MemberId};
-use crate::machine::{Host, Machine, MachineError, Outcomes};
+use crate::machine::{DynMachine, Host, Machine, MachineError, Outcomes};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
 use crate::runtime::commands::{BATCH_BYTES, CommandQueue};
@@ -24,7 +25,7 @@ use crate::runtime::memory::Memory;
 use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
-use crate::storage::{self, OpenError, Owner, SimulatedFiles};
+use crate::storage::{self, OpenError, Owner, SimulatedFiles, Snapshots};
 use crate::timestamp::Timestamp;
 
 /// The threads of a process, beside that of the engine.
@@ -113,44 +114,54 @@ pub(crate) struct FinishedJob {
 pub(crate) struct Program {
     pub version: u32,
     pub machine: MachineKind,
-    pub start: Box<Start>,
+    open: Box<Open>,
 }
 
-type Start = dyn FnMut(Setup, SimulatedFiles, Duration) -> Result<Process, OpenError>;
+type Open = dyn FnMut(&Snapshots<SimulatedFiles>) -> io::Result<OpenMachine>;
+
+/// Two references to the [`Host`] of a state machine.
+struct OpenMachine {
+    applied: Arc<dyn DynMachine>,
+    readable: Arc<dyn Any>,
+}
 
 impl Program {
     pub(crate) fn new<M: Machine>(mut machine: impl FnMut() -> M + 'static) -> Self {
-        let start = move |setup, files, now| Process::start(setup, files, machine(), now);
-        Self { version: M::Host::VERSION, machine: M::Host::KIND, start: Box::new(start) }
+        let open = move |snapshots: &Snapshots<SimulatedFiles>| {
+            let host = Arc::new(M::Host::open(machine(), snapshots)?);
+            Ok(OpenMachine { applied: Arc::clone(&host) as _, readable: host })
+        };
+        Self { version: M::Host::VERSION, machine: M::Host::KIND, open: Box::new(open) }
     }
 }
 
 impl Process {
-    fn start<M: Machine>(
+    pub(crate) fn start(
+        program: &mut Program,
         setup: Setup,
         files: SimulatedFiles,
-        machine: M,
         now: Duration,
     ) -> Result<Self, OpenError> {
         let pid = setup.pid;
         let listed_servers = setup.listed.len();
         let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
         let owner =
-            Owner { pid, cluster_name: None, machine: M::Host::KIND, new_member, listed_servers };
+            Owner { pid, cluster_name: None, machine: program.machine, new_member, listed_servers };
         let (engine, signal) = Signal::new();
         let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
         // The memory of the real machine must not affect a simulation.
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
-        let (parts, machine) =
-            ProcessParts::new(setup, storage::open(files, &owner)?, machine, check)?;
+        let opened = storage::open(files, &owner)?;
+        let OpenMachine { applied, readable } = (program.open)(&opened.snapshots)?;
+        let parts = ProcessParts::new(setup, opened, applied, check)?;
         Ok(Self {
             url: file.get(&pid).expect("the file lists its server").url.clone(),
             key,
             file,
             parts,
-            machine,
+            machine: readable,
             peers: Servers::new(),
             connecting_until: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -279,7 +290,7 @@ impl Process {
     }
 
     fn run(&mut self, worker: Worker, work: &mut FinishedJob) -> Result<Option<JobResult>, Exit> {
-        let disk_failed = |error: std::io::Error| Exit::DiskFailed(error.to_string());
+        let disk_failed = |error: io::Error| Exit::DiskFailed(error.to_string());
         let machine_failed = |error| match error {
             MachineError::TooOld(cause) => Exit::Stopped(Stop::TooOld(cause)),
             error => Exit::MachineFailed(error.to_string()),

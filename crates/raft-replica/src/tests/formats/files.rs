@@ -113,7 +113,7 @@ pub(super) fn entries() -> Vec<LogEntry> {
     payloads.into_iter().map(entry).collect()
 }
 
-fn applier(machine: Arc<SharedMachine<Calls>>) -> Applier<Calls> {
+fn applier(machine: Arc<SharedMachine<Calls>>) -> Applier {
     Applier::new(machine, SESSION, 1_000, RequestLimits::default())
 }
 

@@ -1,5 +1,7 @@
 //! A snapshot with several terms, and with all that the table of request ids can hold.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize, Serializer, ser};
 
 use super::*;
@@ -73,7 +75,7 @@ fn entries() -> Vec<LogEntry> {
 fn request_ids_and_terms_keep_their_encoding() {
     // The table evicts before it inserts, so the last of the four ids makes the first id the floor.
     let limits = RequestLimits { max_ids: 2, ..RequestLimits::default() };
-    let mut applier = Applier::<Echo>::new(SharedMachine::new(Echo).into(), SESSION, 1_000, limits);
+    let mut applier = Applier::new(Arc::new(SharedMachine::new(Echo)), SESSION, 1_000, limits);
     applier.apply(&entries()).unwrap();
 
     let Ok(Captured::State(snapshot)) = applier.capture() else { panic!("there is no snapshot") };

@@ -202,7 +202,7 @@ fn check_restart<M: Machine>(
     let machine = Arc::new(M::Host::open(machine, &snapshots).unwrap());
     let session = SessionId { member, nonce: 0 };
     let mut applier =
-        Applier::<M>::new(Arc::clone(&machine), session, 0, cluster.settings.requests);
+        Applier::new(Arc::clone(&machine) as _, session, 0, cluster.settings.requests);
     if let Some(id) = recovered.snapshot {
         applier.load_snapshot(StoredSnapshot::open(&snapshots, id).unwrap()).unwrap();
     }

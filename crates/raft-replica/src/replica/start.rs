@@ -1,0 +1,187 @@
+//! Opens the directory of a replica, connects it, and starts its threads.
+//!
+//! Nothing here is generic over the state machine, so applications do not compile it again.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
+
+use super::admin;
+use super::error::StartError;
+use crate::engine::output::JobResult;
+use crate::engine::{Settings, Setup};
+use crate::id::{MachineKind, MemberId};
+use crate::machine::DynMachine;
+use crate::membership::{Key, servers_of};
+use crate::runtime::memory::Memory;
+use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
+use crate::runtime::{Network, Threads};
+use crate::status::{Condition, ConditionKind};
+use crate::storage::{self, Directory, OpenError, Opened, Owner, Snapshots};
+
+/// How long a shutdown waits for the threads, after the leadership transfer.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The options that a [`Builder`](super::Builder) collects.
+#[derive(Clone, Debug)]
+pub(super) struct StartOptions {
+    pub config: Config,
+    pub pid: Pid,
+    pub directory: PathBuf,
+    pub machine: MachineKind,
+    pub secret_key: Option<SecretKey>,
+    pub listen: Option<String>,
+    pub idle: Idle,
+    pub is_join_only: bool,
+    pub leader_priority: u8,
+    pub settings: Settings,
+    pub snapshot_check: CheckPolicy,
+    pub timeout: Duration,
+}
+
+/// A server whose directory is open and locked, and whose threads do not run yet.
+pub(super) struct Unstarted {
+    own_config: Config,
+    directory: Directory,
+    opened: Opened<Directory>,
+}
+
+pub(super) struct Started {
+    pub threads: Threads,
+    #[cfg(feature = "prometheus")]
+    pub monitor: raft_cluster::Monitor,
+}
+
+impl Unstarted {
+    pub(super) fn snapshots(&self) -> &Snapshots<Directory> {
+        &self.opened.snapshots
+    }
+}
+
+impl StartOptions {
+    pub(super) fn new(config: &Config, pid: Pid, directory: &Path, machine: MachineKind) -> Self {
+        Self {
+            config: config.clone(),
+            pid,
+            directory: directory.to_owned(),
+            machine,
+            secret_key: None,
+            listen: None,
+            idle: Idle::default(),
+            is_join_only: false,
+            leader_priority: 0,
+            settings: default_settings(machine),
+            snapshot_check: CheckPolicy::IfItFits(Memory::measure),
+            timeout: Duration::from_secs(10),
+        }
+    }
+
+    /// Checks the configuration, and then opens the directory.
+    pub(super) fn open(&self) -> Result<Unstarted, StartError> {
+        let pid = self.pid;
+        // A mistake in the pid must not create a directory.
+        let own_config = Network::own_config(&self.config, pid).build().map_err(|_| {
+            let listed = self.config.pids().to_vec();
+            StartError::Network { pid, source: raft_cluster::StartError::NotListed { pid, listed } }
+        })?;
+        if !self.config.pids().iter().any(|&pid| self.config.is_voter(pid)) {
+            return Err(StartError::NoVoters);
+        }
+        let owner = Owner {
+            pid,
+            cluster_name: self.config.cluster().map(str::to_owned),
+            machine: self.machine,
+            new_member: MemberId(random()?),
+            listed_servers: self.config.pids().len(),
+        };
+        let (directory, opened) =
+            open_directory(&self.directory, &owner).map_err(|error| self.directory_error(error))?;
+        Ok(Unstarted { own_config, directory, opened })
+    }
+
+    pub(super) fn start(
+        &self,
+        Unstarted { own_config, directory, opened }: Unstarted,
+        machine: Arc<dyn DynMachine>,
+    ) -> Result<Started, StartError> {
+        let setup = Setup {
+            pid: self.pid,
+            key: self.secret_key.as_ref().map(|key| Key::from(&key.public_key())),
+            version: machine.version(),
+            machine: self.machine,
+            listed: servers_of(&self.config),
+            is_join_only: self.is_join_only,
+            leader_priority: self.leader_priority,
+            settings: self.settings.clone(),
+            seed: random()?,
+        };
+        let parts = ProcessParts::new(setup, opened, machine, self.snapshot_check)
+            .map_err(|error| self.read_error(error))?;
+        if let Some(stop) = parts.engine.stopped() {
+            return Err(StartError::Incompatible { reason: stop.to_string() });
+        }
+
+        let (mailbox, server) = self.connect(&own_config)?;
+        #[cfg(feature = "prometheus")]
+        let monitor = server.monitor();
+        let network = Network::new(own_config, mailbox, server);
+        let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
+        let mut threads = Threads::start(self.pid, parts, network, shutdown_timeout)
+            .map_err(|source| StartError::Threads { source })?;
+
+        // A full disk, or a file system without sockets, must not cost the cluster a voter.
+        if let Err(error) = admin::serve(directory, self.config.clone(), &mut threads) {
+            let kind = ConditionKind::AdminSocketFailed;
+            let message = format!("cannot open the socket for `raftctl`: {error}");
+            let warning = Condition::warning(kind, message);
+            threads.shared().report(JobResult::Conditions(kind, vec![warning]));
+        }
+        Ok(Started {
+            threads,
+            #[cfg(feature = "prometheus")]
+            monitor,
+        })
+    }
+
+    /// Describes a failure to read the state from the open directory.
+    pub(super) fn read_error(&self, error: io::Error) -> StartError {
+        self.directory_error(error.into())
+    }
+
+    fn directory_error(&self, error: OpenError) -> StartError {
+        StartError::Directory { directory: self.directory.clone(), source: error.into() }
+    }
+
+    fn connect(&self, config: &Config) -> Result<(Mailbox, Server), StartError> {
+        let peer_timeout = self.settings.peer_timeout();
+        let mut builder = Server::builder(config, self.pid)
+            .peer_timeout(peer_timeout)
+            .heartbeat(peer_timeout / 4)
+            .reconnect_grace(peer_timeout / 5)
+            .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
+            .min_window(2 * self.settings.raft.max_inflight_bytes)
+            .idle(self.idle)
+            .idle_timeout(None);
+        if let Some(key) = &self.secret_key {
+            builder = builder.secret_key(key.clone());
+        }
+        if let Some(address) = &self.listen {
+            builder = builder.listen(address);
+        }
+        builder.start().map_err(|source| StartError::Network { pid: self.pid, source })
+    }
+}
+
+fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
+    let directory = Directory::open(path)?;
+    directory.check_owner(rustix::process::geteuid().as_raw())?;
+    let opened = storage::open(directory.clone(), owner)?;
+    Ok((directory, opened))
+}
+
+fn random() -> Result<u64, StartError> {
+    getrandom::u64().map_err(|error| StartError::Threads { source: error.into() })
+}
