@@ -5,13 +5,12 @@ mod alerts;
 use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
+use std::process::Command;
 
-use anyhow::Result;
-use lab::process::{run, shell};
-use lab::servers::{ONE, Servers, TWO};
-use lab::waits::await_all_up;
 use raft_cluster::prometheus;
 use serde_json::{Value, json};
+
+use crate::support::Cluster;
 
 /// A metric of one server: its pid, the name without the prefix, further labels, and the values.
 type Series = (u32, &'static str, &'static str, &'static str);
@@ -26,30 +25,30 @@ const THREE_IS_DOWN: Series = (2, "peer_state", "peer='3',state='down'", CONSTAN
 const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
 
 #[test]
-fn the_metrics_are_valid() -> Result<()> {
-    let servers = Servers::on_loopback(2);
-    let (_mailbox, one) = servers.start(ONE)?;
-    let _two = servers.start(TWO)?;
-    await_all_up(&one);
-    let endpoint = prometheus::serve("127.0.0.1:0", one.monitor())?;
-    let mut connection = TcpStream::connect(endpoint.address())?;
-    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
-    let response = io::read_to_string(connection)?;
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_metrics_are_valid() {
+    let cluster = Cluster::new(2);
+    let [(_mailbox, one), _two] = cluster.start_all();
+    let endpoint = prometheus::serve("127.0.0.1:0", one.monitor()).unwrap();
+    let mut connection = TcpStream::connect(endpoint.address()).unwrap();
+    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    let response = io::read_to_string(connection).unwrap();
     let (_, body) = response.split_once("\r\n\r\n").unwrap();
-    promtool("check metrics <body", &[("body", body)])
+    promtool("check metrics <body", &[("body", body)]);
 }
 
 #[test]
-fn the_rules_are_valid() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_rules_are_valid() {
     for rules in rules() {
-        promtool("check rules file", &[("file", rules)])?;
+        promtool("check rules file", &[("file", rules)]);
     }
-    Ok(())
 }
 
 #[test]
-fn the_expressions_of_the_dashboard_are_valid() -> Result<()> {
-    let dashboard: Value = serde_json::from_str(include_str!("../../../docs/grafana.json"))?;
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_expressions_of_the_dashboard_are_valid() {
+    let dashboard: Value = serde_json::from_str(include_str!("../../docs/grafana.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let rule = |(number, target): (usize, &Value)| {
@@ -60,11 +59,12 @@ fn the_expressions_of_the_dashboard_are_valid() -> Result<()> {
     let rules: Vec<_> = targets.enumerate().map(rule).collect();
     assert!(!rules.is_empty());
     let file = json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string();
-    promtool("check rules file", &[("file", &file)])
+    promtool("check rules file", &[("file", &file)]);
 }
 
 #[test]
-fn the_rules_name_a_faulty_server() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_rules_name_a_faulty_server() {
     for (fault, state, symptom) in [
         ("name unknown", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='name'", RISING)),
         ("port taken", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='handshake'", RISING)),
@@ -74,37 +74,37 @@ fn the_rules_name_a_faulty_server() -> Result<()> {
         ("other key", THREE_RUNS, (3, "rejected_total", "reason='wrong_server_key'", RISING)),
         ("slow reader", THREE_RUNS, (3, "inbox_blocked_seconds_total", "", RISING)),
     ] {
-        assert_culprit(&[state, symptom], Some(&format!("fault='{fault}',pid='3'")))?;
+        assert_culprit(&[state, symptom], Some(&format!("fault='{fault}',pid='3'")));
     }
-    Ok(())
 }
 
 #[test]
-fn the_rules_name_a_faulty_link() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_rules_name_a_faulty_link() {
     for (fault, state, symptom) in [
         ("line cut", THREE_IS_DOWN, (1, "peer_state", "peer='3',state='up'", CONSTANT)),
         ("lossy line", THREE_IS_UP, RESENDS),
         ("window full", THREE_IS_UP, (2, "peer_blocked_seconds_total", "peer='3'", RISING)),
     ] {
         let culprit = format!("fault='{fault}',pid='2',peer='3'");
-        assert_culprit(&[THREE_RUNS, state, symptom], Some(&culprit))?;
+        assert_culprit(&[THREE_RUNS, state, symptom], Some(&culprit));
     }
-    Ok(())
 }
 
 /// A suspended server acknowledges late, so its peers resend messages.
 #[test]
-fn a_link_is_not_blamed_for_a_suspended_server() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn a_link_is_not_blamed_for_a_suspended_server() {
     for (paused, culprit) in [("0+1.5x8", None), ("0+6x8", Some("fault='starved',pid='3'"))] {
         let pauses = (3, "paused_seconds_total", "", paused);
-        assert_culprit(&[THREE_RUNS, THREE_IS_UP, RESENDS, pauses], culprit)?;
+        assert_culprit(&[THREE_RUNS, THREE_IS_UP, RESENDS, pauses], culprit);
     }
     let one_burst = (2, "peer_resent_messages_total", "peer='3'", "0x4 20 40x2");
-    assert_culprit(&[THREE_RUNS, THREE_IS_UP, one_burst], None)
+    assert_culprit(&[THREE_RUNS, THREE_IS_UP, one_burst], None);
 }
 
 /// Checks the labels of the only culprit after two minutes. Server 2 always runs and hears server 1.
-fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
+fn assert_culprit(series: &[Series], culprit: Option<&str>) {
     let healthy = [
         (2, "server_info", "pid='2'", CONSTANT),
         (2, "peer_state", "peer='1',state='up'", CONSTANT),
@@ -123,24 +123,24 @@ fn assert_culprit(series: &[Series], culprit: Option<&str>) -> Result<()> {
             "exp_samples": expected.as_slice(),
         }],
     });
-    test_rules("15s", &[test])
+    test_rules("15s", &[test]);
 }
 
 /// Runs unit tests of `promtool` with all rules, which are evaluated at this interval.
-fn test_rules(interval: &str, tests: &[Value]) -> Result<()> {
+fn test_rules(interval: &str, tests: &[Value]) {
     let mut all_rules = "groups:\n".to_owned();
     for block in rules() {
         all_rules += block.strip_prefix("groups:\n").unwrap();
     }
     let file = json!({"rule_files": ["rules"], "evaluation_interval": interval, "tests": tests});
-    promtool("test rules tests", &[("rules", &all_rules), ("tests", &file.to_string())])
+    promtool("test rules tests", &[("rules", &all_rules), ("tests", &file.to_string())]);
 }
 
 /// Returns each block of rules in the documentation.
 fn rules() -> impl Iterator<Item = &'static str> {
     let pages = [
-        include_str!("../../../docs/messaging/monitoring.md"),
-        include_str!("../../../docs/operating/monitoring.md"),
+        include_str!("../../docs/messaging/monitoring.md"),
+        include_str!("../../docs/operating/monitoring.md"),
     ];
     let blocks = pages.into_iter().flat_map(|page| page.split("```yaml\n").skip(1));
     blocks.map(|block| {
@@ -150,10 +150,15 @@ fn rules() -> impl Iterator<Item = &'static str> {
 }
 
 /// Runs `promtool` in a directory with these files.
-fn promtool(arguments: &str, files: &[(&str, &str)]) -> Result<()> {
-    let directory = tempfile::tempdir()?;
+fn promtool(arguments: &str, files: &[(&str, &str)]) {
+    let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
-        fs::write(directory.path().join(name), text)?;
+        fs::write(directory.path().join(name), text).unwrap();
     }
-    run(shell(&format!("promtool {arguments}")).current_dir(&directory)).map(drop)
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(format!("promtool {arguments}")).current_dir(&directory);
+    let output = shell.output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "`promtool {arguments}` failed: {stdout}{stderr}");
 }

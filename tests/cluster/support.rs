@@ -64,6 +64,10 @@ impl Cluster {
         self
     }
 
+    pub fn secret_key(&self, pid: Pid) -> &SecretKey {
+        &self.keys[&pid]
+    }
+
     pub fn network(&self) -> &Network {
         self.network.as_ref().expect("the cluster is simulated")
     }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
 use serde_json::{Value, json};
 
-use crate::{rules, test_rules};
+use super::{rules, test_rules};
 
 /// Series in the notation of `promtool`, each followed by `: ` and its values. There is one value per minute, so
 /// `1x20` is a constant, and `0+60x20` grows by one per second. A series belongs to the job `shop` and the
@@ -301,23 +300,26 @@ fn each_alert_has_a_case() {
 }
 
 #[test]
-fn each_alert_fires_for_its_fault() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn each_alert_fires_for_its_fault() {
     let firing = [json!({"labels": "{job='shop'}", "value": 1})];
     let tests: Vec<_> = cases().map(|case| test(case.alert, case.fires, END, &firing)).collect();
-    test_rules("1m", &tests)
+    test_rules("1m", &tests);
 }
 
 #[test]
-fn each_alert_stays_quiet_without_its_fault() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn each_alert_stays_quiet_without_its_fault() {
     let tests: Vec<_> = cases().map(|case| test(case.alert, case.quiet, END, &[])).collect();
-    test_rules("1m", &tests)
+    test_rules("1m", &tests);
 }
 
 #[test]
-fn the_alert_for_all_servers_lasts_for_as_long_as_their_scrapes_fail() -> Result<()> {
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_alert_for_all_servers_lasts_for_as_long_as_their_scrapes_fail() {
     let situation = &["up{}: 1 0x3000", "raft_cluster_server_info{}: 1 stale"];
     let firing = [json!({"labels": "{job='shop'}", "value": 1})];
-    test_rules("1h", &[test("RaftClusterAllServersDown", situation, "2d", &firing)])
+    test_rules("1h", &[test("RaftClusterAllServersDown", situation, "2d", &firing)]);
 }
 
 /// Returns a test for `promtool` that expects the jobs for which an alert fires.
