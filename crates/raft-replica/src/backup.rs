@@ -53,9 +53,10 @@ pub use self::new_cluster::RestoreTime;
 pub(crate) use self::new_cluster::{NewCluster, Prepared};
 pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
+use crate::data_directory;
 pub use crate::id::MachineKind;
 pub use crate::storage::Compacted;
-use crate::storage::{self, Directory};
+use crate::storage::Directory;
 
 /// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
 /// unchanged.
@@ -124,7 +125,7 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 /// If the directory is in use, is corrupt or has no database, or if the disk is full. Neither an error nor a crash loses
 /// data. But until a compaction or a checkpoint succeeds, a start may then have to read the whole database.
 pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
-    Ok(storage::compact(&Directory::open_existing(directory)?)?)
+    Ok(data_directory::compact(&Directory::open_existing(directory)?)?)
 }
 
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.

@@ -1,29 +1,35 @@
-//! The database of a machine on disk.
+//! State on disk: everything that needs the feature `redb`.
 //!
-//! The [`adapter`] runs redb on a [`volume`], which adds checksums and frozen views to a plain file. The
-//! [`checkpoints`] of a database take the place of snapshots. They walk its [`tree`] to verify and to copy it.
+//! | module | purpose |
+//! |---|---|
+//! | [`machine`], [`feed`] | the user's trait and types, and the [`Host`](crate::machine::Host) that applies commands to a database |
+//! | [`checkpoints`] | the [`SnapshotStore`](crate::storage::snapshots::SnapshotStore) whose snapshots are the checkpoints of a database |
+//! | [`compact`], [`export`] | the tools for the database of a stopped server, and for that in a backup |
+//! | [`adapter`] | runs redb on the [`file`](mod@file) of a database |
+//! | [`tree`] | walks the pages of a checkpoint, to verify and to copy them |
+//! | [`volume`] | adds checksums and frozen views to a plain file |
+//!
+//! The rest of the library uses a database through those two traits. `simulation` belongs to the layer of the module
+//! `testing`, which exports it, and nothing else in this folder depends on it.
 
-#[cfg_attr(not(feature = "redb"), path = "disk/without_redb.rs")]
-pub(super) mod adapter;
-pub(super) mod checkpoints;
-#[cfg(feature = "redb")]
+mod adapter;
+mod checkpoints;
+mod compact;
+pub(crate) mod export;
 mod feed;
-#[cfg_attr(not(feature = "redb"), allow(dead_code, reason = "redb uses the rest"))]
-pub(super) mod file;
-#[cfg(feature = "redb")]
+mod file;
 mod machine;
-#[cfg(all(feature = "redb", feature = "testing"))]
+#[cfg(feature = "testing")]
 mod simulation;
 #[cfg(test)]
 mod tests;
-#[cfg_attr(not(feature = "redb"), allow(unused_imports, reason = "redb uses the rest"))]
-pub(super) mod tree;
-#[cfg_attr(not(feature = "redb"), allow(dead_code, reason = "redb uses the rest"))]
-pub(super) mod volume;
+mod tree;
+mod volume;
 
-#[cfg(feature = "redb")]
+#[cfg(test)]
+pub(crate) use self::checkpoints::Checkpoints;
+pub(crate) use self::checkpoints::new_store;
 pub use self::feed::DiskFeed;
-#[cfg(feature = "redb")]
 pub use self::machine::{DiskMachine, OnDisk};
-#[cfg(all(feature = "redb", feature = "testing"))]
+#[cfg(feature = "testing")]
 pub use self::simulation::DiskSimulation;

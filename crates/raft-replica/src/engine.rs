@@ -70,7 +70,7 @@ use self::proposals::{ProposalFilter, Proposer};
 pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
-use self::snapshots::Snapshots;
+use self::snapshots::SnapshotCoordinator;
 use self::space::{Space, Work};
 use self::status::StatusSources;
 use self::timer::Timer;
@@ -97,7 +97,7 @@ pub(crate) struct Engine {
     router: Router,
     applying: ApplyQueue,
     members: Members,
-    snapshots: Snapshots,
+    snapshots: SnapshotCoordinator,
     space: Space,
     leadership: Leadership,
     proposer: Proposer,
@@ -162,7 +162,7 @@ impl Engine {
             lifecycle: Lifecycle::start(&setup, raft.log(), applying.sessions().clone()),
             clock: Clock::new(settings.peer_timeout()),
             members: Members::new(&setup, &raft, random),
-            snapshots: Snapshots::new(recovered.snapshot, settings.clone()),
+            snapshots: SnapshotCoordinator::new(recovered.snapshot, settings.clone()),
             space: Space::new(settings.clone()),
             leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),

@@ -69,6 +69,8 @@
 
 pub mod backup;
 mod consensus;
+mod data_directory;
+#[cfg(feature = "redb")]
 mod disk;
 mod encoding;
 mod engine;

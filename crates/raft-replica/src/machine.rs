@@ -36,9 +36,7 @@ pub(crate) use self::sessions::{Sessions, TooOld};
 pub(crate) use self::shared::SharedMachine;
 pub(crate) use self::shared::{Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::{
-    CapturedSnapshot, SnapshotCheck, SnapshotHeader, StoredSnapshot, StoredState,
-};
+pub(crate) use self::snapshot::{CapturedSnapshot, SnapshotCheck, SnapshotHeader, StoredSnapshot};
 #[cfg(feature = "testing")]
 pub(crate) use self::{digest::Digest, excerpt::TextExcerpt};
 use crate::entry::OpenBatch;

@@ -91,7 +91,7 @@ impl Threads {
     ) -> io::Result<Self> {
         let ProcessParts { engine, log, maintenance, mut apply, mut snapshots, mut reader } = parts;
         let (shared, inputs) =
-            Shared::new(pid, engine.settings().clone(), snapshots.files().clone());
+            Shared::new(pid, engine.settings().clone(), snapshots.store().clone());
         let mut threads = Self {
             pid,
             shared: Arc::new(shared),

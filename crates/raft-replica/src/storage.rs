@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
 //! | `ID-00000001.log` … | the [segments](log::segment) of the log, which consist of [batches](log::batch). Old ones are the [history](log::history) |
-//! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::file) up to entry 700, which has term 3 |
+//! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::format) up to entry 700, which has term 3 |
 //! | `ID-000000000000-0.database` | instead of a snapshot: the database of a machine on disk. The numbers say at which entry the member got it |
 //! | `ID.notes` | how far the log was synced: see [`log::notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
@@ -29,12 +29,12 @@ mod log_maintenance;
 pub(crate) mod names;
 mod open;
 pub(crate) mod record;
-mod recovery;
-mod salvage;
+pub(crate) mod recovery;
+pub(crate) mod salvage;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of this module use more of it"))]
 mod simulated;
-mod snapshots;
+pub(crate) mod snapshots;
 #[cfg(test)]
 mod tests;
 
@@ -53,10 +53,10 @@ pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
-pub(crate) use snapshots::transfer::{Incoming, Outgoing};
-pub(crate) use snapshots::{Snapshots, Verified};
-
-pub(crate) use crate::disk::checkpoints::{Checkpoints, FrozenCheckpoint, Piece};
+pub(crate) use snapshots::files::SnapshotFiles;
+pub(crate) use snapshots::{
+    Incoming, Outgoing, Pieces, SharedStore, SnapshotContent, Verified, piece,
+};
 
 /// Returns the last cluster that the files of a member name.
 #[cfg(test)]

@@ -19,8 +19,9 @@ use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::id::MachineKind;
 use crate::machine::SnapshotHeader;
+use crate::storage::Pieces;
+use crate::storage::piece::Piece;
 use crate::storage::record::{self, Record};
-use crate::storage::{FrozenCheckpoint, Piece};
 
 const MAGIC: &[u8] = b"RAFT-BAK";
 const VERSION: u32 = 1;
@@ -36,7 +37,7 @@ const MAX_RECORD_BYTES: u64 = 16 << 20;
 pub(super) fn write(
     manifest: Manifest,
     snapshot: Option<impl Read>,
-    database: Option<&FrozenCheckpoint>,
+    database: Option<&dyn Pieces>,
     entries: impl Iterator<Item = io::Result<LogEntry>>,
     to: impl Write,
 ) -> Result<BackupInfo, BackupError> {
@@ -48,7 +49,7 @@ pub(super) fn write(
         records.write_blocks(content)?;
     }
     if let Some(database) = database {
-        records.write_database(database)?;
+        records.write_database(database, manifest.database_bytes)?;
     }
     for entry in entries {
         records.write(&entry.map_err(BackupError::Directory)?)?;
@@ -129,7 +130,7 @@ impl<R: Read> Reader<R> {
             return Ok(None);
         }
         let piece: Piece = self.records.read()?;
-        let left = self.database_bytes.checked_sub(piece.length());
+        let left = self.database_bytes.checked_sub(piece.length);
         self.database_bytes = left.ok_or(BackupError::Invalid("its database exceeds its size"))?;
         Ok(Some(piece))
     }
@@ -189,10 +190,9 @@ impl<W: Write> Records<W> {
         self.stream.write_all(&self.buffer).map_err(BackupError::Write)
     }
 
-    fn write_database(&mut self, database: &FrozenCheckpoint) -> Result<(), BackupError> {
+    fn write_database(&mut self, database: &dyn Pieces, size: u64) -> Result<(), BackupError> {
         // A client of the admin socket waits longer once it has got some data, and the first piece can take a while.
         self.stream.flush().map_err(BackupError::Write)?;
-        let size = database.id().size;
         let mut offset = 0;
         while offset < size {
             let length = Piece::MAX_BYTES.min(size - offset);

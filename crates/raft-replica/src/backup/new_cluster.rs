@@ -9,11 +9,13 @@ use super::cut::{Cut, Cutter, Extent};
 use super::format::Reader;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
+use crate::data_directory;
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{ClusterId, LogId, SnapshotId, Term};
+use crate::id::{ClusterId, LogId, MachineKind, SnapshotId, Term};
 use crate::machine::SnapshotHeader;
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
-use crate::storage::{Checkpoints, Files, Import, Owner, Snapshots, WriteError};
+use crate::storage::error::needs_redb;
+use crate::storage::{Files, Import, Owner, SharedStore, WriteError};
 use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 /// How many bytes of entries are written at once.
@@ -71,7 +73,7 @@ impl NewCluster {
         directory: F,
     ) -> Result<Prepared<F>, BackupError> {
         self.check(backup.manifest())?;
-        let mut import = Import::begin(directory, &self.first)?;
+        let mut import = data_directory::import(directory, &self.first)?;
         match self.extent {
             Extent::Everything | Extent::Before(_) => copy_snapshot(&mut backup, &mut import)?,
             Extent::NoState(_) => backup.skip_snapshot()?,
@@ -169,9 +171,9 @@ fn copy_snapshot(
     import: &mut Import<impl Files>,
 ) -> Result<(), BackupError> {
     let Some(last) = backup.manifest().snapshot else { return Ok(()) };
-    match import.snapshots.checkpoints() {
-        Some(checkpoints) => copy_database(backup, last, checkpoints)?,
-        None => copy_file(backup, last, &import.snapshots)?,
+    match backup.machine() {
+        MachineKind::InMemory => copy_file(backup, last, &import.snapshots)?,
+        MachineKind::OnDisk => copy_database(backup, last, &import.snapshots)?,
     }
     import.wal.compact(last);
     Ok(())
@@ -180,7 +182,7 @@ fn copy_snapshot(
 fn copy_file(
     backup: &mut Reader<impl Read>,
     last: LogId,
-    snapshots: &Snapshots<impl Files>,
+    snapshots: &SharedStore<impl Files>,
 ) -> Result<(), BackupError> {
     let mut file = snapshots.create(last).map_err(BackupError::Directory)?;
     while let Some(block) = backup.next_block()? {
@@ -193,16 +195,20 @@ fn copy_file(
 fn copy_database(
     backup: &mut Reader<impl Read>,
     last: LogId,
-    checkpoints: &Checkpoints<impl Files>,
+    snapshots: &SharedStore<impl Files>,
 ) -> Result<(), BackupError> {
+    if snapshots.machine() != MachineKind::OnDisk {
+        return Err(BackupError::Directory(needs_redb()));
+    }
     // The database has the header too.
     while backup.next_block()?.is_some() {}
     let id = SnapshotId { last, size: backup.manifest().database_bytes, nonce: Some(0) };
-    let mut database = checkpoints.receive(id).map_err(BackupError::Directory)?;
+    let mut database = snapshots.open_incoming(id).map_err(BackupError::Directory)?;
     while let Some(piece) = backup.next_piece()? {
-        database.write(database.received(), &piece).map_err(BackupError::Directory)?;
+        let offset = database.received();
+        database.write_chunk(offset, &piece.to_chunk()).map_err(BackupError::Directory)?;
     }
-    checkpoints.finish(database).map_err(|error| match error.kind() {
+    database.finish().map_err(|error| match error.kind() {
         ErrorKind::InvalidData => BackupError::Invalid("its database is corrupt"),
         _ => BackupError::Directory(error),
     })

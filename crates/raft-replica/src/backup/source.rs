@@ -10,10 +10,11 @@ use super::format;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
+use crate::data_directory;
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind, MemberId};
-use crate::machine::{SnapshotHeader, StoredSnapshot, StoredState};
-use crate::storage::{self, Files, Inspection, Recovered, Snapshots, Standing};
+use crate::machine::{SnapshotHeader, StoredSnapshot};
+use crate::storage::{Files, Inspection, Recovered, SharedStore, Standing};
 
 /// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
 const MAX_EXCERPT: usize = 16_384;
@@ -64,7 +65,7 @@ impl Source {
     /// meantime.
     pub(crate) fn running(
         pid: Pid,
-        snapshots: &Snapshots<impl Files>,
+        snapshots: &SharedStore<impl Files>,
         mut excerpt: impl FnMut(Index) -> Option<LogExcerpt>,
     ) -> Result<Self, BackupError> {
         let mut entries: Vec<LogEntry> = Vec::new();
@@ -99,8 +100,8 @@ impl Source {
 
     /// Collects all that is readable in a directory.
     pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
-        let Inspection { pid, recovered, replaced, standing, read_error, snapshots } =
-            storage::inspect(directory)?;
+        let Inspection { pid, recovered, replaced, standing, read_error, machine, snapshots } =
+            data_directory::inspect(directory)?;
         let Recovered { member, snapshot, entries, corruption, .. } = recovered;
         let snapshot = snapshot.map(|id| StoredSnapshot::open(&snapshots, id));
         let snapshot = snapshot.transpose().map_err(BackupError::Directory)?;
@@ -114,16 +115,7 @@ impl Source {
             (None, Some(error)) => Some(format!("the disk reports {error}")),
             (None, None) => None,
         };
-        Ok(Self {
-            pid,
-            member,
-            machine: snapshots.machine(),
-            snapshot,
-            entries,
-            end,
-            corruption,
-            standing,
-        })
+        Ok(Self { pid, member, machine, snapshot, entries, end, corruption, standing })
     }
 
     /// Refuses the data of a member that has left its cluster, which may have gone on without it.
@@ -153,15 +145,8 @@ impl Source {
         let Some(StoredSnapshot { header, state, .. }) = self.snapshot else {
             return format::write(manifest, None::<io::Empty>, None, self.entries, to);
         };
-        let header = io::Cursor::new(header.encode());
-        match state {
-            StoredState::File(file) => {
-                format::write(manifest, Some(header.chain(file)), None, self.entries, to)
-            }
-            StoredState::Checkpoint(database) => {
-                format::write(manifest, Some(header), Some(&database), self.entries, to)
-            }
-        }
+        let content = io::Cursor::new(header.encode()).chain(state.bytes);
+        format::write(manifest, Some(content), state.pieces.as_deref(), self.entries, to)
     }
 
     fn manifest(&self) -> Manifest {
@@ -206,7 +191,7 @@ fn replay(
     Ok((Box::new(entries), state))
 }
 
-fn open_latest(snapshots: &Snapshots<impl Files>) -> io::Result<Option<StoredSnapshot>> {
+fn open_latest(snapshots: &SharedStore<impl Files>) -> io::Result<Option<StoredSnapshot>> {
     let open = || snapshots.latest()?.map(|id| StoredSnapshot::open(snapshots, id)).transpose();
     match open() {
         // A newer snapshot has just replaced the file.

@@ -11,24 +11,33 @@
 
 mod frozen;
 mod incoming;
-mod piece;
+pub(super) mod piece;
 
-use std::io::{self, ErrorKind};
+use std::any::Any;
+use std::io::{self, Cursor, ErrorKind};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
-pub(crate) use self::frozen::FrozenCheckpoint;
-pub(crate) use self::incoming::IncomingDatabase;
-pub(crate) use self::piece::Piece;
-use super::adapter;
+pub(super) use self::frozen::FrozenCheckpoint;
+use self::incoming::IncomingDatabase;
 use super::file::DatabaseFile;
-use super::tree;
 use super::volume::Volume;
+use super::{adapter, compact, tree};
+use crate::encoding::decode;
 use crate::id::{Index, LogId, MachineKind, SnapshotId};
-use crate::storage::error::is_shortage;
+use crate::storage::error::{error_code, is_shortage, other_kind_of_leader};
 use crate::storage::files::{DiskSpace, File, Files};
 use crate::storage::names::{MemberFiles, Name};
+use crate::storage::recovery::Depth;
+use crate::storage::salvage::Salvage;
+use crate::storage::snapshots::files::SnapshotWriter;
+use crate::storage::snapshots::{FoundSnapshot, SnapshotStore};
+use crate::storage::{
+    Compacted, Incoming, Outgoing, Pieces, SharedStore, SnapshotContent, Verified,
+};
 
 /// The minimum number of bytes that a step of the scrub verifies.
 const MIN_SCRUB_BYTES: u64 = 2 << 20;
@@ -36,103 +45,213 @@ const MIN_SCRUB_BYTES: u64 = 2 << 20;
 /// The maximum number of steps in a pass of the scrub. With one step every five seconds, that is about eleven hours.
 const MAX_SCRUB_STEPS: u64 = 8_192;
 
+/// Returns the store of a member with a machine on disk.
+pub(crate) fn new_store<F: Files>(files: &MemberFiles<F>) -> SharedStore<F> {
+    Arc::new(Checkpoints { files: files.clone(), state: Arc::default() })
+}
+
 /// The databases of a member. A clone can use them in another thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoints<F: Files> {
     files: MemberFiles<F>,
-    access: Access,
     /// Never locked during I/O.
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// A tool reads or fills the directory. No database changes.
-    Tool,
-    /// A server uses the directory. The number is random.
-    Server(u64),
-}
-
 #[derive(Debug, Default)]
 struct State {
+    access: Access,
     databases: Vec<Arc<DatabaseFile>>,
     /// All volumes of this process, also those of incoming and removed files.
     volumes: Vec<Weak<Volume>>,
     temporary_files: u64,
 }
 
-/// A database that recovery has found.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FoundDatabase {
-    pub origin: LogId,
-    pub checkpoint: SnapshotId,
-    /// A server has found corruption in the file, although its checkpoint is intact.
-    pub is_marked: bool,
-    fingerprint: u64,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Access {
+    /// Recovery or a tool reads or fills the directory. No database changes.
+    #[default]
+    Tool,
+    /// A server uses the directory. The number is random.
+    Server(u64),
 }
 
-/// How much of a database recovery reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
-    /// Only the library's part, so that a start does not take longer with a larger state.
-    Header,
-    Everything,
-}
-
-impl FoundDatabase {
-    /// Reads a database without changing it. Fails with `InvalidData` if it is unusable.
-    pub(crate) fn read(
-        files: &MemberFiles<impl Files>,
-        origin: LogId,
-        depth: Depth,
-    ) -> io::Result<Self> {
-        let volume = open_volume(files, Name::Database(origin))?;
-        let is_marked = volume.is_marked()?;
-        let view = volume.freeze(None);
-        let last = adapter::read_checkpoint(&view)?.last;
-        if depth == Depth::Everything {
-            tree::check(&view)?;
-        }
-        let checkpoint = SnapshotId { last, size: view.length(), nonce: Some(0) };
-        Ok(Self { origin, checkpoint, is_marked, fingerprint: volume.fingerprint() })
+impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
+    fn machine(&self) -> MachineKind {
+        MachineKind::OnDisk
     }
 
-    /// Ensures that the checkpoint is on the disk. The previous process may have ended before it synced.
-    pub(crate) fn settle(self, files: &MemberFiles<impl Files>) -> io::Result<()> {
-        let name = Name::Database(self.origin);
-        let volume = open_volume(files, name)?;
+    /// Continues with the database that has the latest intact checkpoint.
+    fn recover(
+        &self,
+        names: &[Name],
+        depth: Depth,
+        salvage: &mut Salvage,
+    ) -> io::Result<FoundSnapshot> {
+        let mut found = FoundSnapshot::default();
+        let mut intact = Vec::new();
+        for &name in names {
+            let Name::Database(origin) = name else { continue };
+            let verified = FoundDatabase::read(&self.files, origin, depth);
+            match salvage.find_corruption(&self.files, name, verified)? {
+                Ok(FoundDatabase { file, is_marked }) => {
+                    if is_marked {
+                        found.report(self.files.corruption(name, 0));
+                    }
+                    intact.push(Arc::new(file));
+                }
+                Err(corruption) => found.report(corruption),
+            }
+        }
+        let latest = intact.into_iter().max_by_key(|database| database.checkpoint().last.index);
+        found.reused_file = latest.as_ref().map(|database| Name::Database(database.origin()));
+        self.state.lock().databases = Vec::from_iter(latest);
+        found.id = self.latest_checkpoint();
+        Ok(found)
+    }
+
+    /// Ensures that the checkpoint is on the disk, since the previous process may have ended before it synced. Then
+    /// removes all other databases.
+    fn resume(&self, _: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>> {
+        self.state.lock().access = Access::Server(seed);
+        let Some(recovered) = self.latest_database() else { return Ok(None) };
+        let name = Name::Database(recovered.origin());
+        let volume = open_volume(&self.files, name)?;
         // If that sync has failed, Linux may have evicted the checkpoint since recovery has read it.
-        if volume.fingerprint() != self.fingerprint {
-            let path = files.path(name);
+        if volume.fingerprint() != recovered.volume().fingerprint() {
+            let path = self.files.path(name);
             let text = format!("{} has changed during the start; start again", path.display());
             return Err(io::Error::other(text));
         }
-        volume.settle()
+        volume.settle()?;
+        self.files.remove_if(|other| other.is_database() && other != name)?;
+        // The id of a checkpoint is new in each process.
+        self.add(recovered.origin(), SnapshotId { nonce: Some(seed), ..recovered.checkpoint() })?;
+        Ok(self.latest_checkpoint())
+    }
+
+    fn latest(&self) -> io::Result<Option<SnapshotId>> {
+        Ok(self.latest_checkpoint())
+    }
+
+    fn create(&self, _: LogId) -> io::Result<SnapshotWriter<F>> {
+        Err(io::Error::new(ErrorKind::Unsupported, "a machine on disk takes its own checkpoints"))
+    }
+
+    fn open(&self, id: SnapshotId) -> io::Result<SnapshotContent> {
+        let checkpoint = self.freeze(id)?;
+        let header = Cursor::new(checkpoint.header()?);
+        Ok(SnapshotContent { bytes: Box::new(header), pieces: Some(Box::new(checkpoint)) })
+    }
+
+    fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>> {
+        Ok(Box::new(self.freeze(id)?))
+    }
+
+    fn open_incoming(&self, id: SnapshotId) -> io::Result<Box<dyn Incoming>> {
+        if !id.is_checkpoint() {
+            return Err(other_kind_of_leader());
+        }
+        let database = IncomingDatabase::open(&self.files, id)?;
+        self.register(database.volume());
+        Ok(Box::new(Transfer { database, checkpoints: self.clone() }))
+    }
+
+    /// The database keeps its own position, so the offset only counts the steps.
+    fn verify_part(&self, _: SnapshotId, offset: u64) -> Verified {
+        Verified::of(self.scrub().map(|continues| continues.then_some(offset + 1)))
+    }
+
+    /// Checks the whole database, because its scrub may be in the middle of a pass.
+    fn verify_suspect(&self, _: SnapshotId, _: u64) -> Verified {
+        Verified::of(self.check().map(|()| None))
+    }
+
+    /// Syncs the database in use.
+    fn prepare(&self) -> io::Result<()> {
+        let Some(database) = self.in_use() else { return Ok(()) };
+        // The second sync has only the pages that have changed during the first one.
+        database.volume().prepare_commit()?;
+        database.volume().prepare_commit()?;
+        let last = database.checkpoint().last;
+        self.files.remove_if(|name| name.is_superseded_by(last))
+    }
+
+    /// Turns the free pages of the database in use into holes. This reads the branches of its trees.
+    ///
+    /// They cannot simply count as free space, because redb may fill the holes of its file before it reuses a large free
+    /// range.
+    ///
+    /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
+    /// the trim has to give up its own view for lack of space.
+    fn trim(&self) -> io::Result<()> {
+        let Some(database) = self.in_use() else { return Ok(()) };
+        let result = self.side_file().and_then(|side| database.trim(side));
+        result.map_err(|error| {
+            let text = format!("the database cannot give its free pages back: {error}");
+            match error_code(&error) {
+                Some(Errno::NOTSUP) => io::Error::new(ErrorKind::Unsupported, text),
+                _ => io::Error::new(error.kind(), text),
+            }
+        })
+    }
+
+    /// No checkpoint can happen meanwhile, so the view needs no side file, and thus no free space.
+    fn force_trim(&self) -> io::Result<()> {
+        let Some(database) = self.in_use() else { return Ok(()) };
+        database.volume().end_outdated_views("the server needs its disk space");
+        database.trim(None)
+    }
+
+    fn compact(&self) -> io::Result<Option<Compacted>> {
+        let Some(database) = self.latest_database() else { return Ok(None) };
+        compact::compact(&self.files, Name::Database(database.origin())).map(Some)
+    }
+
+    /// Removes the databases that the one in use has overtaken.
+    fn maintain(&self) -> io::Result<()> {
+        let Some(in_use) = self.in_use() else { return Ok(()) };
+        in_use.volume().check_failure()?;
+        if !in_use.volume().is_in_place()? {
+            let name = Name::Database(in_use.origin()).of(self.files.member);
+            return Err(self.files.displaced(&name));
+        }
+        for other in self.databases() {
+            let is_other = !Arc::ptr_eq(&other, &in_use);
+            if is_other && other.origin().index <= in_use.checkpoint().last.index {
+                self.files.remove(Name::Database(other.origin()))?;
+                self.state.lock().databases.retain(|kept| !Arc::ptr_eq(kept, &other));
+            }
+        }
+        Ok(())
+    }
+
+    fn state_bytes(&self) -> io::Result<u64> {
+        self.latest_database().map_or(Ok(0), |database| database.volume().allocated_size())
+    }
+
+    fn space_for_state(&self) -> Option<DiskSpace> {
+        self.files.directory.disk_space()
+    }
+
+    /// Raises the fences of all volumes.
+    fn close(&self) {
+        let volumes = std::mem::take(&mut self.state.lock().volumes);
+        for volume in volumes.iter().filter_map(Weak::upgrade) {
+            volume.close();
+        }
     }
 }
 
 impl<F: Files> Checkpoints<F> {
-    /// Continues with the database that recovery has found, if there is one. Returns `None` for a machine in memory.
-    pub(crate) fn open(
-        files: &MemberFiles<F>,
-        machine: MachineKind,
-        found: Option<FoundDatabase>,
-        access: Access,
-    ) -> io::Result<Option<Self>> {
-        if machine == MachineKind::InMemory {
-            return Ok(None);
-        }
-        let checkpoints = Self { files: files.clone(), access, state: Arc::default() };
-        if let Some(FoundDatabase { origin, checkpoint, .. }) = found {
-            checkpoints
-                .add(origin, SnapshotId { nonce: Some(checkpoints.seed()), ..checkpoint })?;
-        }
-        Ok(Some(checkpoints))
+    /// Returns the checkpoints behind a store, or `None` if it belongs to a machine in memory.
+    pub(crate) fn of(store: &SharedStore<F>) -> Option<&Self> {
+        let store: &dyn Any = &**store;
+        store.downcast_ref()
     }
 
     /// Returns the database with the latest checkpoint. Creates an empty one if the member has none yet.
-    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only a disk machine needs it"))]
-    pub(crate) fn open_or_create(&self) -> io::Result<Arc<DatabaseFile>> {
+    pub(super) fn open_or_create(&self) -> io::Result<Arc<DatabaseFile>> {
         if let Some(database) = self.latest_database() {
             return Ok(database);
         }
@@ -149,7 +268,7 @@ impl<F: Files> Checkpoints<F> {
     }
 
     /// Returns the latest checkpoint, unless it includes no entry.
-    pub(crate) fn latest(&self) -> Option<SnapshotId> {
+    pub(crate) fn latest_checkpoint(&self) -> Option<SnapshotId> {
         let id = self.latest_database()?.checkpoint();
         (id.last.index > Index::ZERO).then_some(id)
     }
@@ -157,7 +276,7 @@ impl<F: Files> Checkpoints<F> {
     /// Opens a checkpoint. Fails with `NotFound` if a later one has replaced it.
     pub(crate) fn freeze(&self, id: SnapshotId) -> io::Result<FrozenCheckpoint> {
         if let Some(database) = self.databases().into_iter().find(|it| it.checkpoint() == id) {
-            let frozen = FrozenCheckpoint::new(database, self.access, self.side_file()?);
+            let frozen = FrozenCheckpoint::new(database, self.access(), self.side_file()?);
             if frozen.id() == id {
                 return Ok(frozen);
             }
@@ -165,17 +284,28 @@ impl<F: Files> Checkpoints<F> {
         Err(io::Error::new(ErrorKind::NotFound, "a later checkpoint has replaced this one"))
     }
 
-    /// Begins to receive a database, or continues an earlier attempt. Deletes other incomplete ones.
-    pub(crate) fn receive(&self, id: SnapshotId) -> io::Result<IncomingDatabase> {
-        let incoming = IncomingDatabase::open(&self.files, id)?;
-        self.register(incoming.volume());
-        Ok(incoming)
+    /// Verifies the next pages of the latest checkpoint, and marks a corrupt database. Returns whether the pass continues.
+    ///
+    /// Each step uses the current checkpoint, since a view that lasted for hours could double the size of the database.
+    pub(super) fn scrub(&self) -> io::Result<bool> {
+        let Some(database) = self.latest_database() else { return Ok(false) };
+        // No block of a checkpoint is overwritten before the next one, so such a brief view needs no side file.
+        let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.access(), None);
+        let bytes = MIN_SCRUB_BYTES.max(frozen.id().size / MAX_SCRUB_STEPS);
+        let next = frozen.verify_part(&database.scrub_position(), bytes)?;
+        let continues = next.is_some();
+        database.set_scrub_position(next.unwrap_or_default());
+        Ok(continues)
+    }
+
+    /// Verifies all pages of the latest checkpoint at once, and marks a corrupt database.
+    pub(super) fn check(&self) -> io::Result<()> {
+        let Some(database) = self.latest_database() else { return Ok(()) };
+        FrozenCheckpoint::new(database, self.access(), self.side_file()?).check()
     }
 
     /// Checks a database that has arrived, and makes its checkpoint count.
-    ///
-    /// Fails with `InvalidData` if the file is corrupt. The next attempt then begins at its start.
-    pub(crate) fn finish(&self, incoming: IncomingDatabase) -> io::Result<()> {
+    fn finish(&self, incoming: IncomingDatabase) -> io::Result<()> {
         let id = incoming.id();
         let name = incoming.name();
         let volume = incoming.complete()?;
@@ -195,100 +325,10 @@ impl<F: Files> Checkpoints<F> {
         Err(error)
     }
 
-    /// Returns how many bytes of the disk the latest database takes.
-    pub(crate) fn allocated_size(&self) -> io::Result<u64> {
-        self.latest_database().map_or(Ok(0), |database| database.volume().allocated_size())
-    }
-
-    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
-        self.files.directory.disk_space()
-    }
-
-    /// Syncs the database in use, so that its next checkpoint pauses the state machine only briefly.
-    pub(crate) fn prepare(&self) -> io::Result<()> {
-        let Some(database) = self.in_use() else { return Ok(()) };
-        // The second sync has only the pages that have changed during the first one.
-        database.volume().prepare_commit()?;
-        database.volume().prepare_commit()?;
-        let last = database.checkpoint().last;
-        self.files.remove_if(|name| name.is_superseded_by(last))
-    }
-
-    /// Verifies the next pages of the latest checkpoint, and marks a corrupt database. Returns whether the pass continues.
-    ///
-    /// Each step uses the current checkpoint, since a view that lasted for hours could double the size of the database.
-    pub(crate) fn scrub(&self) -> io::Result<bool> {
-        let Some(database) = self.latest_database() else { return Ok(false) };
-        // No block of a checkpoint is overwritten before the next one, so such a brief view needs no side file.
-        let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.access, None);
-        let bytes = MIN_SCRUB_BYTES.max(frozen.id().size / MAX_SCRUB_STEPS);
-        let next = frozen.verify_part(&database.scrub_position(), bytes)?;
-        let continues = next.is_some();
-        database.set_scrub_position(next.unwrap_or_default());
-        Ok(continues)
-    }
-
-    /// Verifies all pages of the latest checkpoint at once, and marks a corrupt database.
-    pub(crate) fn check(&self) -> io::Result<()> {
-        let Some(database) = self.latest_database() else { return Ok(()) };
-        FrozenCheckpoint::new(database, self.access, self.side_file()?).check()
-    }
-
-    /// Turns the free pages of the database in use into holes. This reads the branches of its trees.
-    ///
-    /// They cannot simply count as free space, because redb may fill the holes of its file before it reuses a large free
-    /// range.
-    ///
-    /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
-    /// the trim has to give up its own view for lack of space.
-    pub(crate) fn trim(&self) -> io::Result<()> {
-        let Some(database) = self.in_use() else { return Ok(()) };
-        database.trim(self.side_file()?)
-    }
-
-    /// Trims the database although a backup, a transfer or another trim still reads an earlier checkpoint. These fail,
-    /// which is better than a full disk that stops the server.
-    ///
-    /// Only the thread that takes checkpoints may call this. The view then needs no side file, and so no free space.
-    pub(crate) fn force_trim(&self) -> io::Result<()> {
-        let Some(database) = self.in_use() else { return Ok(()) };
-        database.volume().end_outdated_views("the server needs its disk space");
-        database.trim(None)
-    }
-
-    /// Removes the databases that the one in use has overtaken.
-    ///
-    /// Fails if that one was deleted or has failed. A server whose queries fail thus stops, even if no command arrives.
-    pub(crate) fn maintain_log(&self) -> io::Result<()> {
-        let Some(in_use) = self.in_use() else { return Ok(()) };
-        in_use.volume().check_failure()?;
-        if !in_use.volume().is_in_place()? {
-            return Err(self
-                .files
-                .displaced(&Name::Database(in_use.origin()).of(self.files.member)));
-        }
-        for other in self.databases() {
-            let is_other = !Arc::ptr_eq(&other, &in_use);
-            if is_other && other.origin().index <= in_use.checkpoint().last.index {
-                self.files.remove(Name::Database(other.origin()))?;
-                self.state.lock().databases.retain(|kept| !Arc::ptr_eq(kept, &other));
-            }
-        }
-        Ok(())
-    }
-
-    /// Raises all fences. Call this before the directory is unlocked.
-    pub(crate) fn close(&self) {
-        let volumes = std::mem::take(&mut self.state.lock().volumes);
-        for volume in volumes.iter().filter_map(Weak::upgrade) {
-            volume.close();
-        }
-    }
-
     /// Returns a temporary file for the blocks that a view saves. The file is already unlinked, so
     /// dropping it frees its space.
     fn side_file(&self) -> io::Result<Option<Box<dyn File>>> {
-        if self.access == Access::Tool {
+        if self.access() == Access::Tool {
             return Ok(None);
         }
         let name = self.temporary_name();
@@ -339,11 +379,70 @@ impl<F: Files> Checkpoints<F> {
         Name::NewSnapshot(state.temporary_files)
     }
 
+    fn access(&self) -> Access {
+        self.state.lock().access
+    }
+
     fn seed(&self) -> u64 {
-        match self.access {
+        match self.access() {
             Access::Tool => 0,
             Access::Server(seed) => seed,
         }
+    }
+}
+
+/// A database that recovery has read.
+struct FoundDatabase {
+    file: DatabaseFile,
+    /// A server has found corruption in the file, although its checkpoint is intact.
+    is_marked: bool,
+}
+
+impl FoundDatabase {
+    /// Reads a database without changing it. Fails with `InvalidData` if it is unusable.
+    fn read(files: &MemberFiles<impl Files>, origin: LogId, depth: Depth) -> io::Result<Self> {
+        let volume = open_volume(files, Name::Database(origin))?;
+        let is_marked = volume.is_marked()?;
+        let view = volume.freeze(None);
+        let last = adapter::read_checkpoint(&view)?.last;
+        if depth == Depth::Everything {
+            tree::check(&view)?;
+        }
+        let checkpoint = SnapshotId { last, size: view.length(), nonce: Some(0) };
+        Ok(Self { file: DatabaseFile::new(origin, volume, checkpoint, 0), is_marked })
+    }
+}
+
+/// An incoming database, and the checkpoints that it joins when it is complete.
+#[derive(Debug)]
+struct Transfer<F: Files> {
+    database: IncomingDatabase,
+    checkpoints: Checkpoints<F>,
+}
+
+impl<F: Files> Incoming for Transfer<F> {
+    fn id(&self) -> SnapshotId {
+        self.database.id()
+    }
+
+    fn received(&self) -> u64 {
+        self.database.received()
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        self.database.volume().is_in_place()
+    }
+
+    fn write_chunk(&mut self, offset: u64, data: &Bytes) -> io::Result<()> {
+        if data.is_empty() {
+            return Ok(());
+        }
+        let piece = decode(data).map_err(io::Error::other)?;
+        self.database.write(offset, &piece)
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.checkpoints.finish(self.database)
     }
 }
 

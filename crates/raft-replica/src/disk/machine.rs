@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use self::stored_map::StoredMap;
 use self::table::Table;
 use super::adapter::Database;
+use super::checkpoints::{Checkpoints, FrozenCheckpoint};
 use super::file::{Checkpoint, DatabaseFile};
 use crate::id::MachineKind;
 use crate::machine::excerpt::TextExcerpt;
@@ -26,10 +27,9 @@ use crate::machine::host::{Change, EncodedResponse, StateWriter, apply_encoded};
 use crate::machine::requests::StoredRequests;
 use crate::machine::shared::Inside;
 use crate::machine::{
-    Captured, DynMachine, Entry, Host, Machine, MachineError, SnapshotHeader, StoredState,
-    Unreadable,
+    Captured, DynMachine, Entry, Host, Machine, MachineError, SnapshotHeader, Unreadable,
 };
-use crate::storage::{Files, Snapshots};
+use crate::storage::{Files, SharedStore, SnapshotContent};
 
 /// The default size of redb's cache, in bytes.
 const CACHE_BYTES: usize = 32 << 20;
@@ -201,13 +201,13 @@ impl<D: DiskMachine> OnDisk<D> {
     }
 
     #[cfg(feature = "testing")]
-    pub(crate) fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
+    pub(super) fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
         self.options.open(file)
     }
 
     /// Returns a line for each row of the declared tables.
     #[cfg(feature = "testing")]
-    pub(crate) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
+    pub(super) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
         let mut rows = Vec::new();
         for table in &self.options.tables {
             table.describe(tx, &mut rows)?;
@@ -307,9 +307,9 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
 
     fn open(
         OnDisk { options, .. }: OnDisk<D>,
-        snapshots: &Snapshots<impl Files>,
+        snapshots: &SharedStore<impl Files>,
     ) -> io::Result<Self> {
-        let checkpoints = snapshots.checkpoints().ok_or(io::ErrorKind::Unsupported)?;
+        let checkpoints = Checkpoints::of(snapshots).ok_or(io::ErrorKind::Unsupported)?;
         let database = options.open(checkpoints.open_or_create()?)?;
         let methods = Methods {
             version: D::VERSION,
@@ -359,11 +359,10 @@ impl DynMachine for SharedDatabase {
         Ok(Captured::Checkpoint { id, has_old_reader: database.has_old_reader() })
     }
 
-    fn load(&self, state: StoredState) -> Result<(), MachineError> {
-        let StoredState::Checkpoint(checkpoint) = state else {
+    fn load(&self, content: SnapshotContent) -> Result<(), MachineError> {
+        let Some(file) = FrozenCheckpoint::into_database(content) else {
             return Err(MachineError::LoadSnapshot(io::ErrorKind::Unsupported.into()));
         };
-        let file = checkpoint.into_database();
         // The first checkpoint of a process is that of the database which it has just opened.
         if !Arc::ptr_eq(self.database().file(), &file) {
             let database = self.options.open(file).map_err(MachineError::Database)?;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 
 use fastrand::Rng;
 use raft_cluster::Pid;
@@ -10,8 +11,13 @@ use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use super::adapter::Database;
 use super::checkpoints::{Checkpoints, FrozenCheckpoint};
 use super::file::Checkpoint;
+use crate::data_directory::{inspect, open};
 use crate::id::{Index, LogId, MachineKind, MemberId, SnapshotId, Term};
-use crate::storage::{DiskFault, OpenError, Owner, SimulatedDisk, SimulatedFiles, inspect, open};
+use crate::storage::snapshots::{NewStore, SnapshotStore};
+use crate::storage::{
+    self, DiskFault, OpenError, Outgoing, Owner, Pieces, SimulatedDisk, SimulatedFiles,
+    SnapshotFiles,
+};
 
 mod compaction;
 mod copies;
@@ -31,7 +37,7 @@ impl Process {
     fn start(disk: &SimulatedDisk) -> io::Result<Self> {
         let owner = Owner { machine: MachineKind::OnDisk, listed_servers: 1, ..owner(1) };
         let opened = open(disk.start_process(), &owner).map_err(io::Error::other)?;
-        let checkpoints = opened.snapshots.checkpoints().unwrap().clone();
+        let checkpoints = Checkpoints::of(&opened.snapshots).unwrap().clone();
         let database = Database::open(checkpoints.open_or_create()?, 32 << 10)?;
         let applied = opened.recovered.snapshot.map_or(0, |id| id.last.index.0);
         Ok(Self { database, checkpoints, applied })
@@ -105,19 +111,19 @@ impl Process {
     }
 
     fn freeze(&self) -> FrozenCheckpoint {
-        self.checkpoints.freeze(self.checkpoints.latest().unwrap()).unwrap()
+        self.checkpoints.freeze(self.checkpoints.latest_checkpoint().unwrap()).unwrap()
     }
 
     /// Receives the rest of a checkpoint, up to an offset.
     fn receive(&self, from: &FrozenCheckpoint, end: u64) -> io::Result<()> {
-        let mut incoming = self.checkpoints.receive(from.id())?;
+        let mut incoming = self.checkpoints.open_incoming(from.id())?;
         while incoming.received() < end {
             let offset = incoming.received();
-            let piece = from.read(offset, (end - offset).min(10_000))?;
-            incoming.write(offset, &piece)?;
+            let chunk = from.read_chunk(offset, (end - offset).min(10_000))?;
+            incoming.write_chunk(offset, &chunk)?;
         }
         if end == from.id().size {
-            self.checkpoints.finish(incoming)?;
+            incoming.finish()?;
         }
         Ok(())
     }
@@ -354,7 +360,7 @@ fn a_transfer_resumes_after_a_power_cut() {
         disk.cut_power_at_random(&mut Rng::with_seed(seed));
         let follower = Process::start(&disk).unwrap();
         let has_file = disk.names().iter().any(|name| name.ends_with(".incoming"));
-        let received = follower.checkpoints.receive(frozen.id()).unwrap().received();
+        let received = follower.checkpoints.open_incoming(frozen.id()).unwrap().received();
         assert_eq!(received > 0, has_file);
         follower.receive(&frozen, size).unwrap();
     }
@@ -382,12 +388,12 @@ fn a_received_database_that_is_never_loaded_replaces_nothing() {
     let disk = new_disk();
     let mut follower = Process::start(&disk).unwrap();
     follower.receive(&frozen, frozen.id().size).unwrap();
-    follower.checkpoints.maintain_log().unwrap();
+    follower.checkpoints.maintain().unwrap();
     follower.apply(4 * KEYS).unwrap();
     follower.checkpoint().unwrap();
     assert_eq!(Process::start(&disk.copy()).unwrap().applied, 4 * KEYS);
 
-    follower.checkpoints.maintain_log().unwrap();
+    follower.checkpoints.maintain().unwrap();
     assert!(database_name(&disk).ends_with("-000000000000-0.database"));
 }
 
@@ -528,4 +534,19 @@ fn each_kind_of_machine_refuses_the_directory_of_the_other() {
         let error = open(disk.start_process(), second).unwrap_err();
         assert!(matches!(error, OpenError::OtherMachine { .. }), "{error}");
     }
+}
+
+#[test]
+fn a_program_without_redb_refuses_a_database_and_changes_nothing() {
+    let only_files: NewStore<SimulatedFiles> = |files, _| Arc::new(SnapshotFiles::new(files));
+    let disk = new_disk();
+    drop(Process::filled(&disk));
+    let changes = disk.changes();
+
+    let inspected = storage::inspect(disk.start_process(), only_files).unwrap_err();
+    let compacted = storage::compact(&disk.start_process(), only_files).unwrap_err();
+    for error in [inspected, compacted] {
+        assert!(error.to_string().contains("the feature `redb`"), "{error}");
+    }
+    assert_eq!(disk.changes(), changes);
 }

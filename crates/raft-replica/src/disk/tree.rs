@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use self::format::{CommitHeader, Geometry, PageReference};
 pub(super) use self::format::{HEADER_BYTES, primary_slot};
-pub(crate) use self::map::PageMap;
+pub(super) use self::map::PageMap;
 use super::volume::View;
 use super::volume::blocks::BLOCK_BYTES;
 

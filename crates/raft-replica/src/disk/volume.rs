@@ -29,15 +29,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::{Mutex, ReentrantMutex};
 use rustix::io::Errno;
 
-use self::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
+use self::blocks::{BLOCK, BLOCK_BYTES, BlockSet, is_zero};
 use self::checksums::{BlockChecksum, BlockSource, ChecksumTable, Commit, TableIndex};
 use self::saved::Saved;
 pub(crate) use self::view::View;
 use crate::storage::error::{
-    Corruption, READ_ATTEMPTS, error_code, is_disk_error, is_shortage, may_be_corruption,
-    with_offset,
+    Corruption, READ_ATTEMPTS, error_code, is_disk_error, is_shortage, with_offset,
 };
-use crate::storage::files::{File, is_zero};
+use crate::storage::files::File;
 
 /// The open views of a volume.
 type Views = Vec<Weak<Mutex<Saved>>>;
@@ -506,4 +505,10 @@ impl BlockSource for Stored<'_> {
     fn mismatch(&self, offset: u64) -> io::Error {
         Corruption { path: self.path.into(), offset }.into()
     }
+}
+
+/// Returns whether a corrupt file can cause this read error.
+pub(super) fn may_be_corruption(error: &io::Error) -> bool {
+    let is_corruption = matches!(error.get_ref(), Some(cause) if cause.is::<Corruption>());
+    is_corruption || is_disk_error(error)
 }

@@ -9,7 +9,7 @@ use super::apply_queue::ApplyQueue;
 use super::faults::{ConnectivityFault, PeerFault};
 use super::routing::Router;
 use super::settings::Settings;
-use super::snapshots::Snapshots;
+use super::snapshots::SnapshotCoordinator;
 use super::space::{Space, Work};
 use crate::consensus::Raft;
 use crate::id::MemberId;
@@ -63,7 +63,7 @@ impl Problems {
         elapsed: Duration,
         raft: &Raft,
         applying: &ApplyQueue,
-        snapshots: &Snapshots,
+        snapshots: &SnapshotCoordinator,
         space: &Space,
         pending: usize,
     ) {
@@ -110,7 +110,7 @@ impl Problems {
         &self,
         raft: &Raft,
         applying: &ApplyQueue,
-        snapshots: &Snapshots,
+        snapshots: &SnapshotCoordinator,
         space: &Space,
     ) -> Option<Condition> {
         let is_apply_stalled = self.is_stalled(self.apply.time);

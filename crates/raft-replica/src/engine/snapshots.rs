@@ -37,7 +37,7 @@ const MAX_ABSENCE: u32 = 60;
 
 /// Carries out the decisions of the parts in this module.
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotCoordinator {
     settings: Settings,
     compaction: Compaction,
     sender: SnapshotSender,
@@ -51,7 +51,7 @@ pub(super) struct Snapshots {
     trim: Trim,
 }
 
-impl Snapshots {
+impl SnapshotCoordinator {
     pub(super) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         Self {
             compaction: Compaction::new(latest, settings.clone()),

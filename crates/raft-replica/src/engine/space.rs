@@ -17,7 +17,7 @@ use super::packet::FreeSpace;
 use super::refusal::Refusal;
 use super::routing::Router;
 use super::settings::Settings;
-use super::snapshots::{Compaction, Snapshots};
+use super::snapshots::{Compaction, SnapshotCoordinator};
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
@@ -223,12 +223,12 @@ impl Space {
     }
 
     /// Decides whether this server is low on space.
-    pub(super) fn update(&mut self, snapshots: &Snapshots, raft: &Raft) {
+    pub(super) fn update(&mut self, snapshots: &SnapshotCoordinator, raft: &Raft) {
         self.check_log(snapshots, raft);
         self.check_disk(snapshots.compaction(), raft);
     }
 
-    fn check_log(&mut self, snapshots: &Snapshots, raft: &Raft) {
+    fn check_log(&mut self, snapshots: &SnapshotCoordinator, raft: &Raft) {
         let compaction = snapshots.compaction();
         let without_reserve =
             Pressure::of(raft.log(), compaction, FreeSpace::Enough, &self.settings);
@@ -262,7 +262,7 @@ impl Space {
 
     /// When the disk is getting full, an early snapshot deletes entries while it still fits, and reveals the size of the
     /// state.
-    pub(super) fn wants_snapshot(&self, snapshots: &Snapshots) -> bool {
+    pub(super) fn wants_snapshot(&self, snapshots: &SnapshotCoordinator) -> bool {
         if self.is_low_on_space() {
             // In the pause between two attempts, the log can take the space that a failed one released.
             return self.compacting.has_expired();

@@ -14,7 +14,7 @@ use super::packet::{StatusRequest, StatusResponse};
 use super::problems::Problems;
 use super::proposals::Proposer;
 use super::routing::Router;
-use super::snapshots::Snapshots;
+use super::snapshots::SnapshotCoordinator;
 use super::space::Space;
 use crate::consensus::Raft;
 use crate::membership::Suffrage;
@@ -31,7 +31,7 @@ pub(super) struct StatusSources<'a> {
     pub router: &'a Router,
     pub applying: &'a ApplyQueue,
     pub members: &'a Members,
-    pub snapshots: &'a Snapshots,
+    pub snapshots: &'a SnapshotCoordinator,
     pub space: &'a Space,
     pub proposer: &'a Proposer,
     pub divergence: &'a Divergence,

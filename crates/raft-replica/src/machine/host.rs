@@ -15,10 +15,12 @@ use super::excerpt::TextExcerpt;
 use super::outcomes::NoResponse;
 use super::requests::StoredRequests;
 use super::shared::{SharedMachine, Unreadable};
-use super::snapshot::{CapturedSnapshot, SnapshotHeader, StoredState, catch_panic};
+use super::snapshot::{CapturedSnapshot, SnapshotHeader, catch_panic};
 use super::{Entry, StateMachine};
-use crate::id::{MachineKind, SnapshotId};
-use crate::storage::{Files, Snapshots};
+use crate::id::MachineKind;
+#[cfg(feature = "redb")]
+use crate::id::SnapshotId;
+use crate::storage::{Files, SharedStore, SnapshotContent};
 
 /// A state machine of either kind: each [`StateMachine`], and with the feature `redb` each `OnDisk<D>`.
 ///
@@ -48,7 +50,7 @@ pub(crate) trait Host<M: Machine>: DynMachine + Sized {
     fn frees_space(command: &M::Command) -> bool;
 
     /// Takes the machine that the application passed to a start.
-    fn open(machine: M, snapshots: &Snapshots<impl Files>) -> io::Result<Self>;
+    fn open(machine: M, snapshots: &SharedStore<impl Files>) -> io::Result<Self>;
 
     fn read<R>(&self, timeout: Duration, read: impl FnOnce(&M::View) -> R)
     -> Result<R, Unreadable>;
@@ -69,7 +71,7 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
     /// Replaces the state by that of a snapshot.
-    fn load(&self, state: StoredState) -> Result<(), MachineError>;
+    fn load(&self, state: SnapshotContent) -> Result<(), MachineError>;
 }
 
 pub(crate) type Change<'a> = dyn FnMut(&mut dyn StateWriter) -> Result<(), MachineError> + 'a;
@@ -120,7 +122,7 @@ pub(crate) enum Captured {
     /// The state of a machine in memory. Another thread writes it. An error does not stop the server.
     State(io::Result<CapturedSnapshot>),
     /// A checkpoint, which is already durable.
-    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only a database has one"))]
+    #[cfg(feature = "redb")]
     Checkpoint { id: SnapshotId, has_old_reader: bool },
 }
 
@@ -143,7 +145,7 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
         M::frees_space(command)
     }
 
-    fn open(machine: M, _: &Snapshots<impl Files>) -> io::Result<Self> {
+    fn open(machine: M, _: &SharedStore<impl Files>) -> io::Result<Self> {
         Ok(Self::new(machine))
     }
 
@@ -174,10 +176,8 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
         Ok(Captured::State(capture()))
     }
 
-    fn load(&self, state: StoredState) -> Result<(), MachineError> {
-        let StoredState::File(mut file) = state else {
-            return Err(MachineError::LoadSnapshot(io::ErrorKind::Unsupported.into()));
-        };
+    fn load(&self, state: SnapshotContent) -> Result<(), MachineError> {
+        let mut file = state.bytes;
         self.write(|machine| {
             let result =
                 catch_panic(|| machine.restore(&mut file)).map_err(MachineError::LoadSnapshot)?;

@@ -18,7 +18,7 @@ use crate::entry::{LogEntry, Payload, Terms};
 use crate::id::{Index, LogId, SessionId, SnapshotId};
 use crate::membership::Membership;
 use crate::request_id::RequestId;
-use crate::storage::{Files, FrozenCheckpoint, Snapshots};
+use crate::storage::{Files, SharedStore, SnapshotContent};
 use crate::timestamp::Timestamp;
 
 /// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
@@ -235,30 +235,19 @@ impl CapturedSnapshot {
     }
 }
 
-/// An open snapshot file. It stays readable when a newer snapshot replaces it.
+/// An open snapshot. It stays readable when a newer snapshot replaces it.
 pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
     pub header: SnapshotHeader,
-    pub state: StoredState,
-}
-
-/// The application's part of a snapshot.
-pub(crate) enum StoredState {
-    /// The rest of the file, after the header.
-    File(Box<dyn Read + Send>),
-    Checkpoint(FrozenCheckpoint),
+    /// The rest of the content, after the header.
+    pub state: SnapshotContent,
 }
 
 impl StoredSnapshot {
-    pub(crate) fn open(snapshots: &Snapshots<impl Files>, id: SnapshotId) -> io::Result<Self> {
-        if let Some(checkpoints) = snapshots.checkpoints() {
-            let checkpoint = checkpoints.freeze(id)?;
-            let header = SnapshotHeader::read(&mut &checkpoint.header()?[..])?;
-            return Ok(Self { id, header, state: StoredState::Checkpoint(checkpoint) });
-        }
-        let mut file = snapshots.open(id.last)?;
-        let header = SnapshotHeader::read(&mut file)?;
-        Ok(Self { id, header, state: StoredState::File(Box::new(file)) })
+    pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
+        let mut state = snapshots.open(id)?;
+        let header = SnapshotHeader::read(&mut state.bytes)?;
+        Ok(Self { id, header, state })
     }
 
     /// Returns a log that continues after the snapshot.
@@ -278,6 +267,7 @@ impl StoredSnapshot {
     /// Returns a snapshot without members and without a file.
     pub(crate) fn of(last: LogId, state: impl Read + Send + 'static) -> Self {
         let header = SnapshotHeader { last, ..SnapshotHeader::default() };
-        Self { id: SnapshotId::of_file(last, 0), header, state: StoredState::File(Box::new(state)) }
+        let state = SnapshotContent { bytes: Box::new(state), pieces: None };
+        Self { id: SnapshotId::of_file(last, 0), header, state }
     }
 }

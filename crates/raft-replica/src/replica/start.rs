@@ -11,6 +11,7 @@ use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
 
 use super::admin;
 use super::error::StartError;
+use crate::data_directory;
 use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
 use crate::id::{MachineKind, MemberId};
@@ -20,7 +21,7 @@ use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
 use crate::runtime::{Network, Threads};
 use crate::status::{Condition, ConditionKind};
-use crate::storage::{self, Directory, OpenError, Opened, Owner, Snapshots};
+use crate::storage::{Directory, OpenError, Opened, Owner, SharedStore};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,7 +57,7 @@ pub(super) struct Started {
 }
 
 impl Unstarted {
-    pub(super) fn snapshots(&self) -> &Snapshots<Directory> {
+    pub(super) fn snapshots(&self) -> &SharedStore<Directory> {
         &self.opened.snapshots
     }
 }
@@ -178,7 +179,7 @@ impl StartOptions {
 fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
     let directory = Directory::open(path)?;
     directory.check_owner(rustix::process::geteuid().as_raw())?;
-    let opened = storage::open(directory.clone(), owner)?;
+    let opened = data_directory::open(directory.clone(), owner)?;
     Ok((directory, opened))
 }
 

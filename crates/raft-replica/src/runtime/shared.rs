@@ -22,7 +22,7 @@ use crate::backup::{BackupError, BackupInfo, Source};
 use crate::engine::output::{JobResult, SnapshotReport};
 use crate::engine::{Call, Settings};
 use crate::status::{Role, Status};
-use crate::storage::{Directory, Snapshots};
+use crate::storage::{Directory, SharedStore};
 
 /// Each part synchronizes itself. The methods are the operations that need several parts.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     /// Each job has one report, and the engine limits the jobs.
     reports: Sender<JobResult>,
     /// `None` once the server has stopped, since this holds the lock of the directory.
-    snapshots: Mutex<Option<Snapshots<Directory>>>,
+    snapshots: Mutex<Option<SharedStore<Directory>>>,
 }
 
 /// The engine's ends of the channels.
@@ -58,7 +58,7 @@ impl Shared {
     pub(super) fn new(
         pid: Pid,
         settings: Settings,
-        snapshots: Snapshots<Directory>,
+        snapshots: SharedStore<Directory>,
     ) -> (Self, Inputs) {
         let (engine, signal) = Signal::new();
         let (control, requests) = Control::new();

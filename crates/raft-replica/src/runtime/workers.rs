@@ -23,8 +23,8 @@ use crate::machine::{
     SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
-    Checkpoints, DiskSpace, Files, History, Incoming, LogMaintenance, Opened, Outgoing, Snapshots,
-    Wal, WriteError,
+    DiskSpace, Files, History, Incoming, LogMaintenance, Opened, Outgoing, SharedStore, Wal,
+    WriteError,
 };
 
 /// The time between two runs of the log maintenance.
@@ -68,8 +68,9 @@ impl<F: Files> ProcessParts<F> {
         let Opened { wal, maintenance, snapshots, history, recovered } = opened;
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
+        let is_on_disk = setup.machine == MachineKind::OnDisk;
         // The syncs of a checkpoint delay the log of its server.
-        if setup.machine == MachineKind::OnDisk {
+        if is_on_disk {
             setup.stagger_snapshots();
         }
         let database_reserve_bytes = setup.settings.database_reserve_bytes;
@@ -81,7 +82,7 @@ impl<F: Files> ProcessParts<F> {
             applier,
             database_reserve_bytes,
             needs_snapshot: false,
-            checkpoints: snapshots.checkpoints().cloned(),
+            store: is_on_disk.then(|| Arc::clone(&snapshots)),
         };
         // If a full disk has stopped the last process, its unfinished writes take the space that the replay needs.
         apply.trim_if_low_on_space(apply.max_changed_bytes());
@@ -89,7 +90,7 @@ impl<F: Files> ProcessParts<F> {
             log: LogWorker { wal, jobs: VecDeque::new() },
             maintenance,
             apply,
-            reader: ReadWorker { history, snapshots: snapshots.clone(), open: Vec::new() },
+            reader: ReadWorker { history, snapshots: Arc::clone(&snapshots), open: Vec::new() },
             snapshots: SnapshotWorker {
                 snapshots,
                 check,
@@ -218,7 +219,7 @@ pub(crate) struct ApplyResult {
 pub(crate) struct ApplyWorker<F: Files> {
     applier: Applier,
     /// Keeps the directory locked for as long as the machine can write to its database.
-    checkpoints: Option<Checkpoints<F>>,
+    store: Option<SharedStore<F>>,
     database_reserve_bytes: u64,
     /// Many bytes have changed since the last checkpoint that the engine knows.
     needs_snapshot: bool,
@@ -233,6 +234,7 @@ impl<F: Files> ApplyWorker<F> {
                 self.needs_snapshot = false;
                 let report = match self.applier.capture()? {
                     Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
+                    #[cfg(feature = "redb")]
                     Captured::Checkpoint { id, has_old_reader } => {
                         let written = WrittenSnapshot {
                             id,
@@ -280,10 +282,10 @@ impl<F: Files> ApplyWorker<F> {
     /// Returns the pages that the last checkpoint has freed to the file system. redb may fill the holes of its file before
     /// it reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
     fn trim_if_low_on_space(&self, max_changed_bytes: u64) {
-        let Some(checkpoints) = &self.checkpoints else { return };
+        let Some(store) = &self.store else { return };
         if max_changed_bytes < self.usual_changed_bytes() {
             // The batch may fit anyway. If the error lasts, the next transaction or the engine's trim reports it.
-            let _ = checkpoints.force_trim();
+            let _ = store.force_trim();
         }
     }
 
@@ -295,8 +297,8 @@ impl<F: Files> ApplyWorker<F> {
 
     /// Lowers that limit with the free space, so that a server can replay its log even if the reserve is gone.
     fn max_changed_bytes(&self) -> u64 {
-        let Some(checkpoints) = &self.checkpoints else { return u64::MAX };
-        let free_bytes = checkpoints.disk_space().map_or(u64::MAX, |space| space.free_bytes);
+        let Some(store) = &self.store else { return u64::MAX };
+        let free_bytes = store.space_for_state().map_or(u64::MAX, |space| space.free_bytes);
         let available_bytes = free_bytes.saturating_add(self.applier.changed_bytes());
         self.usual_changed_bytes().min(available_bytes / 2)
     }
@@ -309,8 +311,8 @@ impl<F: Files> ApplyWorker<F> {
 impl<F: Files> Drop for ApplyWorker<F> {
     /// The application may keep its handle, and read through it, while the next process has the directory.
     fn drop(&mut self) {
-        if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.close();
+        if let Some(store) = &self.store {
+            store.close();
         }
     }
 }
@@ -318,9 +320,9 @@ impl<F: Files> Drop for ApplyWorker<F> {
 /// Reads old entries and snapshots for followers. It has its own thread, so they need not wait for a new snapshot.
 pub(crate) struct ReadWorker<F: Files> {
     history: History<F>,
-    snapshots: Snapshots<F>,
+    snapshots: SharedStore<F>,
     /// The snapshots that followers receive.
-    open: Vec<Outgoing<F>>,
+    open: Vec<Box<dyn Outgoing>>,
 }
 
 impl<F: Files> ReadWorker<F> {
@@ -345,7 +347,7 @@ impl<F: Files> ReadWorker<F> {
     fn read_chunk(&mut self, chunk: Chunk, length: u64) -> io::Result<Bytes> {
         let file = match self.open.iter().position(|file| file.id() == chunk.snapshot) {
             Some(position) => self.open.swap_remove(position),
-            None => Outgoing::open(&self.snapshots, chunk.snapshot)?,
+            None => self.snapshots.open_outgoing(chunk.snapshot)?,
         };
         let data = file.read_chunk(chunk.offset, length)?;
         self.open.push(file);
@@ -363,16 +365,16 @@ pub(crate) enum CheckPolicy {
 
 /// Writes, verifies and receives the files of snapshots.
 pub(crate) struct SnapshotWorker<F: Files> {
-    snapshots: Snapshots<F>,
+    snapshots: SharedStore<F>,
     pub check: CheckPolicy,
     database_reserve_bytes: u64,
-    incoming: Option<Incoming<F>>,
+    incoming: Option<Box<dyn Incoming>>,
     /// The last entry of the latest snapshot that has arrived.
     completed: Index,
 }
 
 impl<F: Files> SnapshotWorker<F> {
-    pub(crate) fn files(&self) -> &Snapshots<F> {
+    pub(crate) fn store(&self) -> &SharedStore<F> {
         &self.snapshots
     }
 
@@ -443,7 +445,7 @@ impl<F: Files> SnapshotWorker<F> {
         }
         let mut incoming = match self.incoming.take().filter(|incoming| incoming.id() == id) {
             Some(incoming) => incoming,
-            None => Incoming::open(&self.snapshots, id)?,
+            None => self.snapshots.open_incoming(id)?,
         };
         if !data.is_empty() {
             self.check_space_for_transfer()?;
@@ -470,7 +472,7 @@ impl<F: Files> SnapshotWorker<F> {
     /// Keeps a quarter of the reserve for this server's own database, which could not even replay its log on a full disk.
     /// A transfer may use the rest, so that a cluster whose disks have reached their reserves can still replace a server.
     fn check_space_for_transfer(&self) -> io::Result<()> {
-        let space = self.snapshots.checkpoints().and_then(Checkpoints::disk_space);
+        let space = self.snapshots.space_for_state();
         let Some(DiskSpace { total_bytes, free_bytes }) = space else { return Ok(()) };
         let reserve = self.database_reserve_bytes.min(total_bytes / 4);
         if free_bytes < reserve / 4 {

@@ -1,24 +1,14 @@
-//! Compacts the database of a server that does not run.
-//!
-//! The compaction works in place, because it is needed most when the disk has no space for a second database.
-//!
-//! # Invariant
-//!
-//! **The file always has the same checkpoint.** redb moves rows between pages in ordinary commits, which the volume makes
-//! atomic. Only blocks that the last durable commit does not reach are freed, so a crash loses only some of the progress.
+//! Compacts the state of a machine on disk while its server is stopped.
 
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 
-use super::error::{OpenError, is_shortage};
+use super::error::OpenError;
 use super::files::Files;
 use super::identity::StoredMembers;
-use super::names::{MemberFiles, Name};
+use super::names::MemberFiles;
 use super::recovery::Found;
 use super::salvage::Salvage;
-use crate::disk::adapter;
-use crate::disk::tree::PageMap;
-use crate::disk::volume::Volume;
+use super::snapshots::NewStore;
 
 /// The result of [`compact_directory`](crate::backup::compact_directory).
 ///
@@ -32,8 +22,11 @@ pub struct Compacted {
     pub bytes_after: u64,
 }
 
-/// Packs the rows of the directory's database into as few pages as possible, and frees all other space of its file.
-pub(crate) fn compact(directory: &impl Files) -> Result<Compacted, OpenError> {
+/// Compacts the state of the directory's current member, provided that its files are intact.
+pub(crate) fn compact<F: Files>(
+    directory: &F,
+    new_store: NewStore<F>,
+) -> Result<Compacted, OpenError> {
     let mut salvage = Salvage::default();
     let members = StoredMembers::read(directory, &mut salvage)?;
     salvage.require_all()?;
@@ -41,52 +34,16 @@ pub(crate) fn compact(directory: &impl Files) -> Result<Compacted, OpenError> {
         return Err(OpenError::Empty(directory.path("")));
     };
     let files = MemberFiles::new(directory, identity.member);
-    let found = Found::read_all(&files)?;
+    let snapshots = new_store(&files, identity.machine);
+    let found = Found::read_all(&files, &snapshots)?;
     // A backup may have to salvage such a directory, so it stays as it is.
     if let Some(corruption) = members.corruption.or(found.corruption) {
         return Err(io::Error::from(corruption).into());
     }
-    let Some(database) = found.database else {
+    let Some(compacted) = snapshots.compact()? else {
         let text =
             "it has no database, and the snapshots of a machine in memory need no compaction";
         return Err(io::Error::new(ErrorKind::Unsupported, text).into());
     };
-    Ok(compact_database(&files, Name::Database(database.origin))?)
-}
-
-fn compact_database(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Compacted> {
-    let volume = open_durably(files, name)?;
-    let bytes_before = volume.allocated_size()?;
-    // This makes room for the packed pages.
-    free_unused_blocks(&volume)?;
-    let packed = adapter::compact(&volume);
-
-    // After a failure, this frees the blocks that the last attempt has written. The server may need them to start.
-    let bytes_after = open_durably(files, name).and_then(|volume| {
-        free_unused_blocks(&volume)?;
-        volume.allocated_size()
-    });
-    packed.map_err(explain_shortage)?;
-    Ok(Compacted { bytes_before, bytes_after: bytes_after? })
-}
-
-/// After a crash or a failed sync, the last commit may exist only in the page cache. The disk then still needs the blocks
-/// of the commit before it.
-fn open_durably(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Arc<Volume>> {
-    let volume = Volume::open(Box::new(files.open(name)?), files.path(name))?;
-    volume.settle()?;
-    Ok(volume)
-}
-
-fn free_unused_blocks(volume: &Arc<Volume>) -> io::Result<()> {
-    let pages = PageMap::new(&volume.freeze(None))?;
-    volume.shrink_to(pages.blocks())
-}
-
-fn explain_shortage(error: io::Error) -> io::Error {
-    let text = format!(
-        "{error}; the database is intact. A compaction needs space for a copy of the rows that it moves in one step, so \
-         free some space, and try again"
-    );
-    if is_shortage(&error) { io::Error::new(error.kind(), text) } else { error }
+    Ok(compacted)
 }

@@ -109,6 +109,7 @@ impl Directory {
 }
 
 /// Returns how many bytes of the disk a file takes.
+#[cfg(any(feature = "prometheus", feature = "redb"))]
 pub(crate) fn allocated_size(file: &fs::Metadata) -> u64 {
     // This unit is the same for all file systems. Blocks beyond the end of the file do not count.
     file.blocks().saturating_mul(512).min(file.len())
@@ -197,25 +198,28 @@ impl File for DirectoryFile {
         Ok(with_path(&self.path, self.file.metadata())?.len())
     }
 
+    #[cfg(feature = "redb")]
     fn allocated_size(&self) -> io::Result<u64> {
         Ok(allocated_size(&with_path(&self.path, self.file.metadata())?))
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(all(feature = "redb", target_os = "linux"))]
     fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         with_path(&self.path, retry_on_intr(|| fallocate(&self.file, flags, offset, length)))
     }
 
-    #[cfg(not(target_os = "linux"))]
+    #[cfg(all(feature = "redb", not(target_os = "linux")))]
     fn discard(&self, _: u64, _: u64) -> io::Result<()> {
         with_path(&self.path, Err(Errno::NOTSUP))
     }
 
+    #[cfg(feature = "redb")]
     fn grow(&self, size: u64) -> io::Result<()> {
         with_path(&self.path, self.file.set_len(size))
     }
 
+    #[cfg(feature = "redb")]
     fn truncate(&self, size: u64) -> io::Result<()> {
         with_path(&self.path, self.file.set_len(size))?;
         self.sync()

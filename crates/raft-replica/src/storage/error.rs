@@ -66,13 +66,6 @@ pub(crate) struct Corruption {
     pub offset: u64,
 }
 
-impl Corruption {
-    /// Returns the corruption that an error reports, if it does.
-    pub(crate) fn of(error: &io::Error) -> Option<&Self> {
-        error.get_ref()?.downcast_ref()
-    }
-}
-
 impl From<Corruption> for io::Error {
     fn from(corruption: Corruption) -> Self {
         Self::new(ErrorKind::InvalidData, corruption)
@@ -96,6 +89,18 @@ impl From<io::Error> for WriteError {
     }
 }
 
+/// Returns the error of a program that meets a database, but was built without support for it.
+pub(crate) fn needs_redb() -> io::Error {
+    let text = "the data belongs to a machine on disk; use a program with the feature `redb`";
+    io::Error::new(ErrorKind::Unsupported, text)
+}
+
+/// Returns the error for an incoming snapshot that belongs to the other kind of machine.
+pub(crate) fn other_kind_of_leader() -> io::Error {
+    let text = "only one of the leader and this server has a machine on disk; start the same program on both";
+    io::Error::new(ErrorKind::Unsupported, text)
+}
+
 /// Returns whether space or file descriptors have run out.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
@@ -106,11 +111,6 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
 /// ext4 and XFS use them for a wrong checksum in their metadata.
 pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
-}
-
-/// Returns whether a corrupt file can cause this read error.
-pub(crate) fn may_be_corruption(error: &io::Error) -> bool {
-    Corruption::of(error).is_some() || is_disk_error(error)
 }
 
 /// Returns the code that the operating system has reported, even if a path or an offset was added to the error.
@@ -130,6 +130,7 @@ struct OffsetError {
 }
 
 /// Adds the offset in a file to the message of an error.
+#[cfg(feature = "redb")]
 pub(crate) fn with_offset(offset: u64, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), OffsetError { offset, error })
 }

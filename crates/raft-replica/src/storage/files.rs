@@ -58,11 +58,12 @@ pub(crate) struct DiskSpace {
     pub free_bytes: u64,
 }
 
-/// An open file. It stays readable after it was removed.
+/// An open file. It stays readable after it was removed. Only a database needs the methods for sparse files.
 pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
 
     /// Returns how many bytes of the disk the file takes. Holes take none.
+    #[cfg(feature = "redb")]
     fn allocated_size(&self) -> io::Result<u64> {
         self.size()
     }
@@ -76,12 +77,15 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     fn allocate(&self, size: u64) -> io::Result<()>;
 
     /// Sets a size that is at least the present one. The new bytes read as zeros, and take no space until they are written.
+    #[cfg(feature = "redb")]
     fn grow(&self, size: u64) -> io::Result<()>;
 
     /// Sets a size that is at most the present one, and syncs the file.
+    #[cfg(feature = "redb")]
     fn truncate(&self, size: u64) -> io::Result<()>;
 
     /// Frees the space of whole blocks of 4 KiB, which then read as zeros. Some file systems cannot do that.
+    #[cfg(feature = "redb")]
     fn discard(&self, offset: u64, length: u64) -> io::Result<()>;
 
     /// Frees the page cache of the synced bytes before an offset, if the system can.
@@ -108,9 +112,4 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     fn read_all(&self) -> io::Result<Vec<u8>> {
         self.read_range(0, self.size()?)
     }
-}
-
-pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    const ZEROS: [u8; SECTOR] = [0; SECTOR];
-    bytes.chunks(SECTOR).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }

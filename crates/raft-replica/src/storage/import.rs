@@ -16,8 +16,7 @@ use super::log::wal::Wal;
 use super::names::{self, MemberFiles, Name};
 use super::open::{Owner, create_member, remove_unfinished, write_cluster_name};
 use super::recovery::Found;
-use super::snapshots::Snapshots;
-use crate::disk::checkpoints::{Access, Checkpoints};
+use super::snapshots::{NewStore, SharedStore};
 use crate::id::MemberId;
 
 /// A new volume has this directory.
@@ -27,7 +26,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 #[derive(Debug)]
 pub(crate) struct Import<F: Files> {
     pub wal: Wal<F>,
-    pub snapshots: Snapshots<F>,
+    pub snapshots: SharedStore<F>,
     unfinished: Unfinished<F>,
 }
 
@@ -38,7 +37,11 @@ struct Unfinished<F: Files> {
 }
 
 impl<F: Files> Import<F> {
-    pub(crate) fn begin(directory: F, owner: &Owner) -> Result<Self, OpenError> {
+    pub(crate) fn begin(
+        directory: F,
+        owner: &Owner,
+        new_store: NewStore<F>,
+    ) -> Result<Self, OpenError> {
         let abandoned = unfinished_members(&directory)?;
         let is_ignored = |name: &str| {
             name == LOST_AND_FOUND
@@ -62,10 +65,9 @@ impl<F: Files> Import<F> {
         let files = &unfinished.files;
         create_member(files, &identity)?;
         write_cluster_name(files, owner)?;
-        let found = Found::read_all(files)?;
+        let snapshots = new_store(files, owner.machine);
+        let found = Found::read_all(files, &snapshots)?;
         let wal = Wal::open(files.clone(), &found)?;
-        let checkpoints = Checkpoints::open(files, owner.machine, None, Access::Tool)?;
-        let snapshots = Snapshots::new(files.clone(), checkpoints);
         Ok(Self { wal, snapshots, unfinished })
     }
 

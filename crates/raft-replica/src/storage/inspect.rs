@@ -14,12 +14,11 @@ use super::error::OpenError;
 use super::files::Files;
 use super::identity::StoredMembers;
 use super::log::history::ReplacedEntries;
-use super::names::MemberFiles;
+use super::names::{MemberFiles, Name};
 use super::open::Recovered;
-use super::recovery::Found;
+use super::recovery::{Depth, Found};
 use super::salvage::Salvage;
-use super::snapshots::Snapshots;
-use crate::disk::checkpoints::{Access, Checkpoints, Depth};
+use super::snapshots::{NewStore, SharedStore};
 use crate::id::{ClusterId, MachineKind, MemberId};
 
 /// A data directory that was only read.
@@ -33,7 +32,8 @@ pub(crate) struct Inspection<F: Files> {
     pub standing: Standing,
     /// The first error that the disk has reported.
     pub read_error: Option<io::Error>,
-    pub snapshots: Snapshots<F>,
+    pub machine: MachineKind,
+    pub snapshots: SharedStore<F>,
 }
 
 /// The status of the inspected member within its directory.
@@ -47,21 +47,26 @@ pub(crate) enum Standing {
     Former,
 }
 
-struct FoundMember {
+struct FoundMember<F: Files> {
     member: MemberId,
+    snapshots: SharedStore<F>,
     found: Found,
 }
 
 /// Returns the readable data of the most up-to-date member of the directory's latest cluster.
-pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
+pub(crate) fn inspect<F: Files>(
+    directory: F,
+    new_store: NewStore<F>,
+) -> Result<Inspection<F>, OpenError> {
     let mut salvage = Salvage::default();
     let members = StoredMembers::read(&directory, &mut salvage)?;
     let current = current_member(&members);
     let mut candidates = Vec::new();
     for &member in &members.all {
-        let found =
-            Found::read(&MemberFiles::new(&directory, member), Depth::Everything, &mut salvage)?;
-        candidates.push(FoundMember { member, found });
+        let files = MemberFiles::new(&directory, member);
+        let snapshots = new_store(&files, kind_of_files(&files)?);
+        let found = Found::read(&files, &snapshots, Depth::Everything, &mut salvage)?;
+        candidates.push(FoundMember { member, snapshots, found });
     }
 
     let own = candidates.iter().find(|candidate| Some(candidate.member) == current);
@@ -76,7 +81,7 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
     let best = candidates
         .into_iter()
         .max_by_key(|candidate| (candidate.found.last(), Some(candidate.member) == current));
-    let Some(FoundMember { member, mut found }) = best else {
+    let Some(FoundMember { member, snapshots, mut found }) = best else {
         salvage.require_all()?;
         return Err(OpenError::Empty(directory.path("")));
     };
@@ -89,21 +94,27 @@ pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError
         Standing::Former
     };
     found.corruption = found.corruption.or(own_corruption).or(members.corruption);
-    let machine = match (found.database, found.snapshot, &members.identity) {
-        (Some(_), ..) => MachineKind::OnDisk,
-        (None, None, Some(identity)) => identity.machine,
-        (None, ..) => MachineKind::InMemory,
+    let machine = match (snapshots.machine(), found.snapshot, &members.identity) {
+        // The files of a member that has never run do not show its kind.
+        (MachineKind::InMemory, None, Some(identity)) => identity.machine,
+        (machine, ..) => machine,
     };
     let files = MemberFiles { directory, member };
-    let checkpoints = Checkpoints::open(&files, machine, found.database, Access::Tool)?;
     Ok(Inspection {
         pid: members.identity.as_ref().map(|identity| identity.pid),
-        replaced: ReplacedEntries::new(files.clone(), &found),
-        recovered: Recovered::new(member, members.identity.as_ref(), found, checkpoints.as_ref()),
+        replaced: ReplacedEntries::new(files, &found),
+        recovered: Recovered::new(member, members.identity.as_ref(), found),
         standing,
         read_error: salvage.into_error(),
-        snapshots: Snapshots::new(files, checkpoints),
+        machine,
+        snapshots,
     })
+}
+
+/// Tells the kind of a member's machine from its files, because the identity may be lost or describe another member.
+fn kind_of_files(files: &MemberFiles<impl Files>) -> io::Result<MachineKind> {
+    let has_database = files.list()?.into_iter().any(Name::is_database);
+    Ok(if has_database { MachineKind::OnDisk } else { MachineKind::InMemory })
 }
 
 /// Returns the member that has run last, if the directory shows that.
@@ -116,10 +127,10 @@ fn current_member(members: &StoredMembers) -> Option<MemberId> {
 }
 
 /// Returns the cluster of the members that know one. Fails if they disagree.
-fn only_cluster(candidates: &[FoundMember]) -> Result<Option<ClusterId>, OpenError> {
+fn only_cluster(candidates: &[FoundMember<impl Files>]) -> Result<Option<ClusterId>, OpenError> {
     let mut clusters = BTreeSet::new();
     let mut descriptions = Vec::new();
-    for FoundMember { member, found } in candidates {
+    for FoundMember { member, found, .. } in candidates {
         let Some(cluster) = found.cluster() else { continue };
         clusters.insert(cluster);
         descriptions.push(format!("{member} of cluster {:016x}", cluster.0));

@@ -23,7 +23,7 @@ use super::log::notes::{Note, Notes};
 use super::log::segment::{Segment, Spare};
 use super::names::{MemberFiles, Name};
 use super::recovery;
-use crate::disk::checkpoints::Checkpoints;
+use super::snapshots::SharedStore;
 use crate::id::{ClusterId, MemberId};
 
 /// Writes the notes, notices deleted files, deletes obsolete ones, and allocates the next segment.
@@ -33,7 +33,7 @@ pub(crate) struct LogMaintenance<F: Files> {
     identity: F::File,
     notes: Notes<F>,
     shared: Arc<SharedLog<F>>,
-    checkpoints: Option<Checkpoints<F>>,
+    snapshots: SharedStore<F>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
     /// The segment after them.
@@ -110,7 +110,7 @@ impl<F: Files> LogMaintenance<F> {
     pub(super) fn open(
         files: MemberFiles<F>,
         shared: Arc<SharedLog<F>>,
-        checkpoints: Option<Checkpoints<F>>,
+        snapshots: SharedStore<F>,
         former: BTreeSet<MemberId>,
     ) -> io::Result<Self> {
         let oldest_needed = shared.progress.lock().oldest;
@@ -130,7 +130,7 @@ impl<F: Files> LogMaintenance<F> {
             identity,
             notes,
             shared,
-            checkpoints,
+            snapshots,
             released,
             oldest_needed,
             former,
@@ -148,9 +148,7 @@ impl<F: Files> LogMaintenance<F> {
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
-        if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.maintain_log()?;
-        }
+        self.snapshots.maintain()?;
         // Deleting files can free space for a note that has to be retried.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
@@ -168,7 +166,7 @@ impl<F: Files> LogMaintenance<F> {
         Ok(DiskUsage {
             space: self.files.directory.disk_space(),
             history_bytes: self.history_bytes(),
-            database_bytes: self.checkpoints.as_ref().map_or(Ok(0), Checkpoints::allocated_size)?,
+            database_bytes: self.snapshots.state_bytes()?,
         })
     }
 

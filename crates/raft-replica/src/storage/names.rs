@@ -55,6 +55,10 @@ impl Name {
         }
     }
 
+    pub(crate) fn is_database(self) -> bool {
+        matches!(self, Self::Database(_))
+    }
+
     /// Returns whether a durable snapshot makes this file useless.
     pub(crate) fn is_superseded_by(self, snapshot: LogId) -> bool {
         match self {

@@ -9,6 +9,7 @@
 //! - **A member has all its files before `identity` names it.** A missing file thus cannot be the result of a crash.
 
 use std::io;
+use std::sync::Arc;
 
 use raft_cluster::Pid;
 
@@ -23,10 +24,9 @@ use super::log::wal::Wal;
 use super::log_maintenance::LogMaintenance;
 use super::names::{MemberFiles, Name};
 use super::record;
-use super::recovery::Found;
+use super::recovery::{Depth, Found};
 use super::salvage::Salvage;
-use super::snapshots::Snapshots;
-use crate::disk::checkpoints::{Access, Checkpoints, Depth};
+use super::snapshots::{NewStore, SharedStore};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 
@@ -50,7 +50,7 @@ pub(crate) struct Owner {
 pub(crate) struct Opened<F: Files> {
     pub wal: Wal<F>,
     pub maintenance: LogMaintenance<F>,
-    pub snapshots: Snapshots<F>,
+    pub snapshots: SharedStore<F>,
     pub history: History<F>,
     pub recovered: Recovered,
 }
@@ -70,17 +70,10 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    pub(super) fn new(
-        member: MemberId,
-        identity: Option<&Identity>,
-        found: Found,
-        checkpoints: Option<&Checkpoints<impl Files>>,
-    ) -> Self {
+    pub(super) fn new(member: MemberId, identity: Option<&Identity>, found: Found) -> Self {
         let state = found.batch.header.state;
         let is_join_only = identity.is_none_or(|identity| identity.is_join_only);
         let Found { corruption, snapshot, entries, .. } = found;
-        // The id of a checkpoint is new in each process.
-        let snapshot = checkpoints.map_or(snapshot, Checkpoints::latest);
         Self { member, is_join_only, corruption, state, snapshot, entries }
     }
 }
@@ -89,7 +82,11 @@ impl Recovered {
 /// is corrupt or retired.
 ///
 /// When this returns, everything that was recovered is on the disk.
-pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
+pub(crate) fn open<F: Files>(
+    directory: F,
+    owner: &Owner,
+    new_store: NewStore<F>,
+) -> Result<Opened<F>, OpenError> {
     let mut salvage = Salvage::default();
     let StoredMembers { identity, mut corruption, all, unfinished } =
         StoredMembers::read(&directory, &mut salvage)?;
@@ -97,10 +94,11 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
         check_owner(&files, &identity, owner)?;
-        let mut found = read_member(&files)?;
+        let snapshots = new_store(&files, owner.machine);
+        let mut found = read_member(&files, &snapshots)?;
         corruption = corruption.or(found.corruption.take());
         if corruption.is_none() && !found.is_retired {
-            return Ok(resume(files, &identity, owner, found)?);
+            return Ok(resume(files, snapshots, &identity, owner, found)?);
         }
     }
     if let Some(corruption) = &corruption {
@@ -118,17 +116,21 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
     files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
-    let found = Found { corruption, ..Found::read_all(&files)? };
-    Ok(resume(files, &identity, owner, found)?)
+    let snapshots = new_store(&files, owner.machine);
+    let found = Found { corruption, ..Found::read_all(&files, &snapshots)? };
+    Ok(resume(files, snapshots, &identity, owner, found)?)
 }
 
 /// Reads the files of a member. A file counts as corrupt if it keeps failing although the disk works, since btrfs and ZFS
 /// report a flipped bit in that way.
-fn read_member(files: &MemberFiles<impl Files>) -> Result<Found, OpenError> {
+fn read_member<F: Files>(
+    files: &MemberFiles<F>,
+    snapshots: &SharedStore<F>,
+) -> Result<Found, OpenError> {
     let mut failures = Vec::new();
     loop {
         let mut salvage = Salvage::default();
-        let found = Found::read(files, Depth::Header, &mut salvage)?;
+        let found = Found::read(files, snapshots, Depth::Header, &mut salvage)?;
         let Some(error) = salvage.into_error() else { return Ok(found) };
         if probe(files).is_err() {
             return Err(OpenError::Unreadable(error));
@@ -220,42 +222,32 @@ pub(super) fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<(
 /// Begins to use the files of an intact member.
 fn resume<F: Files>(
     files: MemberFiles<F>,
+    snapshots: SharedStore<F>,
     identity: &Identity,
     owner: &Owner,
-    found: Found,
+    mut found: Found,
 ) -> io::Result<Opened<F>> {
     // The previous process may have ended between a rename and its sync.
     files.directory.sync()?;
-    // On a full disk, the removals free space for the writes after them. On btrfs, even `settle` needs some.
+    // On a full disk, the removals free space for the writes after them. On btrfs, even rewriting a block needs some.
     files.remove_if(|name| matches!(name, Name::NewSegment | Name::NewSnapshot(_)))?;
-    if let Some(database) = found.database {
-        database.settle(&files)?;
-    }
-    // The other files may be needed until the checkpoint is durable.
+    found.snapshot = snapshots.resume(found.snapshot, owner.new_member.0)?;
+    // Only now is the snapshot certain to be durable, so the files that it replaces can go.
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),
-        Name::Database(origin) => found.database.is_some_and(|latest| latest.origin != origin),
         _ => name.is_superseded_by(found.compacted()),
     })?;
     let wal = Wal::open(files.clone(), &found)?;
-    let access = Access::Server(owner.new_member.0);
-    let checkpoints = Checkpoints::open(&files, identity.machine, found.database, access)?;
     let former = identity.former.clone();
     let mut maintenance =
-        LogMaintenance::open(files.clone(), wal.shared(), checkpoints.clone(), former)?;
+        LogMaintenance::open(files.clone(), wal.shared(), Arc::clone(&snapshots), former)?;
     // The server starts without these writes. The log maintenance retries the note, and the next
     // start writes the name again.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
-    let recovered = Recovered::new(files.member, Some(identity), found, checkpoints.as_ref());
-    let history = History::new(files.clone());
-    Ok(Opened {
-        wal,
-        maintenance,
-        snapshots: Snapshots::new(files, checkpoints),
-        history,
-        recovered,
-    })
+    let recovered = Recovered::new(files.member, Some(identity), found);
+    let history = History::new(files);
+    Ok(Opened { wal, maintenance, snapshots, history, recovered })
 }
 
 fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {

@@ -22,10 +22,17 @@ use super::log::notes::Note;
 use super::log::segment::{self, Needed, SegmentContent};
 use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
-use super::snapshots::file::SnapshotReader;
-use crate::disk::checkpoints::{Depth, FoundDatabase};
+use super::snapshots::SharedStore;
 use crate::entry::LogEntry;
 use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
+
+/// How much recovery reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Skips the state of a machine on disk, so that a start does not take longer with a larger state.
+    Header,
+    Everything,
+}
 
 /// The readable data of a member.
 #[derive(Debug, Default)]
@@ -33,8 +40,6 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// The database of a machine on disk. Its checkpoint is the snapshot, unless it includes no entry.
-    pub database: Option<FoundDatabase>,
     /// If a later snapshot is lost: the last entry of each term among the entries that it has replaced, as far as the
     /// segments still have these.
     pub replaced: Vec<LogId>,
@@ -52,16 +57,20 @@ pub(crate) struct Found {
 
 impl Found {
     /// Reads the files of a member. Fails if the disk reports an error.
-    pub(super) fn read_all(files: &MemberFiles<impl Files>) -> Result<Self, OpenError> {
+    pub(super) fn read_all<F: Files>(
+        files: &MemberFiles<F>,
+        snapshots: &SharedStore<F>,
+    ) -> Result<Self, OpenError> {
         let mut salvage = Salvage::default();
-        let found = Self::read(files, Depth::Header, &mut salvage)?;
+        let found = Self::read(files, snapshots, Depth::Header, &mut salvage)?;
         salvage.require_all()?;
         Ok(found)
     }
 
     /// Reads the files of a member. An unreadable sector counts as corruption.
-    pub(super) fn read(
-        files: &MemberFiles<impl Files>,
+    pub(super) fn read<F: Files>(
+        files: &MemberFiles<F>,
+        snapshots: &SharedStore<F>,
         depth: Depth,
         salvage: &mut Salvage,
     ) -> io::Result<Self> {
@@ -74,8 +83,11 @@ impl Found {
             found.report(files.corruption(Name::Notes, 0));
         }
 
-        found.read_snapshot(files, &names, salvage)?;
-        found.read_databases(files, &names, depth, salvage)?;
+        let snapshot = snapshots.recover(&names, depth, salvage)?;
+        found.snapshot = snapshot.id;
+        if let Some(corruption) = snapshot.corruption {
+            found.report(corruption);
+        }
         if depth == Depth::Header && found.corruption.is_some() {
             // A starting server abandons this member, whatever its log contains.
             return Ok(found);
@@ -86,8 +98,7 @@ impl Found {
         // A missing snapshot also breaks the log, so it is reported first.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
-            let name =
-                found.database.map_or(Name::Snapshot(expected), |old| Name::Database(old.origin));
+            let name = snapshot.reused_file.unwrap_or(Name::Snapshot(expected));
             found.report(files.corruption(name, 0));
         }
         if let Some(corruption) = log_corruption {
@@ -119,57 +130,6 @@ impl Found {
 
     fn report(&mut self, corruption: Corruption) {
         self.corruption.get_or_insert(corruption);
-    }
-
-    /// Finds the latest intact snapshot.
-    fn read_snapshot(
-        &mut self,
-        files: &MemberFiles<impl Files>,
-        names: &[Name],
-        salvage: &mut Salvage,
-    ) -> io::Result<()> {
-        for &name in names.iter().rev() {
-            let Name::Snapshot(last) = name else { continue };
-            let verified = SnapshotReader::open(files, name, last).and_then(SnapshotReader::verify);
-            match salvage.tolerate(verified) {
-                Ok(Some(size)) => {
-                    self.snapshot = Some(SnapshotId::of_file(last, size));
-                    break;
-                }
-                Ok(None) => self.report(files.corruption(name, 0)),
-                Err(error) => self.report(error.downcast()?),
-            }
-        }
-        Ok(())
-    }
-
-    /// Finds the database with the latest intact checkpoint.
-    fn read_databases(
-        &mut self,
-        files: &MemberFiles<impl Files>,
-        names: &[Name],
-        depth: Depth,
-        salvage: &mut Salvage,
-    ) -> io::Result<()> {
-        let mut intact = Vec::new();
-        for &name in names {
-            let Name::Database(origin) = name else { continue };
-            match salvage.tolerate(FoundDatabase::read(files, origin, depth)) {
-                Ok(Some(database)) => {
-                    if database.is_marked {
-                        self.report(files.corruption(name, 0));
-                    }
-                    intact.push(database);
-                }
-                Ok(None) => self.report(files.corruption(name, 0)),
-                Err(error) => self.report(error.downcast()?),
-            }
-        }
-        self.database = intact.into_iter().max_by_key(|database| database.checkpoint.last.index);
-        if let Some(FoundDatabase { checkpoint, .. }) = self.database {
-            self.snapshot = (checkpoint.last.index > Index::ZERO).then_some(checkpoint);
-        }
-        Ok(())
     }
 
     /// Returns the numbers of the segments that can have entries after the snapshot, the oldest first.

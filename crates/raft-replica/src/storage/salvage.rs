@@ -7,12 +7,13 @@
 
 use std::io;
 
-use super::error::{OpenError, if_found, is_disk_error};
+use super::error::{Corruption, OpenError, if_found, is_disk_error};
 use super::files::{File, Files, SECTOR};
+use super::names::{MemberFiles, Name};
 
 /// Continues after read errors, and keeps the first one.
 #[derive(Debug, Default)]
-pub(super) struct Salvage {
+pub(crate) struct Salvage {
     error: Option<io::Error>,
 }
 
@@ -53,6 +54,21 @@ impl Salvage {
                 Ok(None)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Takes the result of verifying a file, and separates its corruption from other errors. An unreadable file counts as
+    /// corrupt.
+    pub(crate) fn find_corruption<T>(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        name: Name,
+        verified: io::Result<T>,
+    ) -> io::Result<Result<T, Corruption>> {
+        match self.tolerate(verified) {
+            Ok(Some(value)) => Ok(Ok(value)),
+            Ok(None) => Ok(Err(files.corruption(name, 0))),
+            Err(error) => Ok(Err(error.downcast()?)),
         }
     }
 

@@ -1,166 +1,179 @@
-//! Creates, sends and receives snapshots.
+//! Stores the snapshots of a member.
 //!
-//! # Invariants
-//!
-//! - **A file with the name of a snapshot is complete, synced and read back.** It is written under another name. A failed
-//!   write is remembered, and prevents the rename.
-//! - **The latest snapshot is never removed.** Older ones are deleted only after the rename of their successor is
-//!   durable.
+//! The rest of the library sees only [`SnapshotStore`]. A machine in memory uses [`files::SnapshotFiles`]. A machine on
+//! disk uses the checkpoints of its database, which the module `disk` implements.
 
-pub(super) mod file;
-pub(super) mod transfer;
+pub(crate) mod files;
+pub(super) mod format;
+pub(crate) mod piece;
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::any::Any;
+use std::fmt::Debug;
+use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use rustix::io::Errno;
 
-use self::file::{Appender, BLOCK, ChecksumChain, SnapshotReader};
-use super::error::{error_code, if_found, is_shortage};
-use super::files::{File, Files};
+use self::files::SnapshotWriter;
+use self::piece::Piece;
+use super::compact::Compacted;
+use super::error::{Corruption, is_shortage};
+use super::files::{DiskSpace, Files};
 use super::names::{MemberFiles, Name};
-use crate::disk::checkpoints::Checkpoints;
+use super::recovery::Depth;
+use super::salvage::Salvage;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
-/// The snapshots of a member. A clone can use them in another thread.
-#[derive(Clone, Debug)]
-pub(crate) struct Snapshots<F: Files> {
-    files: MemberFiles<F>,
-    /// Counts the writers, so that each one has its own file.
-    writers: Arc<AtomicU64>,
-    /// For a machine on disk, these take the place of the files.
-    checkpoints: Option<Checkpoints<F>>,
-}
+/// A handle to the snapshots of a member. It keeps the directory locked.
+pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
 
-impl<F: Files> Snapshots<F> {
-    pub(super) fn new(files: MemberFiles<F>, checkpoints: Option<Checkpoints<F>>) -> Self {
-        Self { files, writers: Arc::default(), checkpoints }
-    }
+/// Returns a store for a member with this kind of machine, without any I/O.
+pub(crate) type NewStore<F> = fn(&MemberFiles<F>, MachineKind) -> SharedStore<F>;
 
-    /// Returns the checkpoints, if the member has a machine on disk.
-    pub(crate) fn checkpoints(&self) -> Option<&Checkpoints<F>> {
-        self.checkpoints.as_ref()
-    }
+/// The snapshots of a member. Any number of threads can use them.
+///
+/// The methods from [`prepare`](Self::prepare) on do nothing by default. They serve a machine that changes its state in
+/// place, in the same file as its latest snapshot.
+pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
+    /// Returns the kind of machine whose snapshots this store can hold.
+    fn machine(&self) -> MachineKind;
 
-    pub(crate) fn machine(&self) -> MachineKind {
-        if self.checkpoints.is_some() { MachineKind::OnDisk } else { MachineKind::InMemory }
-    }
+    /// Finds the latest intact snapshot among the member's files, and changes none of them. Call this before any other
+    /// method, unless the member is new.
+    fn recover(
+        &self,
+        names: &[Name],
+        depth: Depth,
+        salvage: &mut Salvage,
+    ) -> io::Result<FoundSnapshot>;
 
-    /// Begins a snapshot. Write its content, then call [`finish`](SnapshotWriter::finish).
-    pub(crate) fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>> {
-        let number = self.writers.fetch_add(1, Ordering::Relaxed);
-        let name = Name::NewSnapshot(number);
-        let files = self.files.clone();
-        let checksums = ChecksumChain::new(last);
-        let file = Appender::new(files.create(name)?)?;
-        Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
-    }
+    /// Hands the store to a server, and returns the id that the recovered snapshot has in its process. `seed` is random.
+    fn resume(&self, recovered: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>>;
 
-    /// Opens the content of a snapshot. It stays readable when another snapshot replaces the file.
-    pub(crate) fn open(&self, last: LogId) -> io::Result<SnapshotReader<F>> {
-        SnapshotReader::open(&self.files, Name::Snapshot(last), last)
-    }
+    /// Returns the latest snapshot that the directory contains now.
+    fn latest(&self) -> io::Result<Option<SnapshotId>>;
 
-    /// Returns the latest snapshot that the directory has now.
-    pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
-        if let Some(checkpoints) = &self.checkpoints {
-            return Ok(checkpoints.latest());
-        }
-        for name in self.files.list()?.into_iter().rev() {
-            if let Name::Snapshot(last) = name {
-                let size = self.files.open(name)?.size()?;
-                return Ok(Some(SnapshotId::of_file(last, size)));
-            }
-        }
-        Ok(None)
-    }
+    /// Begins the snapshot of a machine in memory. Write its content, then call [`finish`](SnapshotWriter::finish).
+    fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>>;
 
-    /// Opens the file of a snapshot for a transfer. It stays readable when another snapshot replaces it.
-    pub(crate) fn open_file(&self, id: SnapshotId) -> io::Result<SnapshotFile<F>> {
-        let file = self.files.open(Name::Snapshot(id.last))?;
-        Ok(SnapshotFile { files: self.files.clone(), id, file })
-    }
+    /// Opens the content of a snapshot. Fails with `NotFound` if a later one has replaced it.
+    fn open(&self, id: SnapshotId) -> io::Result<SnapshotContent>;
 
-    /// Verifies a part of the file. `offset` is 0, or the end of the previous part.
-    pub(crate) fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified {
-        let verify = || {
-            if let Some(checkpoints) = &self.checkpoints {
-                // A database keeps its own position, so the offset only counts the steps.
-                return Ok(checkpoints.scrub()?.then_some(offset + 1));
-            }
-            let file = self.open(id.last)?;
-            file.check_size(id.size)?;
-            file.verify_part(offset)
-        };
-        Verified::of(verify())
-    }
+    /// Opens a snapshot for a transfer. Fails with `NotFound` only if a later one has replaced it.
+    fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>>;
 
-    /// Verifies a part of a snapshot that a reader has failed on. A database is checked as a whole, because its scrub
-    /// may be in the middle of a pass.
-    pub(crate) fn verify_suspect(&self, id: SnapshotId, offset: u64) -> Verified {
-        match &self.checkpoints {
-            Some(checkpoints) => Verified::of(checkpoints.check().map(|()| None)),
-            None => self.verify_part(id, offset),
-        }
+    /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
+    fn open_incoming(&self, id: SnapshotId) -> io::Result<Box<dyn Incoming>>;
+
+    /// Verifies a part of a snapshot. `offset` is 0, or the end of the previous part.
+    fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified;
+
+    /// Verifies a part of a snapshot that a reader has failed on.
+    fn verify_suspect(&self, id: SnapshotId, offset: u64) -> Verified {
+        self.verify_part(id, offset)
     }
 
     /// Does the work that shortens the pause of the state machine for the next snapshot.
-    pub(crate) fn prepare(&self) -> io::Result<()> {
-        self.checkpoints.as_ref().map_or(Ok(()), Checkpoints::prepare)
+    fn prepare(&self) -> io::Result<()> {
+        Ok(())
     }
 
-    /// Frees the space that the latest snapshot no longer needs. Only a database has such space.
+    /// Frees the space that the latest snapshot no longer needs.
     ///
     /// Fails with `ResourceBusy` if it has to wait for a read, and with `Unsupported` if the file system has no holes.
-    pub(crate) fn trim(&self) -> io::Result<()> {
-        let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
-        checkpoints.trim().map_err(|error| {
-            let text = format!("the database cannot give its free pages back: {error}");
-            match error_code(&error) {
-                Some(Errno::NOTSUP) => io::Error::new(ErrorKind::Unsupported, text),
-                _ => io::Error::new(error.kind(), text),
-            }
-        })
+    fn trim(&self) -> io::Result<()> {
+        Ok(())
     }
 
-    /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
-    pub(crate) fn receive(&self, id: SnapshotId) -> io::Result<IncomingSnapshot<F>> {
-        let name = Name::Incoming(id.last, id.size);
-        self.files.remove_if(|other| matches!(other, Name::Incoming(..)) && other != name)?;
-        let file = match if_found(self.files.open(name))? {
-            Some(file) if file.size()? <= id.size => file,
-            _ => self.files.create(name)?,
-        };
-        Ok(IncomingSnapshot { files: self.files.clone(), id, file: Appender::new(file)? })
+    /// Trims although a backup, a transfer or another trim still reads an earlier snapshot. These fail, which is better
+    /// than a full disk that stops the server. Only the apply thread may call this.
+    fn force_trim(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Packs the state of a stopped server into as little space as possible. Returns `None` if there is no such state.
+    fn compact(&self) -> io::Result<Option<Compacted>> {
+        Ok(None)
+    }
+
+    /// Removes obsolete files. Fails if the file of the state was deleted or has failed, so that the server stops even if
+    /// no command arrives.
+    fn maintain(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Returns how many bytes of the disk the state takes.
+    fn state_bytes(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
+    /// Returns the space of the file system in which the state grows, if the file system reports it.
+    fn space_for_state(&self) -> Option<DiskSpace> {
+        None
+    }
+
+    /// Makes all further reads and writes of the state fail. Call this before the directory is unlocked.
+    fn close(&self) {}
+}
+
+/// The result of [`SnapshotStore::recover`].
+#[derive(Debug, Default)]
+pub(crate) struct FoundSnapshot {
+    pub id: Option<SnapshotId>,
+    /// The file that would also contain any later snapshot. It is corrupt if the log names such a snapshot.
+    pub reused_file: Option<Name>,
+    /// The first corruption that was found.
+    pub corruption: Option<Corruption>,
+}
+
+impl FoundSnapshot {
+    pub(crate) fn report(&mut self, corruption: Corruption) {
+        self.corruption.get_or_insert(corruption);
     }
 }
 
-/// The open file of a snapshot.
-#[derive(Debug)]
-pub(crate) struct SnapshotFile<F: Files> {
-    files: MemberFiles<F>,
-    id: SnapshotId,
-    file: F::File,
+/// The content of a snapshot. It stays readable when another snapshot replaces it.
+pub(crate) struct SnapshotContent {
+    /// The library's header, and then the state of a machine in memory.
+    pub bytes: Box<dyn Read + Send>,
+    /// The state of a machine on disk.
+    pub pieces: Option<Box<dyn Pieces>>,
 }
 
-impl<F: Files> SnapshotFile<F> {
-    pub(crate) fn id(&self) -> SnapshotId {
-        self.id
-    }
+/// The state of a machine on disk, as a file with the [size](SnapshotId::size) of its snapshot.
+pub(crate) trait Pieces: Any + Send {
+    /// Returns a part of the file. All readers of a snapshot get the same pieces.
+    fn read(&self, offset: u64, length: u64) -> io::Result<Piece>;
 
-    /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
-    pub(crate) fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
-        let size = self.file.size()?;
-        if size != self.id.size {
-            return Err(self.files.corruption(Name::Snapshot(self.id.last), size).into());
-        }
-        if offset.saturating_add(length) > size {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        self.file.read_range(offset, length).map(Bytes::from)
-    }
+    /// Verifies that the pieces fit together.
+    fn check(&self) -> io::Result<()>;
+}
+
+/// A snapshot that is being sent. It stays readable when another one replaces it.
+pub(crate) trait Outgoing: Debug + Send {
+    fn id(&self) -> SnapshotId;
+
+    /// Returns the data of a chunk: the bytes of a file, or an encoded [`Piece`].
+    fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes>;
+}
+
+/// A snapshot that is being received. After an I/O error, open it again.
+pub(crate) trait Incoming: Debug + Send {
+    fn id(&self) -> SnapshotId;
+
+    /// Returns how many bytes of the snapshot have arrived.
+    fn received(&self) -> u64;
+
+    /// Returns whether the file still exists. A newer snapshot of this server deletes it.
+    fn is_in_place(&self) -> io::Result<bool>;
+
+    /// Writes the new bytes of a chunk, unless it would leave a gap. An empty chunk only asks for the progress.
+    fn write_chunk(&mut self, offset: u64, data: &Bytes) -> io::Result<()>;
+
+    /// Verifies the snapshot, and makes it durable.
+    ///
+    /// Fails with `InvalidData` if it is corrupt. The next attempt then begins at its start.
+    fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
 /// The result for a part of a snapshot.
@@ -178,7 +191,7 @@ pub(crate) enum Verified {
 
 impl Verified {
     /// Takes the end of a verified part, which is `None` for the last one.
-    fn of(result: io::Result<Option<u64>>) -> Self {
+    pub(crate) fn of(result: io::Result<Option<u64>>) -> Self {
         match result {
             Ok(Some(end)) => Self::UpTo(end),
             Ok(None) => Self::ToEnd,
@@ -187,124 +200,4 @@ impl Verified {
             Err(error) => Self::Corrupt(error.to_string()),
         }
     }
-}
-
-/// Writes the content of a snapshot. After an error, the snapshot cannot be finished.
-#[derive(Debug)]
-pub(crate) struct SnapshotWriter<F: Files> {
-    files: MemberFiles<F>,
-    name: Name,
-    last: LogId,
-    file: Appender<F::File>,
-    block: Vec<u8>,
-    checksums: ChecksumChain,
-}
-
-impl<F: Files> SnapshotWriter<F> {
-    /// Makes the snapshot durable, and removes older ones.
-    pub(crate) fn finish(self) -> io::Result<SnapshotId> {
-        self.finish_with_check(|_, _| Ok(()))
-    }
-
-    /// Finishes the snapshot only if it passes a check, which gets the content and the size of the file.
-    pub(crate) fn finish_with_check(
-        mut self,
-        check: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
-    ) -> io::Result<SnapshotId> {
-        self.end_block()?;
-        self.file.sync()?;
-        let size = self.file.size();
-        let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
-        check(&mut content, size)?;
-        // This verifies the rest, and repeats an error that the check has ignored.
-        io::copy(&mut content, &mut io::sink())?;
-        publish(&self.files, self.name, self.last)?;
-        Ok(SnapshotId::of_file(self.last, size))
-    }
-
-    fn end_block(&mut self) -> io::Result<()> {
-        assert!(self.block.len() <= BLOCK, "a reader would split this block");
-        let checksum = self.checksums.add(&self.block);
-        self.block.extend(checksum);
-        let result = self.file.append(&self.block);
-        self.block.clear();
-        result
-    }
-}
-
-impl<F: Files> Write for SnapshotWriter<F> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = bytes.len().min(BLOCK - self.block.len());
-        self.block.extend_from_slice(&bytes[..length]);
-        if self.block.len() == BLOCK {
-            self.end_block()?;
-        }
-        Ok(length)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<F: Files> Drop for SnapshotWriter<F> {
-    fn drop(&mut self) {
-        // If this fails, the next start removes the file. A finished file has another name.
-        let _ = self.files.remove(self.name);
-    }
-}
-
-/// A snapshot that arrives from another server. After an I/O error, call [`Snapshots::receive`] again.
-#[derive(Debug)]
-pub(crate) struct IncomingSnapshot<F: Files> {
-    files: MemberFiles<F>,
-    id: SnapshotId,
-    file: Appender<F::File>,
-}
-
-impl<F: Files> IncomingSnapshot<F> {
-    pub(crate) fn id(&self) -> SnapshotId {
-        self.id
-    }
-
-    /// Returns how many bytes of the file this server has.
-    pub(crate) fn received(&self) -> u64 {
-        self.file.size()
-    }
-
-    /// Returns whether the file still exists.
-    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
-        self.file.is_in_place()
-    }
-
-    /// Adds the next bytes.
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.received() + bytes.len() as u64 > self.id.size {
-            return Err(io::Error::new(ErrorKind::InvalidData, "the snapshot exceeds its size"));
-        }
-        self.file.append(bytes)
-    }
-
-    /// Verifies the snapshot, makes it durable, and removes older ones.
-    ///
-    /// Fails with `InvalidData` if the file is corrupt. The next attempt then begins at its start.
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        let name = Name::Incoming(self.id.last, self.id.size);
-        self.file.sync()?;
-        let error = match SnapshotReader::open(&self.files, name, self.id.last)?.verify() {
-            Ok(size) if size == self.id.size => return publish(&self.files, name, self.id.last),
-            Ok(size) => self.files.corruption(name, size).into(),
-            Err(error) => error,
-        };
-        self.files.remove(name)?;
-        Err(error)
-    }
-}
-
-/// Gives a synced file the name of its snapshot, and removes older snapshots.
-fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
-    files.rename(name, Name::Snapshot(last))?;
-    // The caller must learn that the snapshot counts now. The next snapshot or start retries the removal.
-    let _ = files.remove_if(|other| other.is_superseded_by(last));
-    Ok(())
 }

@@ -12,6 +12,7 @@ use crossbeam_channel::Receiver;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
+use crate::data_directory;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
@@ -25,7 +26,7 @@ use crate::runtime::memory::Memory;
 use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
-use crate::storage::{self, OpenError, Owner, SimulatedFiles, Snapshots};
+use crate::storage::{OpenError, Owner, SharedStore, SimulatedFiles};
 use crate::timestamp::Timestamp;
 
 /// The threads of a process, beside that of the engine.
@@ -117,7 +118,7 @@ pub(crate) struct Program {
     open: Box<Open>,
 }
 
-type Open = dyn FnMut(&Snapshots<SimulatedFiles>) -> io::Result<OpenMachine>;
+type Open = dyn FnMut(&SharedStore<SimulatedFiles>) -> io::Result<OpenMachine>;
 
 /// Two references to the [`Host`] of a state machine.
 struct OpenMachine {
@@ -127,7 +128,7 @@ struct OpenMachine {
 
 impl Program {
     pub(crate) fn new<M: Machine>(mut machine: impl FnMut() -> M + 'static) -> Self {
-        let open = move |snapshots: &Snapshots<SimulatedFiles>| {
+        let open = move |snapshots: &SharedStore<SimulatedFiles>| {
             let host = Arc::new(M::Host::open(machine(), snapshots)?);
             Ok(OpenMachine { applied: Arc::clone(&host) as _, readable: host })
         };
@@ -153,7 +154,7 @@ impl Process {
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
-        let opened = storage::open(files, &owner)?;
+        let opened = data_directory::open(files, &owner)?;
         let OpenMachine { applied, readable } = (program.open)(&opened.snapshots)?;
         let parts = ProcessParts::new(setup, opened, applied, check)?;
         Ok(Self {

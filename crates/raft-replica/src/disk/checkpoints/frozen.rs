@@ -1,16 +1,20 @@
 //! A checkpoint that stays readable while its database changes.
 
+use std::any::Any;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
 
-use super::Access;
-use super::piece::Piece;
+use bytes::Bytes;
+
+use super::{Access, piece};
 use crate::disk::adapter;
 use crate::disk::file::DatabaseFile;
 use crate::disk::tree::{self, PageMap, Position};
 use crate::disk::volume::View;
 use crate::id::SnapshotId;
 use crate::storage::files::File;
+use crate::storage::piece::Piece;
+use crate::storage::{Outgoing, Pieces, SnapshotContent};
 
 /// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view
 /// has ended for lack of space, which says nothing about the database.
@@ -36,36 +40,16 @@ impl FrozenCheckpoint {
         Self { id, database, access, view, pages: OnceLock::new() }
     }
 
-    pub(crate) fn id(&self) -> SnapshotId {
-        self.id
-    }
-
-    /// Ends the view, and returns its file.
-    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only a disk machine needs it"))]
-    pub(crate) fn into_database(self) -> Arc<DatabaseFile> {
-        self.database
+    /// Ends the view of a snapshot's checkpoint, and returns its file. Returns `None` for the snapshot of a machine in memory.
+    pub(in crate::disk) fn into_database(content: SnapshotContent) -> Option<Arc<DatabaseFile>> {
+        let pieces: Box<dyn Any> = content.pieces?;
+        let checkpoint: Box<Self> = pieces.downcast().ok()?;
+        Some(checkpoint.database)
     }
 
     /// Returns the encoded header of the snapshot.
     pub(crate) fn header(&self) -> io::Result<Vec<u8>> {
         Ok(self.examine(adapter::read_checkpoint)?.header)
-    }
-
-    /// Returns a part of the database. All views of a checkpoint give the same pieces.
-    pub(crate) fn read(&self, offset: u64, length: u64) -> io::Result<Piece> {
-        let pages = match self.pages.get() {
-            Some(pages) => pages,
-            None => {
-                let pages = self.examine(PageMap::new)?;
-                self.pages.get_or_init(|| pages)
-            }
-        };
-        self.examine(|view| Piece::read(view, pages, offset, length))
-    }
-
-    /// Verifies each page that the checkpoint reaches, against the checksum in its parent.
-    pub(crate) fn check(&self) -> io::Result<()> {
-        self.examine(tree::check)
     }
 
     /// Verifies about this many bytes of these pages. Returns the position of the next page, or `None` at the end.
@@ -84,5 +68,33 @@ impl FrozenCheckpoint {
             }
             result => result,
         }
+    }
+}
+
+impl Pieces for FrozenCheckpoint {
+    fn read(&self, offset: u64, length: u64) -> io::Result<Piece> {
+        let pages = match self.pages.get() {
+            Some(pages) => pages,
+            None => {
+                let pages = self.examine(PageMap::new)?;
+                self.pages.get_or_init(|| pages)
+            }
+        };
+        self.examine(|view| piece::read(view, pages, offset, length))
+    }
+
+    /// Verifies each page that the checkpoint reaches, against the checksum in its parent.
+    fn check(&self) -> io::Result<()> {
+        self.examine(tree::check)
+    }
+}
+
+impl Outgoing for FrozenCheckpoint {
+    fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
+        Ok(self.read(offset, length)?.to_chunk())
     }
 }

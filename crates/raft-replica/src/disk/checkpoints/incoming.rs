@@ -3,13 +3,14 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::piece::{Piece, Run};
-use crate::disk::volume::Volume;
+use super::piece::{self, PlacedRun};
 use crate::disk::volume::blocks::BLOCK;
+use crate::disk::volume::{Volume, may_be_corruption};
 use crate::id::SnapshotId;
-use crate::storage::error::{if_found, may_be_corruption};
+use crate::storage::error::if_found;
 use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};
+use crate::storage::piece::Piece;
 
 /// How many syncs of the incoming data there are for each commit.
 const SYNCS_PER_COMMIT: u64 = 4;
@@ -18,7 +19,7 @@ const SYNCS_PER_COMMIT: u64 = 4;
 ///
 /// The length in each commit of the volume says how much has arrived. An interrupted transfer resumes from there.
 #[derive(Debug)]
-pub(crate) struct IncomingDatabase {
+pub(super) struct IncomingDatabase {
     id: SnapshotId,
     volume: Arc<Volume>,
     header: Vec<u8>,
@@ -49,24 +50,19 @@ impl IncomingDatabase {
         })
     }
 
-    pub(crate) fn id(&self) -> SnapshotId {
+    pub(super) fn id(&self) -> SnapshotId {
         self.id
     }
 
     /// Returns how many bytes of the database this server has.
-    pub(crate) fn received(&self) -> u64 {
+    pub(super) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Returns whether the file still exists.
-    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
-        self.volume.is_in_place()
-    }
-
     /// Writes a piece, unless it would leave a gap or has nothing new.
-    pub(crate) fn write(&mut self, offset: u64, piece: &Piece) -> io::Result<()> {
-        let runs = piece.runs(offset)?;
-        let end = offset.saturating_add(piece.length());
+    pub(super) fn write(&mut self, offset: u64, piece: &Piece) -> io::Result<()> {
+        let runs = piece::place(piece, offset)?;
+        let end = offset.saturating_add(piece.length);
         if end > self.id.size {
             return Err(io::Error::new(ErrorKind::InvalidData, "the database exceeds its size"));
         }
@@ -75,7 +71,7 @@ impl IncomingDatabase {
         }
         self.volume.grow(end)?;
         for run in runs {
-            self.write_run(run)?;
+            self.write_run(&run)?;
         }
         self.received = end;
         if self.unsynced_bytes >= self.sync_interval {
@@ -85,16 +81,16 @@ impl IncomingDatabase {
     }
 
     /// After a retransmission, this may replace committed blocks. That is safe, because their content is the same.
-    fn write_run(&mut self, run: &Run) -> io::Result<()> {
-        let bytes = run.bytes();
-        if run.offset() == 0 {
+    fn write_run(&mut self, run: &PlacedRun<'_>) -> io::Result<()> {
+        let bytes = run.bytes;
+        if run.offset == 0 {
             self.header = bytes.to_vec();
             return Ok(());
         }
         let mut blocks = bytes.to_vec();
         blocks.resize(bytes.len().next_multiple_of(BLOCK), 0);
         self.unsynced_bytes += blocks.len() as u64;
-        self.volume.write(run.offset(), &blocks)
+        self.volume.write(run.offset, &blocks)
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -9,6 +9,7 @@ use raft_cluster::Pid;
 use redb::{ReadTransaction, WriteTransaction};
 
 use crate::disk::adapter::Database;
+use crate::disk::checkpoints::{Checkpoints, new_store};
 use crate::disk::file::{Checkpoint, DatabaseFile};
 use crate::disk::{DiskMachine, OnDisk};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
@@ -39,8 +40,9 @@ impl<'a> DiskCopy<'a> {
             new_member: MemberId(1),
             listed_servers: 1,
         };
-        let opened = storage::open(disk.start_process(), &owner).expect("the disk works");
-        let checkpoints = opened.snapshots.checkpoints().expect("the machine is on disk");
+        let opened = storage::open(disk.start_process(), &owner, |files, _| new_store(files));
+        let opened = opened.expect("the disk works");
+        let checkpoints = Checkpoints::of(&opened.snapshots).expect("the machine is on disk");
         let file = checkpoints.open_or_create().expect("the disk works");
         let database = program.open(file)?;
         let applied = opened.recovered.snapshot.map_or(0, |checkpoint| checkpoint.last.index.0);

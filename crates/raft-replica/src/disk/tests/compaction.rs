@@ -3,7 +3,7 @@
 use redb::ReadableTableMetadata;
 
 use super::*;
-use crate::storage::compact;
+use crate::data_directory::compact;
 
 const BALLAST_ROWS: u64 = 1_200;
 

@@ -4,7 +4,7 @@ use redb::{MultimapTableDefinition, ReadableMultimapTable};
 
 use super::*;
 use crate::encoding::encode;
-use crate::storage::Piece;
+use crate::storage::piece::Piece;
 
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
 const NUMBERS: TableDefinition<u32, u128> = TableDefinition::new("numbers");
@@ -151,9 +151,10 @@ fn a_transfer_cannot_write_outside_of_its_piece() {
     let leader = Process::filled(&new_disk());
     let frozen = leader.freeze();
     let follower = Process::start(&new_disk()).unwrap();
-    let mut incoming = follower.checkpoints.receive(frozen.id()).unwrap();
+    let mut incoming = follower.checkpoints.open_incoming(frozen.id()).unwrap();
     let second = frozen.read(4096, 100_000).unwrap();
     let first = frozen.read(0, 100_000).unwrap();
-    incoming.write(0, &first).unwrap();
-    assert_eq!(incoming.write(100_000, &second).unwrap_err().kind(), io::ErrorKind::InvalidData);
+    incoming.write_chunk(0, &first.to_chunk()).unwrap();
+    let error = incoming.write_chunk(100_000, &second.to_chunk()).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 }

@@ -105,7 +105,7 @@ fn a_failed_writeback_stops_the_database_but_costs_no_checkpoint() {
         disk.evict();
         if process.audit().is_err() {
             failed_reads += 1;
-            assert!(process.checkpoints.maintain_log().is_err(), "the server keeps running");
+            assert!(process.checkpoints.maintain().is_err(), "the server keeps running");
             assert!(process.checkpoint().is_err());
             let next = Process::start(&disk).unwrap();
             assert_eq!(next.applied, 3 * KEYS);
@@ -150,7 +150,7 @@ fn a_read_error_that_repeats_is_corruption() {
             disk.make_unreadable(&database_name(&disk), offset);
         }
         assert!(!can_read(&process));
-        let error = process.checkpoints.maintain_log().unwrap_err();
+        let error = process.checkpoints.maintain().unwrap_err();
         assert!(error.to_string().contains("the error repeats"), "{error}");
         assert!(is_refused_as_corrupt(&disk.copy()));
     }
@@ -165,7 +165,7 @@ fn a_passing_read_error_goes_unnoticed() {
     process.audit().unwrap();
     disk.inject_read_error(disk.reads());
     process.scrub().unwrap();
-    process.checkpoints.maintain_log().unwrap();
+    process.checkpoints.maintain().unwrap();
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn an_outage_or_an_unreliable_disk_stops_the_database_but_is_not_corruption() {
         let process = Process::start(&disk).unwrap();
         fail(&disk);
         assert!(process.scrub().is_err());
-        assert!(process.checkpoints.maintain_log().is_err());
+        assert!(process.checkpoints.maintain().is_err());
         disk.cancel_faults();
         Process::start(&disk).unwrap().audit().unwrap();
     }

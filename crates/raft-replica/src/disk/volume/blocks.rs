@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::storage::files::SECTOR;
+
 pub(in crate::disk) const BLOCK: usize = 4096;
 pub(in crate::disk) const BLOCK_BYTES: u64 = BLOCK as u64;
 
@@ -58,4 +60,9 @@ fn word_of(block: u64) -> usize {
 
 fn bit_of(block: u64) -> u64 {
     1 << (block % 64)
+}
+
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
+    const ZEROS: [u8; SECTOR] = [0; SECTOR];
+    bytes.chunks(SECTOR).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }

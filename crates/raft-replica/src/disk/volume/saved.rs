@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 
-use super::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
-use crate::storage::files::{File, is_zero};
+use super::blocks::{BLOCK, BLOCK_BYTES, BlockSet, is_zero};
+use crate::storage::files::File;
 
 /// The old content of the changed blocks of a file. A failure ends the view, and never affects the database.
 #[derive(Debug)]

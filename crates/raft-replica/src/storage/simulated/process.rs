@@ -151,6 +151,7 @@ impl File for SimulatedFile {
         Ok(self.content.lock().cached.len() as u64)
     }
 
+    #[cfg(feature = "redb")]
     fn allocated_size(&self) -> io::Result<u64> {
         let _alive = self.files.state()?;
         Ok(self.content.lock().used_space() as u64)
@@ -190,6 +191,7 @@ impl File for SimulatedFile {
         Ok(())
     }
 
+    #[cfg(feature = "redb")]
     fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
         let state = self.files.change()?;
         if state.cannot_punch_holes {
@@ -204,6 +206,7 @@ impl File for SimulatedFile {
         Ok(())
     }
 
+    #[cfg(feature = "redb")]
     fn grow(&self, size: u64) -> io::Result<()> {
         let _alive = self.files.change()?;
         let size = usize::try_from(size).map_err(io::Error::other)?;
@@ -214,6 +217,7 @@ impl File for SimulatedFile {
         Ok(())
     }
 
+    #[cfg(feature = "redb")]
     fn truncate(&self, size: u64) -> io::Result<()> {
         let size = usize::try_from(size).map_err(io::Error::other)?;
         // The new size may reach the disk before the earlier writes do.

@@ -3,7 +3,6 @@
 use super::*;
 use crate::storage::error::Corruption;
 use crate::storage::files::SECTOR;
-use crate::storage::inspect;
 use crate::storage::log::segment::START;
 
 /// Checks all consequences of corruption, and returns the corruption that was found.

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use rustix::process::geteuid;
 
-use super::{CLUSTER, entries, entry_with, owner, voted};
-use crate::storage::{Directory, OpenError, Opened, WriteError, inspect, open};
+use super::{CLUSTER, entries, entry_with, inspect, open, owner, voted};
+use crate::storage::{Directory, OpenError, Opened, WriteError};
 
 fn start(path: &Path) -> Opened<Directory> {
     open(Directory::open(path).unwrap(), &owner(fastrand::u64(..))).unwrap()

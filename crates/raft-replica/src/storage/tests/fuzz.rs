@@ -8,7 +8,7 @@ use crate::id::Index;
 use crate::storage::log::batch;
 use crate::storage::log::notes::{self, Note};
 use crate::storage::log::segment::START;
-use crate::storage::{inspect, record};
+use crate::storage::record;
 
 /// The data of a server at one time, and its files.
 struct Version {

@@ -122,7 +122,7 @@ fn the_history_replaces_a_lost_snapshot_without_being_held_in_memory() {
     server.write(&later[2]).unwrap();
     disk.remove(&Name::Snapshot(at(3, 60)).of(FIRST));
 
-    let found = crate::storage::inspect(disk.start_process()).unwrap();
+    let found = inspect(disk.start_process()).unwrap();
     assert!(found.recovered.corruption.is_some());
     assert_eq!(found.recovered.entries, later[2]);
     let replaced: Vec<LogEntry> = found.replaced.map(Result::unwrap).collect();

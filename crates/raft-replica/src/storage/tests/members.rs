@@ -1,7 +1,7 @@
 //! Whose directory it is, and how one member follows another.
 
 use super::*;
-use crate::storage::{DiskFault, Standing, inspect, record};
+use crate::storage::{DiskFault, Standing, record};
 
 #[test]
 fn a_member_retires_on_a_full_disk() {

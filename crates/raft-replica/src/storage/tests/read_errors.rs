@@ -3,7 +3,6 @@
 use super::*;
 use crate::storage::files::SECTOR;
 use crate::storage::identity::IDENTITY;
-use crate::storage::inspect;
 
 #[test]
 fn a_passing_read_error_is_not_corruption() {

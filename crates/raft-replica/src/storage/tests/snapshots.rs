@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use super::*;
 use crate::storage::DiskFault;
-use crate::storage::snapshots::file::{BLOCK, SYNC_INTERVAL};
+use crate::storage::snapshots::format::{BLOCK, SYNC_INTERVAL};
 
 /// Large enough for several blocks.
 const LARGE: u64 = 600_000;
@@ -44,10 +44,10 @@ fn corruption_at_any_byte_of_a_snapshot_is_reported() {
 fn a_new_snapshot_replaces_older_ones_but_not_for_their_readers() {
     let (disk, server) = Server::new(1024);
     let snapshots = server.snapshots;
-    create_snapshot(&snapshots, at(1, 50)).unwrap();
-    let mut reader = snapshots.open(at(1, 50)).unwrap();
+    let old = create_snapshot(&snapshots, at(1, 50)).unwrap();
+    let mut reader = snapshots.open(old).unwrap().bytes;
     create_snapshot(&snapshots, at(2, 60)).unwrap();
-    assert_eq!(snapshots.open(at(1, 50)).unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(read_snapshot(&snapshots, old.last).unwrap_err().kind(), ErrorKind::NotFound);
     assert_eq!(reader.read_to_end(&mut Vec::new()).unwrap(), 50);
     // A late one does not replace a newer one.
     receive_snapshot(&snapshots, at(2, 55)).unwrap();
@@ -61,17 +61,18 @@ fn a_new_snapshot_replaces_older_ones_but_not_for_their_readers() {
 fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
     let (id, file) = snapshot_file(at(1, SYNC_INTERVAL + 100));
     let (disk, server) = Server::new(1024);
-    let mut incoming = server.snapshots.receive(id).unwrap();
+    let mut incoming = server.snapshots.open_incoming(id).unwrap();
     disk.inject(disk.changes() + 1, DiskFault::Error);
-    assert!(incoming.write(&file).is_err());
+    assert!(incoming.write_chunk(0, &file).is_err());
 
     let (server, found) = Server::start(&disk).unwrap();
     assert_eq!(found.snapshot, None);
-    let mut incoming = server.snapshots.receive(id).unwrap();
+    let mut incoming = server.snapshots.open_incoming(id).unwrap();
     assert_eq!(incoming.id(), id);
     assert_eq!(incoming.received(), SYNC_INTERVAL);
-    incoming.write(&file[SYNC_INTERVAL as usize..]).unwrap();
-    assert_eq!(incoming.write(&[0]).unwrap_err().kind(), ErrorKind::InvalidData);
+    incoming.write_chunk(SYNC_INTERVAL, &file.slice(SYNC_INTERVAL as usize..)).unwrap();
+    let excess = incoming.write_chunk(id.size, &Bytes::from_static(&[0]));
+    assert_eq!(excess.unwrap_err().kind(), ErrorKind::InvalidData);
     incoming.finish().unwrap();
     disk.cut_power(|_| false);
     assert_eq!(restart(&disk).snapshot, Some(id));
@@ -88,7 +89,7 @@ fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
             writer.write_all(&[byte; BLOCK]).unwrap();
         }
         let id = writer.finish().unwrap();
-        snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap()
+        snapshots.open_outgoing(id).unwrap().read_chunk(0, id.size).unwrap()
     };
     let first = create([1, 2]);
     let second = create([2, 1]);
@@ -98,10 +99,10 @@ fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
     {
         let (disk, server) = Server::new(1024);
         let id = SnapshotId::of_file(last, file.len() as u64);
-        let mut incoming = server.snapshots.receive(id).unwrap();
-        incoming.write(file).unwrap();
+        let mut incoming = server.snapshots.open_incoming(id).unwrap();
+        incoming.write_chunk(0, &Bytes::copy_from_slice(file)).unwrap();
         assert_eq!(incoming.finish().unwrap_err().kind(), ErrorKind::InvalidData);
-        assert_eq!(server.snapshots.receive(id).unwrap().received(), 0);
+        assert_eq!(server.snapshots.open_incoming(id).unwrap().received(), 0);
         assert!(disk.names().iter().all(|name| !name.ends_with(".snapshot")));
     }
 }
@@ -120,7 +121,7 @@ fn an_ignored_write_error_fails_the_snapshot() {
 #[test]
 fn an_ignored_read_error_fails_later_reads() {
     let (disk, server) = Server::with_data();
-    let mut reader = server.snapshots.open(at(1, 2)).unwrap();
+    let mut reader = server.snapshots.open(SnapshotId::of_file(at(1, 2), 0)).unwrap().bytes;
     disk.inject_read_error(disk.reads());
     for _ in 0..2 {
         assert_ne!(reader.read(&mut [0]).unwrap_err().kind(), ErrorKind::InvalidData);
@@ -131,7 +132,8 @@ fn an_ignored_read_error_fails_later_reads() {
 fn a_corrupt_snapshot_can_be_written_again() {
     let (disk, server) = Server::new(1024);
     let id = create_snapshot(&server.snapshots, at(1, 50)).unwrap();
-    let read = |offset, length| server.snapshots.open_file(id).unwrap().read_chunk(offset, length);
+    let read =
+        |offset, length| server.snapshots.open_outgoing(id).unwrap().read_chunk(offset, length);
     assert_eq!(read(1, u64::MAX).unwrap_err().kind(), ErrorKind::UnexpectedEof);
     disk.corrupt(&Name::Snapshot(id.last).of(FIRST), |content| content.truncate(20));
     assert_eq!(read(1, 2).unwrap_err().kind(), ErrorKind::InvalidData);

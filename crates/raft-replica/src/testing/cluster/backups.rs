@@ -38,7 +38,7 @@ impl<M: Machine> Cluster<M> {
             .ok_or(BackupError::Stopped)?
             .map_err(|_| BackupError::TimedOut)?;
         let snapshots =
-            self.process(pid).ok_or(BackupError::Stopped)?.parts.snapshots.files().clone();
+            self.process(pid).ok_or(BackupError::Stopped)?.parts.snapshots.store().clone();
         Source::running(pid, &snapshots, |after| {
             let excerpt = self.process(pid)?.parts.engine.excerpt(after);
             // The server may replace its snapshot before the caller continues.

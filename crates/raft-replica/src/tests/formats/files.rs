@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::backup::{self, BackupError, Source};
+use crate::data_directory;
 use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MachineKind, Term};
 use crate::machine::{
@@ -16,7 +17,7 @@ use crate::machine::{
     StoredSnapshot, encode_command, encode_once,
 };
 use crate::request_id::RequestId;
-use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles};
+use crate::storage::{Opened, Owner, SimulatedDisk, SimulatedFiles};
 use crate::testing::Cluster;
 use crate::testing::server::file;
 use crate::timestamp::Timestamp;
@@ -125,7 +126,7 @@ fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
         new_member,
         listed_servers: 2,
     };
-    storage::open(disk.start_process(), &owner).unwrap()
+    data_directory::open(disk.start_process(), &owner).unwrap()
 }
 
 /// Returns a directory with a retired member and its successor.
@@ -210,6 +211,6 @@ fn a_large_snapshot_keeps_its_encoding() {
     postcard::to_io(&outcomes, &mut writer).unwrap();
     io::copy(&mut io::repeat(7).take(600_000), &mut writer).unwrap();
     let id = writer.finish().unwrap();
-    let hash = xxh3_64(&snapshots.open_file(id).unwrap().read_chunk(0, id.size).unwrap());
+    let hash = xxh3_64(&snapshots.open_outgoing(id).unwrap().read_chunk(0, id.size).unwrap());
     assert_frozen("large-snapshot.xxh3", format!("{hash:016x}\n"));
 }

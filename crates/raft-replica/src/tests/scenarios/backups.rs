@@ -50,7 +50,7 @@ fn a_follower_backs_up_every_answered_command_although_its_state_machine_hangs()
 fn snapshots_during_a_backup_leave_no_gap() {
     let mut cluster = Scenario::with_small_log(1);
     cluster.write(ONE, 0..10);
-    let snapshots = cluster.process(ONE).unwrap().parts.snapshots.files().clone();
+    let snapshots = cluster.process(ONE).unwrap().parts.snapshots.store().clone();
     let source = Source::running(ONE, &snapshots, |after| {
         let excerpt = cluster.process(ONE)?.parts.engine.excerpt(after);
         cluster.write(ONE, 10..20);

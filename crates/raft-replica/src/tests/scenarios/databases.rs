@@ -9,6 +9,7 @@ use redb::{ReadableTableMetadata, TableDefinition, WriteTransaction};
 
 use super::*;
 use crate::backup::{BackupError, verify};
+use crate::data_directory::inspect;
 use crate::disk::{DiskMachine, OnDisk};
 use crate::encoding::Slice;
 use crate::engine::packet::{self, Chunk, ChunkResult};
@@ -16,7 +17,7 @@ use crate::id::{LogId, MemberId, SnapshotId};
 use crate::machine::{Entry, NoResponse};
 use crate::replica::ProposeError;
 use crate::request_id::RequestId;
-use crate::storage::{SimulatedDisk, inspect};
+use crate::storage::SimulatedDisk;
 use crate::testing::Ticket;
 use crate::tests::journal::{Command, Content, DiskJournal, Journal, Record};
 

@@ -1,8 +1,9 @@
 //! Corrupts a file, and knows which corruption a server must notice.
 
 use super::*;
+use crate::data_directory;
 use crate::id::MemberId;
-use crate::storage::{self, OpenError, Owner, SimulatedDisk};
+use crate::storage::{OpenError, Owner, SimulatedDisk};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Corruption {
@@ -49,17 +50,17 @@ pub(super) fn check_read_error(
 ) {
     let owner =
         Owner { pid, machine, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
-    let expected = storage::open(disk.copy().start_process(), &owner).unwrap().recovered;
-    let can_inspect = storage::inspect(disk.copy().start_process()).is_ok();
+    let expected = data_directory::open(disk.copy().start_process(), &owner).unwrap().recovered;
+    let can_inspect = data_directory::inspect(disk.copy().start_process()).is_ok();
 
     let disk = disk.copy();
     let Place { name, offset } = choose_place(&disk, random);
     disk.make_unreadable(&name, offset);
-    match storage::inspect(disk.start_process()) {
+    match data_directory::inspect(disk.start_process()) {
         Ok(_) | Err(OpenError::SeveralClusters(_)) => {}
         Err(error) => assert!(!can_inspect, "{error}"),
     }
-    match storage::open(disk.start_process(), &owner) {
+    match data_directory::open(disk.start_process(), &owner) {
         Ok(opened) if opened.recovered.corruption.is_some() => {
             assert_eq!(opened.recovered.member, owner.new_member);
         }

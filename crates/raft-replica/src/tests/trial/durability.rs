@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::consensus::{Body, Message, Raft, VoteKind};
+use crate::data_directory::inspect;
 use crate::encoding::encode;
 use crate::engine::packet::{Content, Packet};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{Index, LogId, MemberId, Term};
-use crate::storage::{Recovered, SimulatedDisk, inspect};
+use crate::storage::{Recovered, SimulatedDisk};
 
 /// The synced data of each process, by pid and start number.
 #[derive(Default)]

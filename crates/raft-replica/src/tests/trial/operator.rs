@@ -10,11 +10,12 @@ use super::corruption::{check_read_error, corrupt_a_file};
 use super::durability::recover;
 use super::snapshots::rot_transfer;
 use super::*;
+use crate::data_directory;
 use crate::engine::Until;
 use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
-use crate::storage::{self, SimulatedDisk};
+use crate::storage::SimulatedDisk;
 use crate::timestamp::Timestamp;
 
 /// There are few pids, so they are often reused.
@@ -301,13 +302,13 @@ impl Operator {
 
     /// Compacts the database of a server, sometimes with a fault. The later checks show whether its data survived.
     fn compact(&mut self, cluster: &mut Journals, pid: Pid) {
-        use storage::DiskFault::{Crash, Error, Full};
+        use crate::storage::DiskFault::{Crash, Error, Full};
         cluster.crash(pid);
         let disk = cluster.disk(pid).clone();
         if let Some(fault) = [Crash, Error, Full].get(self.random.usize(..6)) {
             disk.inject(disk.changes() + self.random.u64(..100), *fault);
         }
-        let result = storage::compact(&disk.start_process());
+        let result = data_directory::compact(&disk.start_process());
         trace(cluster, format_args!("operator: has compacted {pid}: {result:?}"));
         disk.cancel_faults();
         if self.random.bool() {

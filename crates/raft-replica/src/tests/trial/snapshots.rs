@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::*;
 use crate::consensus::Raft;
+use crate::data_directory;
 use crate::id::SessionId;
 use crate::machine::{Applier, Host, Machine, StoredSnapshot};
-use crate::storage::{self, Opened, Owner, SimulatedDisk};
+use crate::storage::{Opened, Owner, SimulatedDisk};
 use crate::tests::journal::{self, Content, DiskJournal};
 
 /// For how many election timeouts a server may take to notice corruption. The scrub waits behind slow snapshots.
@@ -195,7 +196,7 @@ fn check_restart<M: Machine>(
         listed_servers: 1,
     };
     let files = cluster.disk(pid).durable_copy().start_process();
-    let opened = storage::open(files, &owner);
+    let opened = data_directory::open(files, &owner);
     let Opened { snapshots, recovered, .. } =
         opened.unwrap_or_else(|error| panic!("server {pid} would not start: {error}"));
 

@@ -2,9 +2,11 @@
 
 use super::*;
 use crate::backup::{RestoreOptions, commands};
+use crate::disk::Checkpoints;
 use crate::machine::StoredSnapshot;
 use crate::status::ConditionKind;
 use crate::storage::DiskFault;
+use crate::storage::Pieces;
 
 /// The commands for this many rows change 1 MiB, which is five times the reserve.
 const ROWS: u8 = 64;
@@ -123,9 +125,9 @@ fn deleted_rows_return_their_space_without_an_operator() {
 fn a_server_that_is_low_on_space_returns_free_pages_while_it_applies_commands() {
     let mut cluster = crowded(3, 5_000_000);
     // A backup, a transfer or an earlier trim still reads the old checkpoint.
-    let snapshots = cluster.process(THREE).unwrap().parts.snapshots.files();
-    let checkpoints = snapshots.checkpoints().unwrap();
-    let old_view = checkpoints.freeze(checkpoints.latest().unwrap()).unwrap();
+    let snapshots = cluster.process(THREE).unwrap().parts.snapshots.store();
+    let checkpoints = Checkpoints::of(snapshots).unwrap();
+    let old_view = checkpoints.freeze(checkpoints.latest_checkpoint().unwrap()).unwrap();
     cluster.propose(ONE, Command::DropBallast);
     checkpoint(&mut cluster, THREE);
     let before = cluster.disk(THREE).used_space();

@@ -1,0 +1,37 @@
+//! Transfers and backups carry the state of a machine on disk as a sequence of pieces.
+//!
+//! This is only their format, which a program needs to verify a backup even without the feature `redb`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::encoding::{Slice, encode};
+
+/// A part of a plain file of redb. It contains only the used bytes of reachable pages, and all other bytes count as zeros.
+///
+/// A piece contains the blocks that end within its bytes. It thus consists of whole blocks, wherever the sender cuts the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    /// How many bytes of the file the piece stands for.
+    pub length: u64,
+    pub runs: Vec<Run>,
+}
+
+/// Bytes that begin at a block of 4 KiB. Those at block 0 are the header.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Run {
+    pub block: u64,
+    pub bytes: Slice,
+}
+
+impl Piece {
+    /// The size of a chunk. It bounds what a single piece can make its receiver write.
+    pub(crate) const MAX_BYTES: u64 = 256 << 10;
+
+    /// Returns the piece as the data of a chunk.
+    pub(crate) fn to_chunk(&self) -> Bytes {
+        let mut data = Vec::new();
+        encode(self, &mut data);
+        data.into()
+    }
+}
