@@ -9,8 +9,8 @@
 //! | [`tree`] | walks the pages of a checkpoint, to verify and to copy them |
 //! | [`volume`] | adds checksums and frozen views to a plain file |
 //!
-//! The rest of the library uses a database through those two traits. `simulation` belongs to the layer of the module
-//! `testing`, which exports it, and nothing else in this folder depends on it.
+//! A running server reaches its database only through `Host` and `SnapshotStore`. The module `simulation` belongs to the
+//! layer of `testing`, which exports it. Nothing else in this folder depends on it.
 
 mod adapter;
 mod checkpoints;

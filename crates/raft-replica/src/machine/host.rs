@@ -156,7 +156,7 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
 
 impl<M: StateMachine> DynMachine for SharedMachine<M> {
     fn version(&self) -> u32 {
-        M::VERSION
+        <Self as Host<M>>::VERSION
     }
 
     fn write(&self, change: &mut Change<'_>) -> Result<(), MachineError> {
