@@ -117,7 +117,8 @@ impl Config {
     /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`, on free ports of
     /// `127.0.0.1`.
     ///
-    /// There is at least one server, and at most one for each port.
+    /// There is at least one server, and at most one for each port. The servers get no keys, so they need the default
+    /// feature `zmq`, except on the network of the feature `testing`.
     ///
     /// The ports are not reserved. If another program takes one before the server starts, the start fails. This cannot
     /// happen on the network of the feature `testing`, which uses no ports.

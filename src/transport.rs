@@ -4,13 +4,14 @@
 //! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
 //! wakes the input thread through a [`Waker`].
 //!
-//! Between machines, [`zmq`] carries the frames of a cluster without keys, and `sockets` those of a
+//! Between machines, `zmq` carries the frames of a cluster without keys, and `sockets` those of a
 //! cluster with keys. [`memory`] carries frames between servers of one process, and simulates the
 //! faults of a network.
 //!
 //! A transport may lose, duplicate and reorder frames, and the link corrects that. Only
 //! [`Inlet::wait`] may block.
 
+mod allocator;
 mod connector;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod memory;
@@ -20,8 +21,10 @@ pub(crate) mod sockets;
 mod timeouts;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+#[cfg(feature = "zmq")]
 pub(crate) mod zmq;
 
+pub(crate) use allocator::keep_freed_memory;
 pub(crate) use connector::Connector;
 pub(crate) use timeouts::{ACCEPT_TIMEOUT, Timeouts};
 

@@ -100,6 +100,12 @@ pub enum StartError {
     /// The configuration lists keys, but the library was built without the feature `tls`.
     #[error("the configuration has keys, which need the feature `tls`: build this program with it")]
     NoTls,
+    /// The configuration lists no keys, but the library was built without the feature `zmq`.
+    #[error(
+        "the configuration lists no keys, and a cluster without keys needs the feature `zmq`: give \
+         every server a key, or build this program with that feature"
+    )]
+    NoZmq,
     /// The system could not provide the sockets or threads for the server.
     #[error("cannot create the sockets or threads of the server")]
     System {

@@ -3,7 +3,6 @@
 //! A server has one inlet, which is bound to its url, and one outlet for each peer. Each connection
 //! carries frames in one direction only. Both ends are DEALER sockets.
 
-mod allocator;
 mod connection;
 #[cfg_attr(not(target_os = "linux"), path = "zmq/descriptors/elsewhere.rs")]
 mod descriptors;
@@ -15,7 +14,6 @@ mod socket;
 mod version;
 mod waker;
 
-pub(crate) use allocator::keep_freed_memory;
 pub use version::{Libzmq, libzmq};
 
 use std::io;

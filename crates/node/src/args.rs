@@ -106,8 +106,13 @@ enum Tool {
 }
 
 /// The versions of the program and of libzmq.
-static VERSION: LazyLock<String> =
-    LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), raft_cluster::libzmq()));
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    #[cfg(feature = "zmq")]
+    let libzmq = raft_cluster::libzmq();
+    #[cfg(not(feature = "zmq"))]
+    let libzmq = "without libzmq";
+    format!("{} ({libzmq})", env!("CARGO_PKG_VERSION"))
+});
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum LogFormat {

@@ -8,12 +8,16 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail, ensure};
+use raft_replica::SecretKey;
 use serde_json::json;
 
 const COUNTERS: u64 = 100;
 
 /// How long the client counts in each phase.
 const PHASE: Duration = Duration::from_secs(2);
+
+/// Only libzmq can connect servers without keys.
+const NEEDS_KEYS: bool = !cfg!(feature = "zmq");
 
 pub fn run() -> Result<()> {
     let directory = tempfile::tempdir()?;
@@ -42,11 +46,18 @@ pub fn run() -> Result<()> {
 }
 
 fn write_config(directory: &Path) -> Result<PathBuf> {
-    let servers = [1, 2, 3].map(|pid| {
+    let mut servers = Vec::new();
+    for pid in 1..=3 {
         let path = format!("{}/{pid}", directory.display());
         let info = json!({"clients": "127.0.0.1:0", "folder": path});
-        json!({"mypid": pid, "url": format!("ipc://{path}.socket"), "info": info})
-    });
+        let mut server = json!({"mypid": pid, "url": format!("ipc://{path}.socket"), "info": info});
+        if NEEDS_KEYS {
+            let key = SecretKey::generate().context("cannot generate a key")?;
+            key.save(format!("{path}.key"))?;
+            server["public_key"] = json!(key.public_key().to_string());
+        }
+        servers.push(server);
+    }
     let file = directory.join("config.json");
     let config = json!({"object": {"total": 3, "Servers": servers}});
     fs::write(&file, config.to_string())?;
@@ -79,6 +90,9 @@ impl Server {
         let mut command = Command::new(env::current_exe()?);
         command.arg("--pid").arg(pid.to_string());
         command.arg("--config").arg(config);
+        if NEEDS_KEYS {
+            command.arg("--secret-key").arg(config.with_file_name(format!("{pid}.key")));
+        }
         command.env_remove("RUST_LOG");
         command.stdout(Stdio::piped());
         let mut process = Process(command.spawn()?);

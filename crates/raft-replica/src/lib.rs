@@ -51,6 +51,8 @@
 //! | upgrade a running cluster | [`StateMachine::VERSION`] | `writing/changing.md` |
 //! | monitor it | [`Status`], and the features `prometheus` and `tracing` | `operating/monitoring.md` |
 //!
+//! Servers without keys need the default feature `zmq`, which compiles libzmq. Servers with keys need only the feature `tls`.
+//!
 //! The library is tested on Linux, is untested on macOS, and does not build on Windows.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -47,6 +47,9 @@
 //! | workers, routes, allowed origins or options of its own | [`Program`] and [`Worker`] |
 //! | its own log, panic hook or subcommands | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |
+//!
+//! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use keys, set
+//! `default-features = false`, and the build needs no C++ compiler. `--local` generates its own keys.
 
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.

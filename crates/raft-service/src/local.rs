@@ -9,7 +9,7 @@ use std::{panic, thread};
 
 use raft_process::{ReplicaSettings, STDOUT};
 use raft_replica::backup::{RestoreOptions, RestoreTime};
-use raft_replica::{Config, Pid, ReadError, Replica, ServerEntry};
+use raft_replica::{Config, Pid, ReadError, Replica, SecretKey, ServerEntry};
 use serde::Serialize;
 use serde_json::json;
 
@@ -121,9 +121,10 @@ fn catches_up<S: AnyService>(replica: &Replica<S>) -> bool {
     }
 }
 
+/// Gives each server a new key, so that the cluster also runs without the feature `zmq`.
 fn plan(count: u16, directory: &Path) -> Result<Vec<Settings>, Error> {
     let mut builder = Config::builder();
-    let mut sockets = Vec::new();
+    let mut servers = Vec::new();
     for number in 1..=count {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, BASE_PORT + number))
             .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
@@ -131,22 +132,30 @@ fn plan(count: u16, directory: &Path) -> Result<Vec<Settings>, Error> {
         let address = socket.local_addr().context("cannot find a free port")?;
         let url = format!("ipc://{}/{number}.socket", directory.display());
         let info = json!({"public_url": format!("http://{address}")});
-        builder = builder.entry(ServerEntry::new(Pid::new(number.into()), url).info(info));
-        sockets.push(socket);
+        let pid = Pid::new(number.into());
+        let key = SecretKey::generate().context("cannot generate a key")?;
+        builder = builder.entry(ServerEntry::new(pid, url).public_key(key.public_key()).info(info));
+        servers.push((pid, key, socket));
     }
     let config = builder.build().context("cannot configure the servers")?;
-    let servers = config.pids().iter().zip(sockets);
-    Ok(servers.map(|(&pid, socket)| settings(&config, pid, socket, directory)).collect())
+    let servers = servers.into_iter();
+    Ok(servers.map(|(pid, key, socket)| settings(&config, pid, key, socket, directory)).collect())
 }
 
-fn settings(config: &Config, pid: Pid, socket: TcpListener, directory: &Path) -> Settings {
+fn settings(
+    config: &Config,
+    pid: Pid,
+    key: SecretKey,
+    socket: TcpListener,
+    directory: &Path,
+) -> Settings {
     let replica = ReplicaSettings {
         config: config.clone(),
         pid,
         directory: directory.join(pid.to_string()),
         is_join_only: false,
         leader_priority: 0,
-        secret_key: None,
+        secret_key: Some(key),
     };
     let access = Access::Loopback;
     let http = HttpSettings {

@@ -33,6 +33,7 @@ impl Held {
     }
 
     /// Returns whether no body is held.
+    #[cfg(feature = "zmq")]
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) == 0
     }

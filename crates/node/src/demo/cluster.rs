@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, Sender, after, bounded, select};
-use raft_cluster::{Config, Pid};
+use raft_cluster::{Config, Pid, SecretKey};
 use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
@@ -18,6 +18,9 @@ use crate::input::Command;
 use crate::signals::Trigger;
 
 pub const PIDS: [Pid; 5] = [Pid::new(1), Pid::new(2), Pid::new(3), Pid::new(4), Pid::new(5)];
+
+/// Only libzmq can connect servers without keys.
+const NEEDS_KEYS: bool = !cfg!(feature = "zmq");
 
 /// Enough for one step on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +57,16 @@ impl Cluster {
             .tempdir()
             .context("cannot create a temporary directory")?;
         let path = directory.path().display();
-        let servers = PIDS.map(|pid| json!({"mypid": pid, "url": format!("ipc://{path}/{pid}")}));
+        let mut servers = Vec::new();
+        for pid in PIDS {
+            let mut server = json!({"mypid": pid, "url": format!("ipc://{path}/{pid}")});
+            if NEEDS_KEYS {
+                let key = SecretKey::generate().context("cannot generate a key")?;
+                key.save(format!("{path}/server-{pid}.key"))?;
+                server["public_key"] = json!(key.public_key().to_string());
+            }
+            servers.push(server);
+        }
         let config = json!({"object": {"total": PIDS.len(), "Servers": servers}}).to_string();
         config.parse::<Config>().with_context(|| format!("cannot use {path} for sockets"))?;
         fs::write(directory.path().join("config.json"), config)?;
@@ -75,8 +87,12 @@ impl Cluster {
 
     /// Starts a server that broadcasts a greeting.
     pub fn start(&mut self, pid: Pid, greeting: &str) -> Result<()> {
-        let config = format!("{}/config.json", self.directory.path().display());
-        let args = ["--json", "--message", greeting, "--config", &config];
+        let directory = self.directory.path().display().to_string();
+        let config = format!("{directory}/config.json");
+        let mut args = vec!["--json", "--message", greeting, "--config", &config];
+        if NEEDS_KEYS {
+            args.extend(["--secret-key", &directory]);
+        }
         let child = Child::spawn(pid, args, format!("[{pid}] "), self.sender.clone())?;
         self.running.insert(pid, child);
         self.audit.sent(pid, &PIDS, greeting);

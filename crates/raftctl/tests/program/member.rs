@@ -155,7 +155,6 @@ fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
 }
 
 #[test]
-#[cfg(feature = "tls")]
 fn member_update_rotates_a_key_and_member_add_needs_one() {
     let site = Site::of(&[1]);
     site.stdout("keygen --all");

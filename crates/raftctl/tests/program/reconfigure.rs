@@ -81,7 +81,6 @@ fn at_a_terminal_the_answer_holds_only_for_the_list_of_the_plan() {
 }
 
 #[test]
-#[cfg(feature = "tls")]
 fn keygen_and_reconfigure_rotate_a_key() {
     let site = Site::of(&[1]);
     site.expect("keygen --all", 0, "server-1.key");

@@ -1,5 +1,7 @@
 //! Keeps freed memory in the process.
 
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::hint::black_box;
 use std::sync::Once;
 
 /// The size in bytes above which freed memory returns to the system at once.
@@ -17,6 +19,20 @@ const LARGE: usize = 4 * 1024 * 1024;
 pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {
-        ONCE.call_once(|| drop(zmq::Message::with_size(LARGE)));
+        ONCE.call_once(free_large_block);
+    }
+}
+
+/// Calls `malloc` and `free`. libzmq uses these even if the program replaces the global allocator.
+#[allow(unsafe_code, reason = "safe code can call only the global allocator")]
+fn free_large_block() {
+    let layout = Layout::new::<[u8; LARGE]>();
+    // SAFETY: the size of the layout is not zero.
+    let block = unsafe { System.alloc(layout) };
+    // The optimizer would otherwise remove an allocation that nothing uses.
+    let block = black_box(block);
+    if !block.is_null() {
+        // SAFETY: the same allocator returned this block for this layout.
+        unsafe { System.dealloc(block, layout) };
     }
 }
