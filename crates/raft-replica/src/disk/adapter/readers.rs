@@ -12,23 +12,23 @@ pub(super) struct Readers(Mutex<State>);
 
 /// Each open read has a clone of the ticket that was current at its beginning.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReadTicket(Arc<()>);
+pub(super) struct TransactionTicket(Arc<()>);
 
 #[derive(Debug, Default)]
 struct State {
-    current: ReadTicket,
+    current: TransactionTicket,
     previous: Weak<()>,
     older: Vec<Weak<()>>,
     /// The transactions whose closures have ended, but whose tables the application still has.
-    escaped: Vec<(ReadTicket, ReadTransaction)>,
+    escaped: Vec<(TransactionTicket, ReadTransaction)>,
 }
 
 impl Readers {
-    pub(super) fn enter(&self) -> ReadTicket {
+    pub(super) fn enter(&self) -> TransactionTicket {
         self.0.lock().current.clone()
     }
 
-    pub(super) fn leave(&self, ticket: ReadTicket, transaction: ReadTransaction) {
+    pub(super) fn leave(&self, ticket: TransactionTicket, transaction: ReadTransaction) {
         let mut state = self.0.lock();
         state.escaped.push((ticket, transaction));
         state.close_unused();
@@ -38,7 +38,7 @@ impl Readers {
     pub(super) fn handle_checkpoint(&self) -> Vec<Weak<()>> {
         let mut state = self.0.lock();
         state.close_unused();
-        let ReadTicket(ended) = mem::take(&mut state.current);
+        let TransactionTicket(ended) = mem::take(&mut state.current);
         let previous = mem::replace(&mut state.previous, Arc::downgrade(&ended));
         state.older.push(previous);
         state.older.retain(|ticket| ticket.strong_count() > 0);
