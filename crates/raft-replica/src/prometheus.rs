@@ -30,7 +30,7 @@ use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
 use crate::machine::Machine;
-use crate::replica::Replica;
+use crate::replica::{Replica, Running};
 use crate::runtime::Shared;
 use crate::status::{Condition, ConditionKind, Role, Status};
 use crate::storage::allocated_size;
@@ -61,6 +61,10 @@ pub fn serve<M: Machine>(
 /// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per second
 /// from now on, and exports the most recent failure tolerance.
 pub fn register<M: Machine>(registry: &mut Registry, replica: &Replica<M>) {
+    register_running(registry, replica.running());
+}
+
+fn register_running(registry: &mut Registry, replica: &Running) {
     let monitor = replica.monitor.clone();
     let directory = replica.directory.clone();
     let shared = Arc::clone(&replica.shared);

@@ -7,6 +7,7 @@ mod operator;
 mod pending;
 mod start;
 
+use std::fmt;
 use std::future::poll_fn;
 use std::io::Write;
 use std::sync::Arc;
@@ -15,7 +16,6 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::Receiver;
-use parking_lot::Mutex;
 use raft_cluster::{Config, Pid};
 use serde::de::DeserializeOwned;
 
@@ -25,6 +25,8 @@ use self::operator::Operator;
 #[cfg(feature = "testing")]
 pub(crate) use self::pending::into_result;
 pub use self::pending::{Pending, ProposeError};
+use self::start::BoxedRunning;
+pub(crate) use self::start::Running;
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
 use crate::entry::OpenBatch;
@@ -32,7 +34,7 @@ use crate::event::Event;
 use crate::id::Index;
 use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once};
 use crate::request_id::RequestId;
-use crate::runtime::{DropOnLargeStack, Rejection, Shared, SnapshotError, Threads};
+use crate::runtime::{Rejection, SnapshotError};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 use crate::timestamp::Timestamp;
 
@@ -48,21 +50,11 @@ const LAST_READ: u32 = 2;
 /// [`shutdown`](Self::shutdown) or until the handle is dropped.
 ///
 /// The state machine, and closures that read it, must not call the replica. Such a call panics.
-#[derive(Debug)]
 #[must_use = "a replica stops when its handle is dropped"]
 pub struct Replica<M: Machine> {
+    /// The first field, so that `running` holds the last reference to the state.
     machine: Arc<M::Host>,
-    pub(crate) shared: Arc<Shared>,
-    threads: Mutex<Option<Threads>>,
-    /// The configuration with which the server has started.
-    config: Config,
-    timeout: Duration,
-    #[cfg(feature = "prometheus")]
-    pub(crate) monitor: raft_cluster::Monitor,
-    #[cfg(feature = "prometheus")]
-    pub(crate) directory: std::path::PathBuf,
-    /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
-    _last_reference: DropOnLargeStack<Arc<M::Host>>,
+    running: BoxedRunning,
 }
 
 impl<M: Machine> Replica<M> {
@@ -80,7 +72,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// Panics if the state machine calls this.
     pub fn propose(&self, command: M::Command) -> Result<M::Response, ProposeError<M::Response>> {
-        self.submit(command)?.wait(self.timeout)
+        self.submit(command)?.wait(self.running().timeout)
     }
 
     /// Proposes a command without waiting for the response. Commands of one server are applied in the
@@ -165,7 +157,7 @@ impl<M: Machine> Replica<M> {
         id: RequestId,
         command: M::Command,
     ) -> Result<M::Response, ProposeError<M::Response>> {
-        self.submit_once(id, command)?.wait(self.timeout)
+        self.submit_once(id, command)?.wait(self.running().timeout)
     }
 
     /// Proposes a command as [`propose_once`](Self::propose_once) does, without waiting for the response.
@@ -243,7 +235,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// Panics if the state machine calls this.
     pub fn cluster_time(&self) -> Result<SystemTime, ReadError> {
-        self.catch_up(self.timeout)?;
+        self.catch_up(self.running().timeout)?;
         Ok(self.cluster_time_local())
     }
 
@@ -253,7 +245,7 @@ impl<M: Machine> Replica<M> {
     /// The estimate is at least the time of the last entry. Between entries it advances, but not beyond this server's
     /// wall clock, so it is a time that the next entry will have reached.
     pub fn cluster_time_local(&self) -> SystemTime {
-        Timestamp(self.shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
+        Timestamp(self.running().shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
     }
 
     fn enqueue<R: DeserializeOwned>(
@@ -265,7 +257,7 @@ impl<M: Machine> Replica<M> {
         if size > MAX_COMMAND {
             return Err(ProposeError::TooLarge { size, limit: MAX_COMMAND });
         }
-        match self.shared.commands.submit(command, space_use) {
+        match self.running().shared.commands.submit(command, space_use) {
             Ok(claim) => Ok(Pending::new(claim)),
             Err(Rejection::Busy) => Err(ProposeError::Busy),
             Err(Rejection::Refused(refusal)) => Err(refusal.into()),
@@ -288,7 +280,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn read<R>(&self, read: impl FnOnce(&M::View) -> R) -> Result<R, ReadError> {
-        self.read_within(self.timeout, read)
+        self.read_within(self.running().timeout, read)
     }
 
     fn read_within<R>(
@@ -340,7 +332,7 @@ impl<M: Machine> Replica<M> {
             result => return result,
         }
         // The copy may have fallen behind while this server has watched it.
-        let last_read = self.shared.settings.election_timeouts(LAST_READ);
+        let last_read = self.running().shared.settings.election_timeouts(LAST_READ);
         self.read_within(last_read, find)?.ok_or(ReadError::NotFound)
     }
 
@@ -416,7 +408,7 @@ impl<M: Machine> Replica<M> {
     /// # }
     /// ```
     pub fn barrier(&self) -> Pending<()> {
-        Pending::new(self.shared.reads.submit())
+        Pending::new(self.running().shared.reads.submit())
     }
 
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
@@ -447,7 +439,7 @@ impl<M: Machine> Replica<M> {
     /// This is a position in the log, as in the [`status`](Self::status). It differs from
     /// [`Entry::index`](crate::Entry::index) in a cluster that was started from a backup.
     pub fn applied_index(&self) -> u64 {
-        self.shared.changes.applied().0
+        self.running().shared.changes.applied().0
     }
 
     /// Waits until this server's copy has applied an entry after an [`applied_index`](Self::applied_index). The result may
@@ -468,7 +460,7 @@ impl<M: Machine> Replica<M> {
     /// # }
     /// ```
     pub fn changed_since(&self, index: u64) -> Pending<()> {
-        Pending::new(self.shared.changes.since(Index(index)))
+        Pending::new(self.running().shared.changes.since(Index(index)))
     }
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
@@ -534,7 +526,7 @@ impl<M: Machine> Replica<M> {
     /// Discard the output then.
     pub fn backup(&self, to: impl Write) -> Result<BackupInfo, BackupError> {
         assert_outside();
-        self.shared.backup(to, self.timeout)
+        self.running().shared.backup(to, self.running().timeout)
     }
 
     /// Takes a snapshot of this server now, and returns the index of its last entry. This needs no leader.
@@ -546,13 +538,13 @@ impl<M: Machine> Replica<M> {
     /// If the snapshot fails, or takes longer than the [timeout](Builder::timeout).
     pub fn snapshot(&self) -> Result<u64, SnapshotError> {
         assert_outside();
-        self.shared.control.snapshot(self.timeout)
+        self.running().shared.control.snapshot(self.running().timeout)
     }
 
     /// Returns the status of this server. If the cluster makes no progress, printing the status explains why.
     pub fn status(&self) -> Status {
         assert_outside();
-        self.shared.status()
+        self.running().shared.status()
     }
 
     /// Asks all members for their status. Returns `None` if this server has stopped.
@@ -588,7 +580,12 @@ impl<M: Machine> Replica<M> {
 
     fn operator(&self) -> Operator<'_> {
         assert_outside();
-        Operator { shared: &self.shared, config: &self.config, timeout: self.timeout }
+        let Running { shared, config, timeout, .. } = self.running();
+        Operator { shared, config, timeout: *timeout }
+    }
+
+    pub(crate) fn running(&self) -> &Running {
+        (*self.running).borrow()
     }
 
     /// Returns a new channel of events. It begins with the current leader, members and conditions. It ends
@@ -603,7 +600,7 @@ impl<M: Machine> Replica<M> {
     /// # }
     /// ```
     pub fn events(&self) -> Receiver<Event> {
-        self.shared.events.subscribe()
+        self.running().shared.events.subscribe()
     }
 
     /// Stops the server, and waits until it has ended. A leader first transfers its leadership, for at
@@ -615,8 +612,14 @@ impl<M: Machine> Replica<M> {
     /// Dropping the replica does the same.
     pub fn shutdown(&self) -> ExitReport {
         assert_outside();
-        *self.threads.lock() = None;
-        ExitReport { failure: self.shared.stopped.failure().map(ToString::to_string) }
+        *self.running().threads.lock() = None;
+        ExitReport { failure: self.running().shared.stopped.failure().map(ToString::to_string) }
+    }
+}
+
+impl<M: Machine> fmt::Debug for Replica<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replica").finish_non_exhaustive()
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use crossbeam_channel::Receiver;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{CheckError, Event, Pending, Replica, RequestId};
+use raft_replica::{CheckError, Event, ExitReport, Pending, Replica, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -51,6 +51,8 @@ pub(crate) trait Backend: Send + Sync {
     fn events(&self) -> Receiver<Event>;
 
     fn register_metrics(&self, registry: &mut Registry);
+
+    fn shutdown(&self) -> ExitReport;
 }
 
 /// The future response to a command, in the format of that command.
@@ -141,6 +143,10 @@ impl<S: AnyService> Backend for Replica<S> {
 
     fn register_metrics(&self, registry: &mut Registry) {
         raft_replica::prometheus::register(registry, self);
+    }
+
+    fn shutdown(&self) -> ExitReport {
+        self.shutdown()
     }
 }
 

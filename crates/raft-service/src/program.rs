@@ -162,7 +162,7 @@ impl<S: AnyService> Program<S> {
 
     /// Reads the command line, and serves until SIGTERM or SIGINT. Returns the same exit codes as [`run`].
     pub fn run(self) -> ExitCode {
-        Self::run_with_options(|NoOptions {}| Ok(self))
+        main_without_options(self.into_serve())
     }
 
     /// Parses the command line with the additional options `Own`, and runs the program that `build` makes from them.
@@ -172,14 +172,11 @@ impl<S: AnyService> Program<S> {
     pub fn run_with_options<Own: clap::Args>(
         build: impl FnOnce(Own) -> Result<Self, Box<dyn std::error::Error + Send + Sync>>,
     ) -> ExitCode {
-        raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
-            log_panics_of_requests();
-            // With `--local`, warnings about servers that are still starting would hide the commands.
-            let filter = if args.local.is_some() { "error" } else { "info" };
-            args.log.start(filter).context("cannot start the log")?;
-            let program = build(args.own)?;
-            Ok(program.serve(args.server, args.local)?)
-        })
+        main(|own| Ok(build(own)?.into_serve()))
+    }
+
+    fn into_serve(self) -> Serve {
+        Box::new(|server, local| self.serve(server, local))
     }
 
     fn serve(self, server: Option<Options>, local: Option<LocalOptions>) -> Result<(), Error> {
@@ -199,6 +196,25 @@ impl<S: AnyService> fmt::Debug for Program<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Program").finish_non_exhaustive()
     }
+}
+
+/// Runs a [`Program`] with the options of a server, or with those of a local cluster.
+type Serve = Box<dyn FnOnce(Option<Options>, Option<LocalOptions>) -> Result<(), Error>>;
+
+/// This is not generic, so a program without options of its own compiles no parser.
+fn main_without_options(serve: Serve) -> ExitCode {
+    main(|NoOptions {}| Ok(serve))
+}
+
+fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> ExitCode {
+    raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
+        log_panics_of_requests();
+        // With `--local`, warnings about servers that are still starting would hide the commands.
+        let filter = if args.local.is_some() { "error" } else { "info" };
+        args.log.start(filter).context("cannot start the log")?;
+        let serve = build(args.own)?;
+        Ok(serve(args.server, args.local)?)
+    })
 }
 
 #[cfg(test)]

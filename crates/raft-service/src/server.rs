@@ -10,6 +10,7 @@ use raft_replica::{Pid, Replica};
 
 use crate::any_service::AnyService;
 use crate::api::{Api, ApiSettings};
+use crate::backend::Backend;
 use crate::credentials::Credentials;
 use crate::error::{Context, Error};
 use crate::frontend::Frontend;
@@ -45,8 +46,13 @@ use crate::worker::{WorkerSpec, Workers};
 /// installs the subscriber.
 #[must_use = "a server answers no request until `run`"]
 pub struct Server<S: AnyService> {
-    pid: Pid,
     replica: Arc<Replica<S>>,
+    http: HttpServer,
+}
+
+/// The part of a [`Server`] that is independent of the application's types, so that only this library compiles it.
+struct HttpServer {
+    pid: Pid,
     api: Api,
     frontend: Frontend,
     drain: Duration,
@@ -89,7 +95,9 @@ impl<S: AnyService> Server<S> {
         let replica = Arc::new(start_replica(&own, state)?);
         let api = Api::start(Arc::clone(&replica) as _, &own.config, http.access, api)?;
         let reloader = credentials.follow(api.metrics().clone())?;
-        Ok(Self { pid: own.pid, replica, api, frontend, drain: http.drain, _reloader: reloader })
+        let http =
+            HttpServer { pid: own.pid, api, frontend, drain: http.drain, _reloader: reloader };
+        Ok(Self { replica, http })
     }
 
     /// Returns the replica. Its [`shutdown`](Replica::shutdown) also ends [`run`](Self::run).
@@ -99,12 +107,12 @@ impl<S: AnyService> Server<S> {
 
     /// Returns where the server listens for clients, such as `http://127.0.0.1:8081`.
     pub fn url(&self) -> String {
-        self.frontend.url()
+        self.http.frontend.url()
     }
 
     /// Returns the `public_url` of each server that lists one, for example to tell a web page where it can fail over.
     pub fn public_urls(&self) -> Vec<String> {
-        self.api.public_urls()
+        self.http.api.public_urls()
     }
 
     /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM is over. Then it answers the
@@ -131,32 +139,42 @@ impl<S: AnyService> Server<S> {
     ///
     /// Panics if a route uses a path of the [API](Api::router).
     pub fn run_with(self, routes: Router) -> Result<(), Error> {
-        self.serve_beside(&Workers::default(), routes)
+        self.http.serve(&*self.replica, &Workers::default(), vec![routes])
     }
 
     /// Starts the workers of a program, and serves its routes.
     pub(crate) fn serve(self, extensions: &Extensions<S>) -> Result<(), Error> {
-        let own_routes = extensions.routes.iter().map(|routes| routes(&self)).reduce(Router::merge);
-        let routes = own_routes.unwrap_or_else(|| self.api.remaining_routes());
+        let routes = extensions.routes.iter().map(|routes| routes(&self)).collect();
         let workers = Workers::default();
         for spec in &extensions.workers {
             let replica = Arc::clone(&self.replica);
-            if let Err(error) = workers.start(spec, self.pid, replica, self.api.leader()) {
+            if let Err(error) = workers.start(spec, self.http.pid, replica, self.http.api.leader())
+            {
                 // Earlier workers would keep the replica alive.
                 workers.stop.request();
                 self.replica.shutdown();
                 return Err(error);
             }
         }
-        self.serve_beside(&workers, routes)
+        self.http.serve(&*self.replica, &workers, routes)
     }
+}
 
-    fn serve_beside(self, workers: &Workers, routes: Router) -> Result<(), Error> {
+impl HttpServer {
+    /// Serves the API beside the application's own routes, and then stops the replica.
+    fn serve(
+        self,
+        replica: &dyn Backend,
+        workers: &Workers,
+        own_routes: Vec<Router>,
+    ) -> Result<(), Error> {
         let pid = self.pid;
+        let own_routes = own_routes.into_iter().reduce(Router::merge);
+        let routes = own_routes.unwrap_or_else(|| self.api.remaining_routes());
         let router = self.api.router().merge(routes);
-        tracing::info!("server {pid} waits for clients at {}", self.url());
+        tracing::info!("server {pid} waits for clients at {}", self.frontend.url());
         self.frontend.serve(&self.api, router, workers, self.drain);
-        if let Some(failure) = self.replica.shutdown().failure {
+        if let Some(failure) = replica.shutdown().failure {
             return Err(Error::new(format!("server {pid} has stopped: {failure}")));
         }
         if let Some(name) = workers.panicked() {
@@ -176,7 +194,7 @@ impl<S: AnyService> Default for Extensions<S> {
 
 impl<S: AnyService> fmt::Debug for Server<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Server").field("pid", &self.pid).finish_non_exhaustive()
+        f.debug_struct("Server").field("pid", &self.http.pid).finish_non_exhaustive()
     }
 }
 

@@ -16,7 +16,7 @@ use super::outcomes::NoResponse;
 use super::requests::StoredRequests;
 use super::shared::{SharedMachine, Unreadable};
 use super::snapshot::{CapturedSnapshot, SnapshotHeader, catch_panic};
-use super::{Entry, StateMachine};
+use super::{Entry, Snapshot, StateMachine};
 use crate::id::MachineKind;
 #[cfg(feature = "redb")]
 use crate::id::SnapshotId;
@@ -168,12 +168,7 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
     }
 
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError> {
-        let capture = || {
-            let state = catch_panic(|| self.read(Duration::MAX, M::snapshot))?;
-            let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;
-            Ok(CapturedSnapshot { header: header.clone(), state })
-        };
-        Ok(Captured::State(capture()))
+        Ok(capture_in_memory(header, &|| self.read(Duration::MAX, M::snapshot)))
     }
 
     fn load(&self, state: SnapshotContent) -> Result<(), MachineError> {
@@ -187,6 +182,18 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
             Ok(())
         })
     }
+}
+
+fn capture_in_memory(
+    header: &SnapshotHeader,
+    snapshot: &dyn Fn() -> Result<Snapshot, Unreadable>,
+) -> Captured {
+    let capture = || {
+        let state = catch_panic(snapshot)?;
+        let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;
+        Ok(CapturedSnapshot { header: header.clone(), state })
+    };
+    Captured::State(capture())
 }
 
 struct MemoryWriter<'a, M>(&'a mut M);

@@ -5,14 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raft_cluster::{Config, Idle, Pid, SecretKey};
 
 use super::Replica;
 use super::error::StartError;
 use super::start::StartOptions;
 use crate::machine::{Host, Machine};
-use crate::runtime::DropOnLargeStack;
 use crate::runtime::workers::CheckPolicy;
 
 impl<M: Machine> Replica<M> {
@@ -149,22 +147,13 @@ impl<M: Machine> Builder<M> {
     ///
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
-        let options = self.options;
-        let unstarted = options.open()?;
-        let machine = M::Host::open(machine, unstarted.snapshots());
-        let machine = Arc::new(machine.map_err(|error| options.read_error(error))?);
-        let started = options.start(unstarted, Arc::clone(&machine) as _)?;
-        Ok(Replica {
-            _last_reference: DropOnLargeStack::new(Arc::clone(&machine)),
-            machine,
-            shared: Arc::clone(started.threads.shared()),
-            threads: Mutex::new(Some(started.threads)),
-            config: options.config,
-            timeout: options.timeout,
-            #[cfg(feature = "prometheus")]
-            monitor: started.monitor,
-            #[cfg(feature = "prometheus")]
-            directory: options.directory,
-        })
+        let mut opened = None;
+        let running = self.options.start(Box::new(|snapshots| {
+            let host = Arc::new(M::Host::open(machine, snapshots)?);
+            opened = Some(Arc::clone(&host));
+            Ok(host)
+        }))?;
+        let Some(machine) = opened else { unreachable!("a server starts with its machine") };
+        Ok(Replica { machine, running })
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! Nothing here is generic over the state machine, so applications do not compile it again.
 
+use std::borrow::Borrow;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
 
 use super::admin;
@@ -19,7 +21,7 @@ use crate::machine::DynMachine;
 use crate::membership::{Key, servers_of};
 use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
-use crate::runtime::{Network, Threads};
+use crate::runtime::{DropOnLargeStack, Network, Shared, Threads};
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Directory, OpenError, Opened, Owner, SharedStore};
 
@@ -43,24 +45,27 @@ pub(super) struct StartOptions {
     pub timeout: Duration,
 }
 
-/// A server whose directory is open and locked, and whose threads do not run yet.
-pub(super) struct Unstarted {
-    own_config: Config,
-    directory: Directory,
-    opened: Opened<Directory>,
-}
+/// Opens the state machine, which may keep its state in the store of the snapshots.
+type OpenMachine<'a> = dyn FnOnce(&SharedStore<Directory>) -> io::Result<Arc<dyn DynMachine>> + 'a;
 
-pub(super) struct Started {
-    pub threads: Threads,
+/// All of a running [`Replica`](super::Replica) that is independent of the application's types.
+pub(crate) struct Running {
+    pub shared: Arc<Shared>,
+    pub threads: Mutex<Option<Threads>>,
+    /// The configuration with which the server started.
+    pub config: Config,
+    pub timeout: Duration,
     #[cfg(feature = "prometheus")]
     pub monitor: raft_cluster::Monitor,
+    #[cfg(feature = "prometheus")]
+    pub directory: PathBuf,
+    /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
+    _machine: DropOnLargeStack<Arc<dyn DynMachine>>,
 }
 
-impl Unstarted {
-    pub(super) fn snapshots(&self) -> &SharedStore<Directory> {
-        &self.opened.snapshots
-    }
-}
+/// A box whose destructor is a virtual call. Rust generates the destructor of a known type again in each crate that drops
+/// it, and the one of [`Running`] would be a quarter of the code of a small service.
+pub(super) type BoxedRunning = Box<dyn Borrow<Running> + Send + Sync>;
 
 impl StartOptions {
     pub(super) fn new(config: &Config, pid: Pid, directory: &Path, machine: MachineKind) -> Self {
@@ -80,8 +85,10 @@ impl StartOptions {
         }
     }
 
-    /// Checks the configuration, and then opens the directory.
-    pub(super) fn open(&self) -> Result<Unstarted, StartError> {
+    pub(super) fn start(
+        self,
+        open_machine: Box<OpenMachine<'_>>,
+    ) -> Result<BoxedRunning, StartError> {
         let pid = self.pid;
         // A mistake in the pid must not create a directory.
         let own_config = Network::own_config(&self.config, pid).build().map_err(|_| {
@@ -91,6 +98,7 @@ impl StartOptions {
         if !self.config.pids().iter().any(|&pid| self.config.is_voter(pid)) {
             return Err(StartError::NoVoters);
         }
+
         let owner = Owner {
             pid,
             cluster_name: self.config.cluster().map(str::to_owned),
@@ -100,16 +108,10 @@ impl StartOptions {
         };
         let (directory, opened) =
             open_directory(&self.directory, &owner).map_err(|error| self.directory_error(error))?;
-        Ok(Unstarted { own_config, directory, opened })
-    }
-
-    pub(super) fn start(
-        &self,
-        Unstarted { own_config, directory, opened }: Unstarted,
-        machine: Arc<dyn DynMachine>,
-    ) -> Result<Started, StartError> {
+        let machine =
+            open_machine(&opened.snapshots).map_err(|error| self.directory_error(error))?;
         let setup = Setup {
-            pid: self.pid,
+            pid,
             key: self.secret_key.as_ref().map(|key| Key::from(&key.public_key())),
             version: machine.version(),
             machine: self.machine,
@@ -119,8 +121,8 @@ impl StartOptions {
             settings: self.settings.clone(),
             seed: random()?,
         };
-        let parts = ProcessParts::new(setup, opened, machine, self.snapshot_check)
-            .map_err(|error| self.read_error(error))?;
+        let parts = ProcessParts::new(setup, opened, Arc::clone(&machine), self.snapshot_check)
+            .map_err(|error| self.directory_error(error))?;
         if let Some(stop) = parts.engine.stopped() {
             return Err(StartError::Incompatible { reason: stop.to_string() });
         }
@@ -130,7 +132,7 @@ impl StartOptions {
         let monitor = server.monitor();
         let network = Network::new(own_config, mailbox, server);
         let shutdown_timeout = self.settings.election_timeouts(1) + SHUTDOWN_TIMEOUT;
-        let mut threads = Threads::start(self.pid, parts, network, shutdown_timeout)
+        let mut threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
 
         // A full disk, or a file system without sockets, must not cost the cluster a voter.
@@ -140,19 +142,21 @@ impl StartOptions {
             let warning = Condition::warning(kind, message);
             threads.shared().report(JobResult::Conditions(kind, vec![warning]));
         }
-        Ok(Started {
-            threads,
+        Ok(Box::new(Running {
+            shared: Arc::clone(threads.shared()),
+            threads: Mutex::new(Some(threads)),
+            config: self.config,
+            timeout: self.timeout,
             #[cfg(feature = "prometheus")]
             monitor,
-        })
+            #[cfg(feature = "prometheus")]
+            directory: self.directory,
+            _machine: DropOnLargeStack::new(machine),
+        }))
     }
 
-    /// Describes a failure to read the state from the open directory.
-    pub(super) fn read_error(&self, error: io::Error) -> StartError {
-        self.directory_error(error.into())
-    }
-
-    fn directory_error(&self, error: OpenError) -> StartError {
+    fn directory_error(&self, error: impl Into<OpenError>) -> StartError {
+        let error: OpenError = error.into();
         StartError::Directory { directory: self.directory.clone(), source: error.into() }
     }
 

@@ -9,7 +9,7 @@ use crossbeam_channel::Receiver;
 use http_body_util::BodyExt;
 use raft_replica::prometheus::prometheus_client::metrics::gauge::Gauge;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{CheckError, Event, Pending};
+use raft_replica::{CheckError, Event, ExitReport, Pending};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -218,6 +218,10 @@ impl Backend for Cluster {
     }
 
     fn register_metrics(&self, _: &mut Registry) {
+        unreachable!()
+    }
+
+    fn shutdown(&self) -> ExitReport {
         unreachable!()
     }
 }
