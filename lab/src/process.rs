@@ -46,7 +46,8 @@ fn build(targets: &str) -> Result<PathBuf> {
         return Ok(fs::canonicalize(directory)?);
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let arguments = format!("build --profile test {targets} --target-dir target");
+    let optimization = "--config=profile.test.package.raft-replica.opt-level=2";
+    let arguments = format!("build --profile test {optimization} {targets} --target-dir target");
     run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&root))?;
     Ok(root.join("target/debug"))
 }

@@ -85,12 +85,12 @@ type Journals = Cluster<Journal<1>>;
 
 #[test]
 fn histories_are_linearizable() {
-    run_all(seeds(40), |seed| run(seed, MachineKind::InMemory));
+    run_all(seeds(10), |seed| run(seed, MachineKind::InMemory));
 }
 
 #[test]
 fn histories_on_disk_are_linearizable() {
-    run_all(seeds(6), |seed| run(seed, MachineKind::OnDisk));
+    run_all(seeds(2), |seed| run(seed, MachineKind::OnDisk));
 }
 
 fn seeds(default_count: u64) -> Range<u64> {

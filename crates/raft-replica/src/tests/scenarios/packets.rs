@@ -129,6 +129,7 @@ fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
 
 /// `SIMULATION_FORGERIES` sets the number of seeds.
 #[test]
+#[ignore = "slow; `.ci/run` runs it"]
 fn forged_packets_of_members_cause_no_panic() {
     run_all(0..setting("SIMULATION_FORGERIES").unwrap_or(100), |seed| {
         let mut random = Rng::with_seed(seed);
@@ -159,6 +160,7 @@ fn samples() -> Vec<Vec<Packet>> {
 }
 
 #[test]
+#[ignore = "slow; `.ci/run` runs it"]
 fn noise_and_packets_from_outside_the_cluster_change_nothing() {
     let samples = samples();
     let mut random = Rng::with_seed(0);

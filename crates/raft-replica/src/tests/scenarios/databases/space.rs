@@ -106,6 +106,7 @@ fn a_server_that_starts_on_a_full_disk_returns_its_free_pages_before_it_replays_
 }
 
 #[test]
+#[ignore = "slow; `.ci/run` runs it"]
 fn deleted_rows_return_their_space_without_an_operator() {
     // The first disk is full enough for the warning, while the second one is mostly empty.
     for (free_bytes, wait) in [(270_000, seconds(15)), (5_000_000, seconds(1_250))] {
