@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`machine`], [`feed`] | the user's trait and types, and the [`Host`](crate::machine::Host) that applies commands to a database |
+//! | [`machine`], [`feed`], [`encoded`] | the user's trait and types, and the [`Host`](crate::machine::Host) that applies commands to a database |
 //! | [`checkpoints`] | the [`SnapshotStore`](crate::storage::snapshots::SnapshotStore) whose snapshots are the checkpoints of a database |
 //! | [`compact`], [`export`] | the tools for the database of a stopped server, and for that in a backup |
 //! | [`adapter`] | runs redb on the [`file`](mod@file) of a database |
@@ -15,6 +15,7 @@
 mod adapter;
 mod checkpoints;
 mod compact;
+mod encoded;
 pub(crate) mod export;
 mod feed;
 mod file;
@@ -29,7 +30,8 @@ mod volume;
 #[cfg(test)]
 pub(crate) use self::checkpoints::Checkpoints;
 pub(crate) use self::checkpoints::new_store;
-pub use self::feed::DiskFeed;
+pub use self::encoded::Encoded;
+pub use self::feed::{AnyTransaction, DiskFeed};
 pub use self::machine::{DiskMachine, OnDisk};
 #[cfg(feature = "testing")]
 pub use self::simulation::DiskSimulation;

@@ -97,7 +97,7 @@ mod timestamp;
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
 #[cfg(feature = "redb")]
-pub use disk::{DiskFeed, DiskMachine, OnDisk};
+pub use disk::{AnyTransaction, DiskFeed, DiskMachine, Encoded, OnDisk};
 pub use event::Event;
 pub use machine::{
     Entry, EventId, Feed, Gone, InvalidEventId, Machine, Snapshot, State, StateMachine,

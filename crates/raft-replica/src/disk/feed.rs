@@ -3,22 +3,28 @@
 //! The first row is the floor, and has an empty value. Each further row is an event. A cursor is therefore valid exactly
 //! if the table has it as a key. Before the first event, the table is empty.
 
+use std::fmt;
 use std::marker::PhantomData;
-use std::ops::Bound::{Excluded, Unbounded};
-use std::{fmt, io};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use redb::{
     ReadTransaction, ReadableTable, ReadableTableMetadata, Table, TableDefinition, TableHandle,
-    WriteTransaction,
+    Value, WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{DiskMachine, OnDisk};
+use super::{DiskMachine, Encoded, OnDisk};
 use crate::machine::{Entry, EventId, Gone};
 
 /// The parts of an [`EventId`].
 type EventKey = (u64, u32, u64);
+
+type FeedTable = TableDefinition<'static, EventKey, &'static [u8]>;
+
+type KeyRange = (Bound<EventKey>, Bound<EventKey>);
+
+const ALL: KeyRange = (Unbounded, Unbounded);
 
 /// The value of the first row.
 const FLOOR: &[u8] = &[];
@@ -26,11 +32,10 @@ const FLOOR: &[u8] = &[];
 /// Events with their ids, oldest first.
 type EventPage<T> = Vec<(EventId, T)>;
 
-/// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`]. It has the same ids, and the same rules for
+/// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`]. It has the same methods, ids and rules for
 /// [cursors](crate::Feed#cursors).
 ///
-/// Like a [`TableDefinition`], it is only a name. Declare it with [`OnDisk::feed`]. The events are MessagePack with the
-/// names of their fields.
+/// Like a [`TableDefinition`], it is only a name. Declare it with [`OnDisk::feed`]. The events are [`Encoded`].
 ///
 /// ```
 /// use raft_replica::redb::{self, WriteTransaction};
@@ -62,7 +67,7 @@ type EventPage<T> = Vec<(EventId, T)>;
 /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 /// ```
 pub struct DiskFeed<T> {
-    table: TableDefinition<'static, EventKey, &'static [u8]>,
+    table: FeedTable,
     event: PhantomData<fn() -> T>,
 }
 
@@ -87,14 +92,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
         entry: &Entry,
         event: &T,
     ) -> Result<EventId, redb::Error> {
-        let event = rmp_serde::to_vec_named(event).map_err(|cause| self.invalid_event(cause))?;
-        let mut table = tx.open_table(self.table)?;
-        if table.is_empty()? {
-            table.insert(key(EventId::START), FLOOR)?;
-        }
-        let id = last_id(&table)?.next(entry);
-        table.insert(key(id), &event[..])?;
-        Ok(id)
+        push(tx, self.table, entry, Encoded::as_bytes(&Encoded::new(event)?))
     }
 
     /// Drops the oldest events until at most `count` remain.
@@ -103,11 +101,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
     ///
     /// Fails if the database does.
     pub fn keep_last(self, tx: &WriteTransaction, count: usize) -> Result<(), redb::Error> {
-        let mut table = tx.open_table(self.table)?;
-        while table.len()?.saturating_sub(1) > count as u64 {
-            drop_oldest(&mut table)?;
-        }
-        Ok(())
+        keep_last(tx, self.table, count)
     }
 
     /// Drops an event and all earlier ones. An unknown id changes nothing, so a late acknowledgement is harmless.
@@ -116,14 +110,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
     ///
     /// Fails if the database does.
     pub fn drop_through(self, tx: &WriteTransaction, id: EventId) -> Result<(), redb::Error> {
-        let mut table = tx.open_table(self.table)?;
-        if table.get(key(id))?.is_none() {
-            return Ok(());
-        }
-        while first_id(&table)? < id {
-            drop_oldest(&mut table)?;
-        }
-        Ok(())
+        drop_through(tx, self.table, id)
     }
 
     /// Returns up to `limit` events that follow a cursor, oldest first, or else [`Gone`].
@@ -133,21 +120,16 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
     /// Fails if the database does, or if an event cannot be decoded.
     pub fn after(
         self,
-        tx: &ReadTransaction,
+        tx: &dyn AnyTransaction,
         cursor: EventId,
         limit: usize,
     ) -> Result<Result<EventPage<T>, Gone>, redb::Error> {
-        let table = tx.open_table(self.table)?;
-        if cursor != first_id(&table)? && table.get(key(cursor))?.is_none() {
+        let range = (Included(key(cursor)), Unbounded);
+        let rows = tx.rows(self.table, range, ScanOrder::OldestFirst, limit.saturating_add(1))?;
+        if cursor != id_of_first(&rows) {
             return Ok(Err(Gone));
         }
-        let mut page = Vec::new();
-        for row in table.range((Excluded(key(cursor)), Unbounded))?.take(limit) {
-            let (key, event) = row?;
-            let event = rmp_serde::from_slice(event.value());
-            page.push((id(key.value()), event.map_err(|cause| self.invalid_event(cause))?));
-        }
-        Ok(Ok(page))
+        rows.iter().skip(1).map(FeedRow::decode).collect::<Result<_, _>>().map(Ok)
     }
 
     /// Returns the cursor before the oldest event: the id of the last dropped one, or else [`EventId::START`].
@@ -155,8 +137,8 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
     /// # Errors
     ///
     /// Fails if the database does.
-    pub fn floor(self, tx: &ReadTransaction) -> Result<EventId, redb::Error> {
-        first_id(&tx.open_table(self.table)?)
+    pub fn floor(self, tx: &dyn AnyTransaction) -> Result<EventId, redb::Error> {
+        Ok(id_of_first(&tx.rows(self.table, ALL, ScanOrder::OldestFirst, 1)?))
     }
 
     /// Returns the cursor from which a reader gets only future events.
@@ -164,13 +146,36 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
     /// # Errors
     ///
     /// Fails if the database does.
-    pub fn last(self, tx: &ReadTransaction) -> Result<EventId, redb::Error> {
-        last_id(&tx.open_table(self.table)?)
+    pub fn last(self, tx: &dyn AnyTransaction) -> Result<EventId, redb::Error> {
+        Ok(id_of_first(&tx.rows(self.table, ALL, ScanOrder::NewestFirst, 1)?))
     }
 
-    fn invalid_event(self, cause: impl fmt::Display) -> io::Error {
-        let message = format!("an event of the feed `{}` is invalid: {cause}", self.table.name());
-        io::Error::new(io::ErrorKind::InvalidData, message)
+    /// Returns the events, oldest first. An item is an error if the database fails, or if its event cannot be decoded.
+    pub fn iter(
+        self,
+        tx: &dyn AnyTransaction,
+    ) -> impl DoubleEndedIterator<Item = Result<(EventId, T), redb::Error>> {
+        let rows = EventRows { tx, table: self.table, remaining: Some(ALL) };
+        rows.map(|row| row?.decode())
+    }
+
+    /// Returns the number of events.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database does.
+    pub fn len(self, tx: &dyn AnyTransaction) -> Result<usize, redb::Error> {
+        let events = tx.row_count(self.table)?.saturating_sub(1);
+        Ok(usize::try_from(events).unwrap_or(usize::MAX))
+    }
+
+    /// Returns whether the feed contains no events.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database does.
+    pub fn is_empty(self, tx: &dyn AnyTransaction) -> Result<bool, redb::Error> {
+        Ok(self.len(tx)? == 0)
     }
 }
 
@@ -193,6 +198,174 @@ impl<T> fmt::Debug for DiskFeed<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("DiskFeed").field(&self.table.name()).finish()
     }
+}
+
+/// A transaction in which you can read a [`DiskFeed`]: the [`WriteTransaction`] of `apply`, or a [`ReadTransaction`].
+///
+/// You cannot implement this trait.
+#[expect(private_bounds, reason = "this seals the trait")]
+pub trait AnyTransaction: ReadRows {}
+
+impl AnyTransaction for ReadTransaction {}
+
+impl AnyTransaction for WriteTransaction {}
+
+trait ReadRows {
+    fn row_count(&self, table: FeedTable) -> Result<u64, redb::Error>;
+
+    fn rows(
+        &self,
+        table: FeedTable,
+        range: KeyRange,
+        order: ScanOrder,
+        limit: usize,
+    ) -> Result<Vec<FeedRow>, redb::Error>;
+}
+
+impl ReadRows for ReadTransaction {
+    fn row_count(&self, table: FeedTable) -> Result<u64, redb::Error> {
+        Ok(self.open_table(table)?.len()?)
+    }
+
+    fn rows(
+        &self,
+        table: FeedTable,
+        range: KeyRange,
+        order: ScanOrder,
+        limit: usize,
+    ) -> Result<Vec<FeedRow>, redb::Error> {
+        read_rows(&self.open_table(table)?, range, order, limit)
+    }
+}
+
+impl ReadRows for WriteTransaction {
+    fn row_count(&self, table: FeedTable) -> Result<u64, redb::Error> {
+        Ok(self.open_table(table)?.len()?)
+    }
+
+    fn rows(
+        &self,
+        table: FeedTable,
+        range: KeyRange,
+        order: ScanOrder,
+        limit: usize,
+    ) -> Result<Vec<FeedRow>, redb::Error> {
+        read_rows(&self.open_table(table)?, range, order, limit)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum ScanOrder {
+    OldestFirst,
+    NewestFirst,
+}
+
+/// The floor or an event.
+struct FeedRow {
+    key: EventKey,
+    value: Vec<u8>,
+}
+
+impl FeedRow {
+    fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<(EventId, T), redb::Error> {
+        Ok((id(self.key), Encoded::<T>::from_bytes(&self.value).decode()?))
+    }
+}
+
+/// Iterates over the rows of the events. Each step opens the table anew, so the caller may change the feed meanwhile.
+struct EventRows<'a> {
+    tx: &'a dyn AnyTransaction,
+    table: FeedTable,
+    /// `None` after the last row, or after an error.
+    remaining: Option<KeyRange>,
+}
+
+impl EventRows<'_> {
+    fn step(&mut self, order: ScanOrder) -> Result<Option<FeedRow>, redb::Error> {
+        while let Some((start, end)) = self.remaining.take() {
+            let Some(row) = self.tx.rows(self.table, (start, end), order, 1)?.pop() else { break };
+            self.remaining = Some(match order {
+                ScanOrder::OldestFirst => (Excluded(row.key), end),
+                ScanOrder::NewestFirst => (start, Excluded(row.key)),
+            });
+            if row.value != FLOOR {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for EventRows<'_> {
+    type Item = Result<FeedRow, redb::Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step(ScanOrder::OldestFirst).transpose()
+    }
+}
+
+impl DoubleEndedIterator for EventRows<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.step(ScanOrder::NewestFirst).transpose()
+    }
+}
+
+fn read_rows(
+    table: &impl ReadableTable<EventKey, &'static [u8]>,
+    range: KeyRange,
+    order: ScanOrder,
+    limit: usize,
+) -> Result<Vec<FeedRow>, redb::Error> {
+    let mut range = table.range(range)?;
+    let mut rows = Vec::new();
+    while rows.len() < limit {
+        let next = match order {
+            ScanOrder::OldestFirst => range.next(),
+            ScanOrder::NewestFirst => range.next_back(),
+        };
+        let Some((key, value)) = next.transpose()? else { break };
+        rows.push(FeedRow { key: key.value(), value: value.value().to_vec() });
+    }
+    Ok(rows)
+}
+
+/// An empty table stands for a floor of [`EventId::START`].
+fn id_of_first(rows: &[FeedRow]) -> EventId {
+    rows.first().map_or(EventId::START, |row| id(row.key))
+}
+
+fn push(
+    tx: &WriteTransaction,
+    table: FeedTable,
+    entry: &Entry,
+    event: &[u8],
+) -> Result<EventId, redb::Error> {
+    let mut table = tx.open_table(table)?;
+    if table.is_empty()? {
+        table.insert(key(EventId::START), FLOOR)?;
+    }
+    let id = last_id(&table)?.next(entry);
+    table.insert(key(id), event)?;
+    Ok(id)
+}
+
+fn keep_last(tx: &WriteTransaction, table: FeedTable, count: usize) -> Result<(), redb::Error> {
+    let mut table = tx.open_table(table)?;
+    while table.len()?.saturating_sub(1) > count as u64 {
+        drop_oldest(&mut table)?;
+    }
+    Ok(())
+}
+
+fn drop_through(tx: &WriteTransaction, table: FeedTable, id: EventId) -> Result<(), redb::Error> {
+    let mut table = tx.open_table(table)?;
+    if table.get(key(id))?.is_none() {
+        return Ok(());
+    }
+    while first_id(&table)? < id {
+        drop_oldest(&mut table)?;
+    }
+    Ok(())
 }
 
 /// Makes the oldest event the floor. The table must have an event.
@@ -259,14 +432,31 @@ mod tests {
                     cursors.extend([id, EventId { seed: !id.seed, ..id }]);
                 }
             }
+            let recent = &cursors[cursors.len().saturating_sub(16)..];
+            assert_same_reads(&tx, &in_memory, recent)?;
             tx.commit()?;
+            assert_same_reads(&database.begin_read()?, &in_memory, recent)?;
+        }
+        Ok(())
+    }
 
-            let tx = database.begin_read()?;
-            assert_eq!(ON_DISK.floor(&tx)?, in_memory.floor());
-            assert_eq!(ON_DISK.last(&tx)?, in_memory.last());
-            for &cursor in cursors.iter().rev().take(16) {
-                assert_eq!(ON_DISK.after(&tx, cursor, 3)?, in_memory.after(cursor, 3));
-            }
+    fn assert_same_reads(
+        tx: &dyn AnyTransaction,
+        in_memory: &Feed<u8>,
+        cursors: &[EventId],
+    ) -> Result<(), redb::Error> {
+        assert_eq!(ON_DISK.floor(tx)?, in_memory.floor());
+        assert_eq!(ON_DISK.last(tx)?, in_memory.last());
+        assert_eq!(ON_DISK.len(tx)?, in_memory.len());
+        assert_eq!(ON_DISK.is_empty(tx)?, in_memory.is_empty());
+        for &cursor in cursors.iter().chain([&EventId::START]) {
+            assert_eq!(ON_DISK.after(tx, cursor, 3)?, in_memory.after(cursor, 3));
+        }
+        let mut events = ON_DISK.iter(tx);
+        let mut expected = in_memory.iter().map(|(id, event)| (id, *event));
+        for _ in 0..=in_memory.len() / 2 {
+            assert_eq!(events.next_back().transpose()?, expected.next_back());
+            assert_eq!(events.next().transpose()?, expected.next());
         }
         Ok(())
     }
