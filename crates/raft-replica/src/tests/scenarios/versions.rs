@@ -130,16 +130,18 @@ fn the_version_rises_with_the_first_new_command_after_the_last_upgrade() {
 }
 
 #[test]
-fn a_request_that_was_not_upgraded_is_not_applied_by_a_late_copy() {
+fn a_late_copy_of_a_request_that_was_not_upgraded_is_not_applied_but_raises_the_version() {
     let mut cluster = cluster(&[THREE]);
     let id = cluster.request_id();
     let first = cluster.propose_once(ONE, id, NewCommand::Cancel);
     assert_eq!(outcome(&mut cluster, first), Err(vec![THREE]));
     compact(&mut cluster);
     deploy::<New>(&mut cluster, THREE);
+    assert_eq!(run(&mut cluster, add(0)), Ok(1));
     let late = cluster.propose_once(THREE, id, NewCommand::Cancel);
     assert_eq!(outcome(&mut cluster, late), Err(vec![THREE]));
     assert_eq!(cluster.read(ONE, |new| new.cancelled), Some(0));
+    assert_eq!(run(&mut cluster, add(0)), Ok(2));
 }
 
 #[test]
