@@ -23,8 +23,10 @@ jobs:
     name: Gate (Linux)
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    # As root, so that the gate can install what it needs.
-    container: rust:1-bookworm
+    # As root, so that the gate can install what it needs. Some tests mount small disks in namespaces of their own.
+    container:
+      image: rust:1-bookworm
+      options: --privileged
     steps:
       - uses: actions/checkout@v4
       - run: rustup component add rustfmt clippy

@@ -47,7 +47,7 @@ class Auditor:
     def follow(self, is_done):
         while not is_done.is_set():
             for answer in self.client.watch({"Audit": {"after": self.cursor()}}):
-                assert answer != "Gone", "the feed has lost a cursor without a restore"
+                assert "Gone" not in answer, "the feed has lost a cursor without a restore"
                 if answer["Audit"]:
                     self.records += answer["Audit"]
                     break
@@ -153,7 +153,7 @@ def main(rounds):
             repeated = check_webhook(finished, first_notification)
             first_notification = restore(servers)
             answer = auditor.client.query({"Audit": {"after": auditor.cursor()}})
-            assert answer == "Gone", "the reader does not learn that the restore has undone events"
+            assert "Gone" in answer, "the reader does not learn that the restore has undone events"
             print(f"round {number}: {len(finished)} jobs, {len(auditor.records)} events, {repeated} repeated notifications")
 
 

@@ -58,6 +58,10 @@ impl StateMachine for Locks {
         }
     }
 
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::Release(..))
+    }
+
     fn deadline(&self) -> Option<SystemTime> {
         self.by_end.first().map(|(end, _)| *end)
     }

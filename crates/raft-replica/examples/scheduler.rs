@@ -70,6 +70,11 @@ impl StateMachine for Scheduler {
         }
     }
 
+    /// On full disks, the workers must still be able to empty the queue.
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::Claim | Command::Finish(_))
+    }
+
     fn deadline(&self) -> Option<SystemTime> {
         self.timers.keys().next().map(|(time, _)| *time)
     }

@@ -84,6 +84,10 @@ impl StateMachine for Inventory {
             }
         }
     }
+
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::Cancel { .. })
+    }
 }
 
 impl Service for Inventory {

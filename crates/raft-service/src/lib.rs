@@ -129,12 +129,6 @@ mod book {
     #[doc = include_str!("../tests/docs/time.md")]
     struct Time;
 
-    #[doc = include_str!("../tests/docs/feeds.md")]
-    struct Feeds;
-
-    #[doc = include_str!("../tests/docs/on-disk.md")]
-    struct OnDisk;
-
     #[doc = include_str!("../tests/docs/testing.md")]
     struct Testing;
 }

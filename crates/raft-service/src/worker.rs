@@ -32,7 +32,7 @@ use crate::stop::Stop;
 ///
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// enum Command {
-///     /// Calls `outbox.drop_through(id)`.
+///     /// Calls `outbox.drop_through(id)`. `frees_space` returns true for it, so that it works on full disks.
 ///     Sent { id: EventId },
 /// }
 ///
@@ -46,13 +46,20 @@ use crate::stop::Stop;
 /// #     type Answer = ();
 /// #     fn query(&self, _: &()) {}
 /// # }
-/// # fn send(_: EventId, _: &str) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
+/// # fn send(_: &str, _: &str) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
 /// fn deliver(worker: &Worker<Shop>) {
 ///     let oldest = |shop: &Shop| shop.outbox.iter().next().map(|(id, mail)| (id, mail.clone()));
 ///     while let Some((id, mail)) = worker.wait_as_leader(oldest) {
-///         let result = send(id, &mail).and_then(|()| Ok(worker.replica().propose(Command::Sent { id })?));
-///         if let Err(error) = result {
-///             tracing::warn!("mail {id} will be sent again: {error}");
+///         if let Err(error) = send(&format!("outbox-{id}"), &mail) {
+///             tracing::warn!("cannot send mail {id}: {error}");
+///             worker.pause(Duration::from_secs(1));
+///             continue;
+///         }
+///         while let Err(error) = worker.replica().propose(Command::Sent { id }) {
+///             tracing::warn!("cannot acknowledge mail {id}: {error}");
+///             if worker.is_stopping() {
+///                 return;
+///             }
 ///             worker.pause(Duration::from_secs(1));
 ///         }
 ///     }
@@ -60,8 +67,8 @@ use crate::stop::Stop;
 /// ```
 ///
 /// This delivers each mail **at least once**. A server can fail between the two steps, and a former leader may still be
-/// sending while the new one begins. Give the receiver the id, so that it can drop duplicates, and let
-/// [`may_propose`](crate::Service::may_propose) refuse `Sent` from clients.
+/// sending while the new one begins. Give the receiver a key made of the feed's name and the id, so that it can drop
+/// duplicates, and let [`may_propose`](crate::Service::may_propose) refuse `Sent` from clients.
 ///
 /// Handle errors instead of panicking: if one mail causes a panic, it stops each leader in turn.
 ///

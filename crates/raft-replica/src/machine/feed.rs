@@ -38,8 +38,8 @@ use super::Entry;
 /// A feed never drops events automatically. A feed of changes keeps a fixed number of them, with
 /// [`keep_last`](Self::keep_last). An outbox drops them once they are acknowledged: a worker
 /// delivers the [oldest events](Self::iter), and then proposes a command that calls
-/// [`drop_through`](Self::drop_through). It may deliver an event twice, so give the receiver the id
-/// as an idempotency key.
+/// [`drop_through`](Self::drop_through). It may deliver an event twice, so give the receiver the feed's
+/// name and the id as an idempotency key. The id alone is unique only within its feed.
 ///
 /// # Cursors
 ///
@@ -51,6 +51,9 @@ use super::Entry;
 /// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the
 ///   reader has seen. A counter would not reveal this, because the new cluster would give the same
 ///   numbers to other events.
+///
+/// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never replace a missing cursor by the
+/// current [`floor`](Self::floor), which moves while the reader waits and would hide the dropped events.
 ///
 /// After `Gone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
 /// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags also reports `Gone`.

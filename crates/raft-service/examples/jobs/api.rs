@@ -40,7 +40,7 @@ pub enum Query {
     Jobs { team: String },
     /// Whether a job is ready. Idle workers watch this.
     HasWork { team: String },
-    /// The next changes of all teams. Without a cursor, this begins at the oldest change that is kept.
+    /// The next changes of all teams. Without a cursor, this begins before the first change.
     Audit { after: Option<EventId> },
 }
 
@@ -50,7 +50,10 @@ pub enum Answer {
     HasWork(bool),
     Audit(Vec<AuditRecord>),
     /// The reader missed changes, or a restore undid some that it already read.
-    Gone,
+    Gone {
+        /// The cursor before the oldest change that is still kept.
+        floor: EventId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -13,7 +13,7 @@ const MAX_TEXT_BYTES: usize = 200;
 const MAX_JOBS_PER_TEAM: usize = 1_000;
 const MAX_NOTIFICATIONS: usize = 100_000;
 const KEPT_FINISHED_JOBS: usize = 20;
-const KEPT_CHANGES: usize = 20_000;
+pub const KEPT_CHANGES: usize = 20_000;
 const AUDIT_PAGE: usize = 500;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ impl Service for Queues {
         match query {
             Query::Jobs { team } => Answer::Jobs(self.jobs(team).cloned().collect()),
             Query::HasWork { team } => Answer::HasWork(self.oldest_ready_job(team).is_some()),
-            Query::Audit { after } => self.audit_page(after.unwrap_or(self.audit.floor())),
+            Query::Audit { after } => self.audit_page(after.unwrap_or(EventId::START)),
         }
     }
 
@@ -201,7 +201,7 @@ impl Queues {
         let record = |(cursor, change)| AuditRecord { cursor, change };
         match self.audit.after(after, AUDIT_PAGE) {
             Ok(page) => Answer::Audit(page.into_iter().map(record).collect()),
-            Err(Gone) => Answer::Gone,
+            Err(Gone) => Answer::Gone { floor: self.audit.floor() },
         }
     }
 }

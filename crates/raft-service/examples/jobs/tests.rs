@@ -8,7 +8,7 @@ use raft_service::{Caller, Entry, Service, StateMachine};
 
 use super::Options;
 use super::api::{Answer, Command, Query, Receipt, Refusal, Status};
-use super::queues::{Queues, Timer};
+use super::queues::{KEPT_CHANGES, Queues, Timer};
 
 fn random_command(queues: &Queues, random: &mut Rng) -> Command {
     let team = if random.bool() { "red" } else { "blue" }.to_owned();
@@ -73,6 +73,19 @@ fn a_job_passes_to_the_next_worker_when_its_lease_ends() {
     assert_eq!(queues.outbox.len(), 1);
     let Answer::Audit(records) = queues.query(&Query::Audit { after: None }) else { panic!() };
     assert_eq!(records.len(), 6, "delayed, ready, claimed, ready, claimed and done");
+}
+
+#[test]
+fn a_new_auditor_learns_that_changes_were_dropped() {
+    let mut queues = Queues::default();
+    for team in 0..=KEPT_CHANGES {
+        let enqueue =
+            Command::Enqueue { team: team.to_string(), task: "resize".into(), delay_seconds: 0 };
+        queues.apply(enqueue, &Entry::default()).unwrap();
+    }
+    let Answer::Gone { floor } = queues.query(&Query::Audit { after: None }) else { panic!() };
+    let Answer::Audit(page) = queues.query(&Query::Audit { after: Some(floor) }) else { panic!() };
+    assert_eq!(page[0].change.team, "1");
 }
 
 #[test]

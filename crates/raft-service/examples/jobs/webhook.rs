@@ -29,28 +29,34 @@ pub fn deliver(worker: &Worker<Queues>, url: &Uri) {
         |queues: &Queues| queues.outbox.iter().next().map(|(id, change)| (id, change.clone()));
 
     while let Some((id, change)) = worker.wait_as_leader(oldest) {
-        if let Err(error) = notify(worker, &agent, url, id, &change) {
-            tracing::warn!("the notification {id} will be sent again: {error}");
-            worker.pause(RETRY_PAUSE);
+        match notify(&agent, url, id, &change) {
+            Ok(()) => acknowledge(worker, id),
+            Err(error) => {
+                tracing::warn!("the notification {id} will be sent again: {error}");
+                worker.pause(RETRY_PAUSE);
+            }
         }
     }
 }
 
-/// If the server fails between the two steps, the next leader repeats the request with the same key.
-fn notify(
-    worker: &Worker<Queues>,
-    agent: &Agent,
-    url: &Uri,
-    id: EventId,
-    change: &Change,
-) -> Result<(), Box<dyn Error>> {
+/// All teams share one outbox, so the id alone is a unique key.
+fn notify(agent: &Agent, url: &Uri, id: EventId, change: &Change) -> Result<(), Box<dyn Error>> {
     let request =
         agent.post(url).content_type("application/json").header("Idempotency-Key", id.to_string());
     let status = request.send(serde_json::to_string(change)?)?.status();
     if !status.is_success() {
-        return Err(format!("the webhook has responded with {status}").into());
+        return Err(format!("the webhook responded with {status}").into());
     }
-    // `apply` never refuses this command.
-    let _ = worker.replica().propose(Command::Notified { through: id })?;
     Ok(())
+}
+
+/// If the server stops before this succeeds, the next leader repeats the notification with the same key.
+fn acknowledge(worker: &Worker<Queues>, id: EventId) {
+    while let Err(error) = worker.replica().propose(Command::Notified { through: id }) {
+        tracing::warn!("cannot acknowledge the notification {id}: {error}");
+        if worker.is_stopping() {
+            return;
+        }
+        worker.pause(RETRY_PAUSE);
+    }
 }

@@ -3,6 +3,7 @@
 //! Some tests run the examples. `cargo test -p raft-service` builds them, but `--test service` alone does not.
 
 mod access;
+mod book;
 mod callers;
 mod changes;
 mod commands;
@@ -14,9 +15,10 @@ mod hostile;
 mod process;
 mod program;
 mod proxies;
+#[cfg(target_os = "linux")]
+mod recipes;
 mod reload;
 mod tally;
-mod tutorial;
 mod watches;
 
 // These examples end with their tests. They run here, which saves building a test program for each.

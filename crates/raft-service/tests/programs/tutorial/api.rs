@@ -14,7 +14,7 @@ pub enum Query {
 pub enum Answer {
     Tasks(Vec<Task>),
     Changes(Vec<(EventId, String)>),
-    Gone,
+    Gone { tasks: Vec<Task>, cursor: EventId },
 }
 
 impl Service for Board {
@@ -37,8 +37,11 @@ impl Service for Board {
         match query {
             Query::Changes { team, after } => {
                 let feed = self.changes.get(team).cloned().unwrap_or_default();
-                let cursor = after.unwrap_or(feed.floor());
-                feed.after(cursor, 100).map_or(Answer::Gone, Answer::Changes)
+                if let Ok(page) = feed.after(after.unwrap_or(EventId::START), 100) {
+                    return Answer::Changes(page);
+                }
+                let tasks = self.tasks.get(team).cloned().unwrap_or_default();
+                Answer::Gone { tasks, cursor: feed.last() }
             }
             Query::Tasks { team } => {
                 Answer::Tasks(self.tasks.get(team).cloned().unwrap_or_default())

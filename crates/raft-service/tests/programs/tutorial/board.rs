@@ -64,4 +64,9 @@ impl StateMachine for Board {
         }
         Ok(())
     }
+
+    // These commands still work when the disks are full.
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::Clear { .. } | Command::Announced { .. })
+    }
 }

@@ -1,6 +1,5 @@
-use std::error::Error;
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use raft_service::Worker;
@@ -11,16 +10,22 @@ use super::board::{Board, Command};
 pub fn deliver(worker: &Worker<Board>) {
     let oldest = |board: &Board| board.outbox.iter().next().map(|(id, text)| (id, text.clone()));
     while let Some((id, text)) = worker.wait_as_leader(oldest) {
-        if let Err(error) = announce(worker, id, &text) {
-            eprintln!("message {id} will be sent again: {error}");
+        if let Err(error) = announce(id, &text) {
+            eprintln!("cannot send message {id}: {error}");
+            worker.pause(Duration::from_secs(1));
+            continue;
+        }
+        while let Err(error) = worker.replica().propose(Command::Announced { id }) {
+            eprintln!("cannot acknowledge message {id}: {error}");
+            if worker.is_stopping() {
+                return;
+            }
             worker.pause(Duration::from_secs(1));
         }
     }
 }
 
-fn announce(worker: &Worker<Board>, id: EventId, text: &str) -> Result<(), Box<dyn Error>> {
+fn announce(id: EventId, text: &str) -> io::Result<()> {
     let mut chat = File::options().create(true).append(true).open("chat.txt")?;
-    writeln!(chat, "{id} {text}")?;
-    worker.replica().propose(Command::Announced { id })??;
-    Ok(())
+    writeln!(chat, "{id} {text}")
 }

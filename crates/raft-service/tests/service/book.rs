@@ -1,33 +1,38 @@
-//! A reader who follows the tutorial ends with the files in `tests/programs/tutorial`, which are compiled and tested.
+//! A reader who follows a page of the book ends with the files in `tests/programs`, which are compiled and tested.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-
-const TUTORIAL: &str = include_str!("../docs/tutorial.md");
 
 /// The reader's source files, by their names in `src/`.
 #[derive(Default)]
 struct Sources(BTreeMap<&'static str, String>);
 
 #[test]
-fn the_code_blocks_add_up_to_the_tested_program() {
+fn the_code_blocks_of_each_page_add_up_to_its_tested_program() {
+    assert_adds_up(include_str!("../docs/tutorial.md"), "tutorial");
+    assert_adds_up(include_str!("../docs/feeds.md"), "recipes/shop");
+    assert_adds_up(include_str!("../docs/on-disk.md"), "recipes/invoices");
+}
+
+fn assert_adds_up(page: &'static str, program: &str) {
     let mut sources = Sources::default();
-    for block in TUTORIAL.split("```").skip(1).step_by(2) {
+    for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n').unwrap() {
             ("rust,ignore", code) => sources.create(code),
             ("diff", diff) => sources.edit(diff),
             ("sh", script) => sources.copy(script),
-            (language, _) => {
-                panic!("the tutorial has a block in the unknown language {language:?}")
-            }
+            // `recipes.rs` runs this straight from the page.
+            ("python", _) => {}
+            (language, _) => panic!("{program}: a block is in the unknown language {language:?}"),
         }
     }
 
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs/tutorial");
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs").join(program);
     assert_eq!(sources.0.len(), fs::read_dir(&program).unwrap().count());
     for (name, text) in sources.0 {
-        assert_eq!(text, fs::read_to_string(program.join(name)).unwrap(), "{name} differs");
+        let file = program.join(name);
+        assert_eq!(text, fs::read_to_string(&file).unwrap(), "{file:?} differs");
     }
 }
 
