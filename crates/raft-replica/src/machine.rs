@@ -44,8 +44,8 @@ use crate::request_id::RequestId;
 
 /// The state of a service, and how commands change it.
 ///
-/// Each server has a copy, and applies the same commands in the same order. The state must fit in memory.
-/// For a larger one, enable the feature `redb` and implement `DiskMachine`.
+/// Each server keeps a copy, and applies the same commands in the same order. The state must fit in memory. For a
+/// larger one, enable the feature `redb` and implement `DiskMachine`.
 ///
 /// ```
 /// use raft_replica::{Entry, StateMachine};
@@ -72,11 +72,11 @@ use crate::request_id::RequestId;
 /// Commands, responses and snapshots are MessagePack with the names of fields and variants, so you can reorder and add
 /// them, but not rename them. Use [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
 ///
-/// As in JSON, `Some(None)` and `Some(())` have the same encoding as `None`. A command or response with such a value
-/// gets an error. In the state, it causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next snapshot.
+/// As in JSON, `Some(None)` and `Some(())` are encoded like `None`. A command or response with such a value gets an
+/// error. In the state, it causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next snapshot.
 /// [`State`] lists the other limits of a state.
 pub trait StateMachine: State + Send + Sync + 'static {
-    /// A change of the state, usually an enum. Its encoding may have up to 8 MiB.
+    /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;
 
     /// The result of a command.
@@ -132,7 +132,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
         false
     }
 
-    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) has work, such as the end of a lease.
+    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) must run, such as the end of a lease.
     ///
     /// The result may depend only on the state. The server calls this before each entry, so it must be quick: keep
     /// many deadlines in a `BTreeSet`, and return the first one.
@@ -142,7 +142,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
 
     /// Handles everything that is due at `entry.time`. This must be deterministic, as `apply` is.
     ///
-    /// Each server calls this once before each entry whose time has reached the [`deadline`](Self::deadline), so a
+    /// Each server calls this once before each entry whose time is at or after the [`deadline`](Self::deadline), so a
     /// command never sees an expired lease. If that entry is a command, `apply` follows with the same index and time.
     ///
     /// An idle leader appends an empty entry when the deadline is due, by default at most 50 per second.
@@ -151,9 +151,9 @@ pub trait StateMachine: State + Send + Sync + 'static {
 
 /// A state that can be written to a snapshot, and loaded from it.
 ///
-/// Every type that is `Clone`, `Serialize` and `Deserialize` has this trait. The server clones the state, and another
-/// thread encodes the clone, so clones must share nothing mutable, such as an `Arc<Mutex<_>>`. Because commands wait for the
-/// clone, keep a large state in persistent collections, such as those of the crate `imbl`.
+/// Every type that is `Clone`, `Serialize` and `Deserialize` implements this trait. The server clones the state, and
+/// another thread encodes the clone, so clones must share nothing mutable, such as an `Arc<Mutex<_>>`. Because commands
+/// wait for the clone, keep a large state in persistent collections, such as those of the crate `imbl`.
 ///
 /// # Failed snapshots
 ///
@@ -256,15 +256,16 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     ///
-    /// In a cluster that [starts from a backup](crate::backup::restore), it jumps to the nanoseconds since 1970, so that it
-    /// stays a valid [fencing token](crate::backup::restore#fencing-tokens) if the restoring machines have correct clocks.
-    /// Such a number fits into an `i64`, but not into an `f64`.
+    /// In a cluster that [starts from a backup](crate::backup::restore), it jumps to the nanoseconds since 1970, so
+    /// that it stays a valid [fencing token](crate::backup::restore#fencing-tokens) if the clocks of the restoring
+    /// machines are correct. Such a number fits into an `i64`, but not into an `f64`.
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
     /// It advances with the leader's monotonic clock, and jumps forward only to a time that the clocks of a majority
     /// have reached. A wrong clock on a minority of the servers therefore does not affect it. If the clocks of a
-    /// majority were ahead, it stays ahead after they are corrected, and the status [warns](crate::ConditionKind::TimeAhead).
+    /// majority were ahead, it stays ahead after they are corrected, and the status
+    /// [warns](crate::ConditionKind::TimeAhead).
     ///
     /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a
     /// cluster starts from a backup. For that case, do not panic if a time in your state is later than this one.
@@ -304,7 +305,7 @@ pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBat
     })
 }
 
-/// Returns a batch of one command with a request id, which may have an owner.
+/// Returns a batch of one command with a request id, and optionally the owner of that id.
 pub(crate) fn encode_once<M: Machine>(
     owner: Option<&str>,
     id: RequestId,

@@ -61,8 +61,8 @@ impl<M: Machine> Replica<M> {
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
     /// [`StateMachine::apply`](crate::StateMachine::apply).
     ///
-    /// This works on every server. The command is applied exactly once, whatever happens to leaders and
-    /// connections. When this returns, a majority of the voters has the command on disk.
+    /// This works on every server. The command is applied exactly once, whatever happens to leaders and connections.
+    /// When this returns, the command is on the disks of a majority of the voters.
     ///
     /// # Errors
     ///
@@ -142,9 +142,9 @@ impl<M: Machine> Replica<M> {
     /// # Errors
     ///
     /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired),
-    /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock).
-    /// The check for `Reused` compares a digest, which ignores the order within maps, sequences and tuples, and all
-    /// fields that are `None`. A retry may therefore pass through a version of the program that has added a field.
+    /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock). The check for
+    /// `Reused` compares a digest, which ignores the order within maps, sequences and tuples, and all fields that are
+    /// `None`. A retry may therefore pass through a version of the program that adds a field.
     ///
     /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse`, `AlreadyApplied` and `Reused`. For
     /// example, a retry can get `NoSpace` although the first attempt was applied, so keep the id until you have a response.
@@ -182,8 +182,8 @@ impl<M: Machine> Replica<M> {
     ///
     /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt of
     /// another owner, or one without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same.
-    /// Keep the owner across retries, since that error does not mean that the first attempt has failed.
-    /// The cluster compares 32-bit hashes of the owners, so do not let clients choose arbitrary names.
+    /// Keep the owner across retries, since that error does not mean that the first attempt failed. The cluster
+    /// compares 32-bit hashes of the owners, so do not let clients choose arbitrary names.
     ///
     /// # Errors
     ///
@@ -240,10 +240,10 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Returns this server's estimate of the [time of the log](crate::Entry::time), without blocking. Call it after a
-    /// command or a [`barrier`](Self::barrier), because a server that is cut off or has just started may be far behind.
+    /// command or a [`barrier`](Self::barrier), because a server that is cut off or just started may be far behind.
     ///
     /// The estimate is at least the time of the last entry. Between entries it advances, but not beyond this server's
-    /// wall clock, so it is a time that the next entry will have reached.
+    /// wall clock, so it is a lower bound for the time of the next entry.
     pub fn cluster_time_local(&self) -> SystemTime {
         Timestamp(self.running().shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
     }
@@ -267,14 +267,14 @@ impl<M: Machine> Replica<M> {
 
     /// Reads the state. The closure sees every command that was answered before this call, on any server.
     ///
-    /// This waits until the leader has confirmed that it still leads, but writes nothing to disk. The
-    /// closure runs in this thread. Keep it quick, because a machine in memory applies no commands while it runs.
-    /// For a machine on disk, the closure gets a transaction, and runs beside `apply`.
+    /// This waits for the leader to confirm that it still leads, but writes nothing to disk. The closure runs in this
+    /// thread. Keep it quick, because a machine in memory applies no commands while it runs. For a machine on disk, the
+    /// closure gets a transaction, and runs beside `apply`.
     ///
     /// # Errors
     ///
     /// If the [timeout](Builder::timeout) passes without a leader or while `apply` hangs. Also if the server has
-    /// stopped, or has [diverged](crate::ConditionKind::Diverged).
+    /// stopped or [diverged](crate::ConditionKind::Diverged).
     ///
     /// # Panics
     ///
@@ -295,8 +295,8 @@ impl<M: Machine> Replica<M> {
 
     /// Blocks until a closure finds something in the state, and returns that.
     ///
-    /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy has changed. It may
-    /// not see each intermediate state, so look for something that stays, such as a later revision.
+    /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy changes. It may not see
+    /// each intermediate state, so look for something that stays, such as a later revision.
     ///
     /// All waiters wake together, and then pause for 0.1 ms per other waiter, which keeps many waiters from starving
     /// the commands.
@@ -312,12 +312,12 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// When the timeout has passed, this makes one more linearizable read, for at most two
+    /// When the timeout expires, this makes one more linearizable read, for at most two
     /// [election timeouts](Builder::election_timeout). If that finds nothing, the error is
     /// [`NotFound`](ReadError::NotFound). If the read is not confirmed, it is [`TimedOut`](ReadError::TimedOut). A
-    /// server that is cut off therefore never reports that nothing has changed. `Duration::MAX` waits without a limit.
+    /// server that is cut off therefore never reports that nothing changed. `Duration::MAX` waits without a limit.
     ///
-    /// The call also fails if the server stops, or has [diverged](crate::ConditionKind::Diverged).
+    /// The call also fails if the server stops or has [diverged](crate::ConditionKind::Diverged).
     ///
     /// # Panics
     ///
@@ -331,7 +331,7 @@ impl<M: Machine> Replica<M> {
             Err(ReadError::TimedOut) => {}
             result => return result,
         }
-        // The copy may have fallen behind while this server has watched it.
+        // The copy may have fallen behind while this server watched it.
         let last_read = self.running().shared.settings.election_timeouts(LAST_READ);
         self.read_within(last_read, find)?.ok_or(ReadError::NotFound)
     }
@@ -362,7 +362,7 @@ impl<M: Machine> Replica<M> {
     /// The closure runs in that task, which blocks meanwhile as in [`read_local`](Self::read_local).
     ///
     /// The future has no timeout of its own. If your own timeout expires, this server may have been cut off. Only a
-    /// [`barrier`](Self::barrier) and one more read can then confirm that nothing has changed.
+    /// [`barrier`](Self::barrier) and one more read can then confirm that nothing changed.
     ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
@@ -415,15 +415,15 @@ impl<M: Machine> Replica<M> {
         self.barrier().wait(timeout).map_err(ProposeError::into_read_error)
     }
 
-    /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the
-    /// server is cut off. After a start, it has the initial state until the server has read its data directory and
-    /// heard the leader. The call blocks while a machine in memory applies commands or loads a snapshot.
-    /// For a machine on disk, the transaction may return errors once the server has stopped.
+    /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the server is cut
+    /// off. After a start, it stays in the initial state until the server reads its data directory and hears from the
+    /// leader. The call blocks while a machine in memory applies commands or loads a snapshot. For a machine on disk,
+    /// the transaction may return errors once the server has stopped.
     ///
     /// # Panics
     ///
-    /// Panics if the state machine, or a closure that reads it, calls this.
-    /// Also panics after `apply` or `restore` has failed halfway, as a poisoned lock does.
+    /// Panics if the state machine, or a closure that reads it, calls this. Also panics after `apply` or `restore`
+    /// fails halfway, as a poisoned lock does.
     #[expect(clippy::expect_used, reason = "a half-changed state must not be read")]
     pub fn read_local<R>(&self, read: impl FnOnce(&M::View) -> R) -> R {
         self.machine
@@ -431,10 +431,12 @@ impl<M: Machine> Replica<M> {
             .expect("the state machine has failed; see the status")
     }
 
-    /// Returns the last entry that this server's copy has applied, without blocking. It never goes back within a process.
+    /// Returns the last entry that this server's copy has applied, without blocking. It never goes back within a
+    /// process.
     ///
-    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy with this
-    /// index has every command that was answered before the barrier, so requests can share the result of one read.
+    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy with
+    /// this index reflects every command that was answered before the barrier, so requests can share the result of one
+    /// read.
     ///
     /// This is a position in the log, as in the [`status`](Self::status). It differs from
     /// [`Entry::index`](crate::Entry::index) in a cluster that was started from a backup.
@@ -442,8 +444,8 @@ impl<M: Machine> Replica<M> {
         self.running().shared.changes.applied().0
     }
 
-    /// Waits until this server's copy has applied an entry after an [`applied_index`](Self::applied_index). The result may
-    /// also be ready without such an entry, and an entry need not change the state.
+    /// Waits until this server's copy has applied an entry after an [`applied_index`](Self::applied_index). The result
+    /// may also be ready without such an entry, and an entry need not change the state.
     ///
     /// [`wait_for`](Self::wait_for) is built from this, and the same pauses apply. Use it to share one read between many
     /// watchers, or to choose the thread that reads. The result is an error if the server stops or has diverged.
@@ -465,7 +467,8 @@ impl<M: Machine> Replica<M> {
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
     ///
-    /// The new leader hands over again if another voter is healthier, or has a higher [priority](Builder::leader_priority).
+    /// The new leader hands over again if another voter is healthieror has a higher
+    /// [priority](Builder::leader_priority).
     ///
     /// # Errors
     ///
@@ -554,7 +557,7 @@ impl<M: Machine> Replica<M> {
         self.operator().cluster_status()
     }
 
-    /// Checks that this server has its listed role, and has applied everything that was committed before this call.
+    /// Checks that this server is in its listed role and has applied everything that was committed before this call.
     ///
     /// # Errors
     ///
@@ -567,7 +570,7 @@ impl<M: Machine> Replica<M> {
     /// and still accepts the commands that the cluster accepts now. During a membership change, that must also hold after
     /// the next step.
     ///
-    /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that has failed
+    /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that failed
     /// within the last two election timeouts.
     ///
     /// # Errors
@@ -603,8 +606,8 @@ impl<M: Machine> Replica<M> {
         self.running().shared.events.subscribe()
     }
 
-    /// Stops the server, and waits until it has ended. A leader first transfers its leadership, for at
-    /// most one election timeout. Later calls fail with `Stopped`.
+    /// Stops the server, and waits until it ends. A leader first transfers its leadership, for at most one election
+    /// timeout. Later calls fail with `Stopped`.
     ///
     /// If the disk or the state machine hangs, this returns three seconds later, and the report says so. The
     /// data directory stays locked until the blocked thread ends.
@@ -637,10 +640,10 @@ async fn yield_now() {
     poll_fn(poll).await;
 }
 
-/// How a server has ended.
+/// How a server ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExitReport {
-    /// Why the server had stopped by itself before, such as a disk that failed, or which thread has not ended.
+    /// Why the server had stopped by itself before, such as a disk that failed, or which thread did not end.
     pub failure: Option<String>,
 }

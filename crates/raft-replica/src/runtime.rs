@@ -4,14 +4,14 @@
 //!
 //! - when a batch of commands or reads leaves, and when too many commands wait (`commands`, `reads`).
 //! - when waiting callers wake up (`changes`).
-//! - which writes share a sync, and whether the memory has space to check a snapshot (`workers`, `memory`).
+//! - which writes share a sync, and whether enough memory is free to check a snapshot (`workers`, `memory`).
 //! - when to measure the failure tolerance for the metrics (`survey`).
 //! - that the server stops when any thread ends.
 //!
 //! | thread | does |
 //! |---|---|
 //! | engine | runs the engine. It never waits for a disk or the state machine |
-//! | log | writes the log, with one `fdatasync` for all entries that have gathered |
+//! | log | writes the log, with one `fdatasync` for all entries that accumulated |
 //! | apply | runs the state machine |
 //! | snapshots | writes, verifies and receives snapshots |
 //! | reader | reads old entries and snapshots for followers that are behind |
@@ -183,7 +183,7 @@ impl Threads {
 }
 
 impl Drop for Threads {
-    /// Waits until all threads have ended. Leaves blocked ones behind, and names them.
+    /// Waits until all threads end. Leaves blocked ones behind, and names them.
     fn drop(&mut self) {
         self.shared.control.shutdown();
         if !self.running.wait(self.shutdown_timeout) {
@@ -259,7 +259,7 @@ fn read_files<F: Files>(reader: &mut ReadWorker<F>, jobs: &Receiver<ReadJob>, sh
     }
 }
 
-/// Writes the log, and sends the packets that have waited for each write.
+/// Writes the log, and sends the packets that waited for each write.
 fn write_log<F: Files>(
     log: &mut LogWorker<F>,
     jobs: &Receiver<LogJob>,

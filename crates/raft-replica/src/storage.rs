@@ -4,18 +4,18 @@
 //! |---|---|
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
 //! | `ID-00000001.log` … | the [segments](log::segment) of the log, which consist of [batches](log::batch). Old ones are the [history](log::history) |
-//! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::format) up to entry 700, which has term 3 |
-//! | `ID-000000000000-0.database` | instead of a snapshot: the database of a machine on disk. The numbers say at which entry the member got it |
+//! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::format) up to entry 700, whose term is 3 |
+//! | `ID-000000000000-0.database` | instead of a snapshot: the database of a machine on disk. The numbers say at which entry the member created or received it |
 //! | `ID.notes` | how far the log was synced: see [`log::notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
-//! | `ID.retired` | marks a member that the cluster has removed |
+//! | `ID.retired` | marks a member that the cluster removed |
 //! | `ID….new`, `ID….incoming`, `ID.allocating` | unfinished files |
 //! | `admin.sock` | the admin socket, while the server runs |
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
 //!
-//! A member with corrupt files may have forgotten a vote or an entry, so a new member takes its place.
-//! Replacing `identity` does this in one atomic step. The old files stay until the new member has its listed role.
+//! A member with corrupt files may have forgotten a vote or an entry, so a new member takes its place. Replacing
+//! `identity` does this in one atomic step. The old files stay until the new member reaches its listed role.
 
 mod compact;
 mod directory;

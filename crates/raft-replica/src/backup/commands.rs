@@ -41,7 +41,8 @@ impl<R: Read> LoggedCommands<R> {
         Ok(Self { backup: Some(backup), first_index, batch: vec::IntoIter::default() })
     }
 
-    /// Returns the first index after the snapshot. The backup has the effects of earlier commands, but not the commands.
+    /// Returns the first index after the snapshot. The backup contains the effects of earlier commands, but not the
+    /// commands.
     pub fn first_index(&self) -> u64 {
         self.first_index
     }

@@ -8,11 +8,11 @@ use super::format::Reader;
 use crate::disk::export::{ExportError, PlainFile};
 use crate::id::MachineKind;
 
-/// Describes the file that [`export`](super::export()) has written.
+/// Describes the file that [`export`](super::export()) wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExportInfo {
-    /// The [`Entry::index`](crate::Entry::index) of the last entry whose effects the file has.
+    /// The [`Entry::index`](crate::Entry::index) of the last entry whose effects the file contains.
     pub index: u64,
     /// How many commands follow that entry in the backup. The file lacks their effects.
     pub missing_commands: u64,

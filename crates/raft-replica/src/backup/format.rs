@@ -65,7 +65,7 @@ pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,
     has_blocks: bool,
-    /// The blocks of the snapshot so far, until they have its whole header.
+    /// The blocks of the snapshot so far, until they contain its whole header.
     beginning: Option<Vec<u8>>,
     /// How many bytes of the database are still to come.
     database_bytes: u64,
@@ -142,7 +142,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// Returns the library's state before the next entry. The snapshot must have been read.
+    /// Returns the library's state before the next entry. Read the snapshot first.
     pub(super) fn state(&self) -> &SnapshotHeader {
         self.validator.state()
     }
@@ -191,7 +191,7 @@ impl<W: Write> Records<W> {
     }
 
     fn write_database(&mut self, database: &dyn Pieces, size: u64) -> Result<(), BackupError> {
-        // A client of the admin socket waits longer once it has got some data, and the first piece can take a while.
+        // A client of the admin socket waits longer once it receives some data, and the first piece can take a while.
         self.stream.flush().map_err(BackupError::Write)?;
         let mut offset = 0;
         while offset < size {
@@ -199,7 +199,7 @@ impl<W: Write> Records<W> {
             self.write(&database.read(offset, length).map_err(BackupError::Directory)?)?;
             offset += length;
         }
-        // The pieces are what the server has written. A restore also demands that the pages fit together.
+        // The pieces are what the server wrote. A restore also demands that the pages fit together.
         database.check().map_err(BackupError::Directory)
     }
 

@@ -30,9 +30,9 @@ pub enum RestoreTime {
     Check,
     /// Continues at the wall clock. Choose this if the clocks of the old cluster were ahead.
     ///
-    /// The time goes back once. Times in your state stay as they are, so leases last longer by the same amount.
-    /// The cluster drops the [request ids](crate::Replica::propose_once) that are then in the future. A client that
-    /// repeats one when its time has come applies the command again.
+    /// The time goes back once. Times in your state stay as they are, so leases last longer by the same amount. The
+    /// cluster drops the [request ids](crate::Replica::propose_once) that are then in the future. A client that repeats
+    /// one when its time comes applies the command again.
     Reset,
     /// Continues at the time of the backup, or at the wall clock if that is later, so that the time
     /// never goes back.
@@ -156,8 +156,8 @@ impl NewCluster {
 
     /// Lets `Entry::index` continue at the nanoseconds since 1970, but always above the indexes in the backup.
     ///
-    /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one has reached. The
-    /// time of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
+    /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one reached. The time
+    /// of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
     fn origin(&self, end: &SnapshotHeader, cut: Cut) -> Origin {
         let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
         let first_entry_index = nanoseconds.max(end.entry_index(end.last.index.next()));
@@ -200,7 +200,7 @@ fn copy_database(
     if snapshots.machine() != MachineKind::OnDisk {
         return Err(BackupError::Directory(needs_redb()));
     }
-    // The database has the header too.
+    // The database contains the header too.
     while backup.next_block()?.is_some() {}
     let id = SnapshotId { last, size: backup.manifest().database_bytes, nonce: Some(0) };
     let mut database = snapshots.open_incoming(id).map_err(BackupError::Directory)?;

@@ -17,7 +17,7 @@ const MAX_TERM: Term = Term(1 << 40);
 /// Leaves the new cluster half of the indexes that the consensus accepts.
 const MAX_INDEX: Index = Index(1 << 61);
 
-/// The end of the year 9999. Later times have no notation in RFC 3339.
+/// The end of the year 9999. Later times cannot be written in RFC 3339.
 const MAX_TIME: Timestamp = Timestamp(253_402_300_799_999_999);
 
 /// Replays a backup as a server does at its start, but without the state machine.
@@ -27,7 +27,7 @@ pub(super) struct Validator {
     state: SnapshotHeader,
 }
 
-/// A valid entry, and what the replay has found out about it.
+/// A valid entry, and what the replay found out about it.
 #[derive(Debug)]
 pub(super) struct CheckedEntry {
     pub entry: LogEntry,
@@ -118,7 +118,7 @@ impl Validator {
     }
 }
 
-/// Checks that a backup has a database if, and only if, its snapshot is a checkpoint.
+/// Checks that a backup contains a database if, and only if, its snapshot is a checkpoint.
 pub(super) fn check_manifest(manifest: &Manifest) -> Result<(), BackupError> {
     let has_checkpoint = manifest.machine == MachineKind::OnDisk && manifest.snapshot.is_some();
     require(has_checkpoint == (manifest.database_bytes > 0), "its manifest contradicts itself")

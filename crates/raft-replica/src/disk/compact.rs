@@ -1,11 +1,12 @@
 //! Compacts the database of a server that does not run.
 //!
-//! The compaction works in place, because it is needed most when the disk has no space for a second database.
+//! The compaction works in place, because it is needed most when the disk lacks the space for a second database.
 //!
 //! # Invariant
 //!
-//! **The file always has the same checkpoint.** redb moves rows between pages in ordinary commits, which the volume makes
-//! atomic. Only blocks that the last durable commit does not reach are freed, so a crash loses only some of the progress.
+//! **The file always contains the same checkpoint.** redb moves rows between pages in ordinary commits, which the
+//! volume makes atomic. Only blocks that the last durable commit does not reach are freed, so a crash loses only some
+//! of the progress.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(super) fn compact(files: &MemberFiles<impl Files>, name: Name) -> io::Result
     free_unused_blocks(&volume)?;
     let packed = adapter::compact(&volume);
 
-    // After a failure, this frees the blocks that the last attempt has written. The server may need them to start.
+    // After a failure, this frees the blocks that the last attempt wrote. The server may need them to start.
     let bytes_after = open_durably(files, name).and_then(|volume| {
         free_unused_blocks(&volume)?;
         volume.allocated_size()

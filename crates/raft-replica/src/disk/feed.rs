@@ -1,7 +1,7 @@
 //! A feed in a table.
 //!
-//! The first row is the floor, and has an empty value. Each further row is an event. A cursor is therefore valid exactly
-//! if the table has it as a key. Before the first event, the table is empty.
+//! The first row is the floor, with an empty value. Each further row is an event. A cursor is therefore valid exactly
+//! if the table contains it as a key. Before the first event, the table is empty.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -32,7 +32,7 @@ const FLOOR: &[u8] = &[];
 /// Events with their ids, oldest first.
 type EventPage<T> = Vec<(EventId, T)>;
 
-/// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`]. It has the same methods, ids and rules for
+/// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`], with the same methods, ids and rules for
 /// [cursors](crate::Feed#cursors).
 ///
 /// Like a [`TableDefinition`], it is only a name. Declare it with [`OnDisk::feed`]. The events are [`Encoded`].
@@ -81,7 +81,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
         Self { table: TableDefinition::new(name), event: PhantomData }
     }
 
-    /// Appends an event, and returns its id. Pass the entry that `apply` or `on_deadline` has received.
+    /// Appends an event, and returns its id. Pass the entry that `apply` or `on_deadline` received.
     ///
     /// # Errors
     ///
@@ -368,7 +368,7 @@ fn drop_through(tx: &WriteTransaction, table: FeedTable, id: EventId) -> Result<
     Ok(())
 }
 
-/// Makes the oldest event the floor. The table must have an event.
+/// Makes the oldest event the floor. The table must contain an event.
 fn drop_oldest(table: &mut Table<'_, EventKey, &'static [u8]>) -> Result<(), redb::Error> {
     table.pop_first()?;
     let oldest = first_id(table)?;

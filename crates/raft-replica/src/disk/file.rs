@@ -16,7 +16,7 @@ use crate::storage::record;
 /// The library's part of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// The last entry that the database has applied.
+    /// The last entry that was applied to the database.
     pub last: LogId,
     /// The encoded header of a snapshot at that entry.
     pub header: Vec<u8>,
@@ -25,19 +25,19 @@ pub(crate) struct Checkpoint {
 /// A database file of a member. It does not keep the directory locked.
 #[derive(Debug)]
 pub(crate) struct DatabaseFile {
-    /// The position at which the member got this file. It is part of the name.
+    /// The position at which the member created or received this file. It is part of the name.
     origin: LogId,
     volume: Arc<Volume>,
     /// This is locked during a checkpoint, so a view always contains the checkpoint that it names.
     checkpoint: Mutex<SnapshotId>,
-    /// The reads that may have begun before that checkpoint. They have ended when nothing refers to these tickets.
+    /// The reads that may have begun before that checkpoint. They are over once nothing refers to these tickets.
     earlier_reads: Mutex<Vec<Weak<()>>>,
-    /// How much the commit of that checkpoint has written.
+    /// How much the commit of that checkpoint wrote.
     commit_bytes: AtomicU64,
     /// A random number of this process.
     seed: u64,
     is_in_use: AtomicBool,
-    /// Where the scrub continues, once this process has read the bookmark.
+    /// Where the scrub continues, or `None` until this process reads the bookmark.
     scrub: Mutex<Option<Position>>,
 }
 
@@ -81,7 +81,7 @@ impl DatabaseFile {
         self.volume.written_bytes() - self.commit_bytes.load(Ordering::Relaxed)
     }
 
-    /// Runs the commit of a checkpoint, and returns its id. The closure returns the reads that have begun before.
+    /// Runs the commit of a checkpoint, and returns its id. The closure returns the reads that began before it.
     pub(crate) fn advance(
         &self,
         last: LogId,
@@ -89,7 +89,7 @@ impl DatabaseFile {
     ) -> io::Result<SnapshotId> {
         let mut id = self.checkpoint.lock();
         self.volume.forget_writes();
-        // After a failure, the file may have either checkpoint.
+        // After a failure, the file may contain either checkpoint.
         *self.earlier_reads.lock() = commit().inspect_err(|error| self.volume.fence(error))?;
         self.commit_bytes.store(self.volume.written_bytes(), Ordering::Relaxed);
         let previous = id.nonce.unwrap_or_default();
@@ -122,7 +122,7 @@ impl DatabaseFile {
     /// Turns the free blocks into holes. Fails with `ResourceBusy` if it is worth another attempt later.
     ///
     /// The present state, each later one, and all open reads and views use only pages of the checkpoint, and pages that
-    /// are written after its commit has begun. All other blocks are therefore free.
+    /// are written after its commit begins. All other blocks are therefore free.
     pub(super) fn trim(&self, side: Option<Box<dyn File>>) -> io::Result<()> {
         let no_commit = self.checkpoint.lock();
         let has_earlier_read = self.earlier_reads.lock().iter().any(|read| read.strong_count() > 0);

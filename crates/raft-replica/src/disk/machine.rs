@@ -74,7 +74,7 @@ const CACHE_BYTES: usize = 32 << 20;
 ///
 /// Commands and responses are [encoded](crate::StateMachine#encoding) as for a machine in memory.
 pub trait DiskMachine: 'static {
-    /// A change of the state, usually an enum. Its encoding may have up to 8 MiB.
+    /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;
 
     /// The result of a command. The servers compare it, as for a [machine in memory](crate::StateMachine::Response).
@@ -121,7 +121,7 @@ pub trait DiskMachine: 'static {
         false
     }
 
-    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) has work, such as the end of a lease.
+    /// Returns the earliest time at which [`on_deadline`](Self::on_deadline) must run, such as the end of a lease.
     ///
     /// The server calls this before each entry, so it must be quick: return the first key of a table. It must change nothing,
     /// since the servers call it at different moments.
@@ -168,7 +168,7 @@ impl<D: DiskMachine> OnDisk<D> {
         Self { options, machine: PhantomData }
     }
 
-    /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command has opened it.
+    /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command opens it.
     ///
     /// The server does not start if the table exists with other types. A command must not delete a declared table: it
     /// would return at the next start, and so only on some servers.
@@ -259,7 +259,7 @@ impl<D: DiskMachine> Machine for OnDisk<D> {
 pub struct SharedDatabase {
     options: Options,
     methods: Methods,
-    /// A checkpoint from the leader replaces it. A read that has begun keeps the old one.
+    /// A checkpoint from the leader replaces it. A read in progress keeps the old one.
     current: RwLock<Arc<Database>>,
 }
 
@@ -331,7 +331,7 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         read: impl FnOnce(&ReadTransaction) -> R,
     ) -> Result<R, Unreadable> {
         let _inside = Inside::enter();
-        // redb refuses a read only after a panic of its own, which has stopped the server.
+        // redb refuses a read only after a panic of its own, which already stopped the server.
         self.database().read(read).map_err(|_| Unreadable::Poisoned)
     }
 }
@@ -363,7 +363,7 @@ impl DynMachine for SharedDatabase {
         let Some(file) = FrozenCheckpoint::into_database(content) else {
             return Err(MachineError::LoadSnapshot(io::ErrorKind::Unsupported.into()));
         };
-        // The first checkpoint of a process is that of the database which it has just opened.
+        // The first checkpoint of a process is that of the database that it just opened.
         if !Arc::ptr_eq(self.database().file(), &file) {
             let database = self.options.open(file).map_err(MachineError::Database)?;
             let old = std::mem::replace(&mut *self.current.write(), Arc::new(database));

@@ -26,7 +26,7 @@ mod corruption;
 const ROWS: TableDefinition<u64, &[u8]> = TableDefinition::new("rows");
 const KEYS: u64 = 100;
 
-/// A process whose command `n` writes `n` into a row, so the rows show exactly which commands the database has.
+/// A process whose command `n` writes `n` into a row, so the rows show exactly which commands the database contains.
 struct Process {
     database: Database,
     checkpoints: Checkpoints<SimulatedFiles>,
@@ -63,7 +63,7 @@ impl Process {
         Ok(())
     }
 
-    /// Adds a large row that no audit reads, so that the file has to grow now and then.
+    /// Adds a large row that no audit reads, so that the file must grow now and then.
     fn grow(&self, random: &mut Rng) -> Result<(), redb::Error> {
         let transaction = self.database.begin()?;
         transaction.open_table(ROWS)?.insert(random.u64(KEYS..), &[1; 30_000][..])?;
@@ -278,7 +278,7 @@ fn no_flipped_bit_gives_a_wrong_answer() {
     let mut random = Rng::with_seed(1);
     let mut noticed = 0;
     for flip in 0..1_000 {
-        // The first flips hit the root, which has the header with the choice of the checkpoint.
+        // The first flips hit the root, which contains the header that selects the checkpoint.
         let place = match flip {
             0..200 => 4096 + 2 * flip,
             _ => random.choice(&written).unwrap() * 4096 + random.usize(..4096),

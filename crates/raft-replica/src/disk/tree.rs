@@ -31,7 +31,7 @@ pub(crate) struct Position(Vec<usize>);
 pub(super) fn check(view: &View) -> io::Result<()> {
     match verify_part(view, &Position::default(), view.length())? {
         None => Ok(()),
-        // The pages are larger than the database, so some of them have several parents.
+        // The pages are larger than the database, so several parents must refer to the same page.
         Some(_) => Err(view.invalid_block(0)),
     }
 }
@@ -55,7 +55,7 @@ struct Forest<'a> {
     roots: Vec<PageReference>,
 }
 
-/// A page that has the checksum which its parent expects.
+/// A page that matches the checksum in its parent.
 struct Page {
     is_leaf: bool,
     /// The children of a branch, or the roots of the trees that a leaf refers to.

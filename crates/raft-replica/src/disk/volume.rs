@@ -5,13 +5,14 @@
 //!
 //! # Invariants
 //!
-//! - **A read returns the last bytes that were written to the block, or fails.** The expected checksum comes from memory, or
-//!   from a table whose own checksum is in memory. That also reveals a block that the disk has lost together with its table.
-//! - **The last commit stays intact until the next one is durable.** The database never overwrites a page of its checkpoint.
-//!   The tables and the index have two copies each, and only the spare copy changes.
+//! - **A read returns the last bytes that were written to the block, or fails.** The expected checksum comes from
+//!   memory, or from a table whose own checksum is in memory. That also reveals a block that the disk lost together
+//!   with its table.
+//! - **The last commit stays intact until the next one is durable.** The database never overwrites a page of its
+//!   checkpoint. The tables and the index exist in two copies each, and only the spare copy changes.
 //! - **Only a disk that works can prove corruption.** See [`Volume::confirm`].
-//! - **Nothing reaches the file after the fence.** redb makes all commits durable when it closes. The file would then have
-//!   commands after the position of its checkpoint, and the next process would apply them again.
+//! - **Nothing reaches the file after the fence.** redb makes all commits durable when it closes. The file would then
+//!   contain commands after the position of its checkpoint, and the next process would apply them again.
 
 pub(crate) mod blocks;
 mod checksums;
@@ -60,7 +61,8 @@ struct State {
     commit: Arc<Commit>,
     /// The latest table of each group. It differs from the index of the commit where a spare copy was written.
     index: TableIndex,
-    /// The checksums that no table has yet, by the number of their block. Collecting them saves a write for each page.
+    /// The checksums that are in no table yet, by the number of their block. Collecting them saves a write for each
+    /// page.
     pending: BTreeMap<u64, BlockChecksum>,
     written: BlockSet,
     /// An earlier process may have written blocks after its last commit. These take space although their tables list them
@@ -158,7 +160,7 @@ impl Volume {
         self.views.lock().iter().filter_map(Weak::upgrade).any(|view| view.lock().is_outdated())
     }
 
-    /// Makes all further reads of these views fail, and frees the blocks that they have saved.
+    /// Makes all further reads of these views fail, and frees the blocks that they saved.
     pub(crate) fn end_outdated_views(&self, cause: &str) {
         for view in self.views.lock().iter().filter_map(Weak::upgrade) {
             let mut view = view.lock();
@@ -293,7 +295,7 @@ impl Volume {
 
     /// Makes all written blocks durable in one atomic step, together with the header and the length of the database.
     ///
-    /// An error raises the fence, since the file may then have either commit.
+    /// An error raises the fence, since the file may then contain either commit.
     pub(crate) fn commit(&self, header: &[u8], length: u64) -> io::Result<()> {
         self.try_commit(header, length).inspect_err(|error| self.fence(error))
     }
@@ -315,7 +317,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Ensures that the disk has the last commit. After a failed sync, it may exist only in the page cache.
+    /// Ensures that the last commit is on the disk. After a failed sync, it may exist only in the page cache.
     pub(crate) fn settle(&self) -> io::Result<()> {
         self.write_root(&self.last_commit())
     }
@@ -430,7 +432,7 @@ impl Volume {
         }
     }
 
-    /// Shows that all earlier writes have succeeded, and that the disk can write a block and read it back.
+    /// Shows that all earlier writes succeeded, and that the disk can write a block and read it back.
     fn probe(&self) -> io::Result<()> {
         self.write_file(&mut self.views.lock(), &[0; BLOCK], layout::MARK)?;
         self.sync()?;
@@ -459,13 +461,13 @@ impl Volume {
         Ok(!is_zero(&self.file.read_range(layout::MARK, BLOCK_BYTES)?))
     }
 
-    /// Makes all further operations fail with this cause, including those of the views. Waits for a write that has begun.
+    /// Makes all further operations fail with this cause, including those of the views. Waits for a write in progress.
     pub(crate) fn fence(&self, cause: impl Display) {
         let _no_changes = self.views.lock();
         self.fence.get_or_init(|| Fence::Failed(cause.to_string()));
     }
 
-    /// Raises the fence, although nothing has failed.
+    /// Raises the fence, although nothing failed.
     pub(crate) fn close(&self) {
         let _no_changes = self.views.lock();
         self.fence.get_or_init(|| Fence::Closed);
@@ -479,7 +481,7 @@ impl Volume {
         }
     }
 
-    /// Fails if an error has raised the fence.
+    /// Fails if an error raised the fence.
     pub(crate) fn check_failure(&self) -> io::Result<()> {
         match self.fence.get() {
             Some(Fence::Failed(_)) => self.check_fence(),

@@ -31,7 +31,7 @@ pub(crate) struct Applier {
     checksums: Checksums,
     /// The result of `deadline` after the last job.
     deadline: Option<Timestamp>,
-    /// The [`Entry::index`] of the last call or snapshot that has changed the state.
+    /// The [`Entry::index`] of the last call or snapshot that changed the state.
     last_change: u64,
     /// The session of this process.
     own: SessionId,
@@ -51,13 +51,13 @@ pub(crate) struct Deadline {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: Index,
-    /// The batches of this process up to this sequence number have their outcomes.
+    /// The batches of this process up to this sequence number received their outcomes.
     pub answered: u64,
     pub checksums: Checksums,
     pub deadline: Option<Deadline>,
     /// The time of the last entry.
     pub time: Timestamp,
-    /// Many pages of the database have changed. Only the worker knows that.
+    /// Many pages of the database changed. Only the worker knows that.
     pub needs_snapshot: bool,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Transaction {
 }
 
 impl Applier {
-    /// `machine` must have the state before the first entry.
+    /// `machine` must be in its state before the first entry.
     pub(crate) fn new(
         machine: Arc<dyn DynMachine>,
         own: SessionId,
@@ -182,7 +182,8 @@ impl Applier {
         Ok((command.session == self.own).then_some(outcomes))
     }
 
-    /// Applies each item that has no outcome yet as if it were an entry of its own, until too many bytes have changed.
+    /// Applies each item that still lacks an outcome as if it were an entry of its own, until too many bytes are
+    /// changed.
     fn apply_batch(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -208,7 +209,7 @@ impl Applier {
                     outcomes.push(outcome, max_bytes);
                 }
                 Item::Once(request, command) => match self.answer(writer, request)? {
-                    // Such an outcome stays out of the checksum, since only some servers may still have the response.
+                    // Such an outcome stays out of the checksum, since only some servers may still store the response.
                     Some(answer) => {
                         outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                     }
@@ -281,7 +282,7 @@ impl Applier {
         Ok(outcome)
     }
 
-    /// Calls `on_deadline` if the time of the current entry has reached the deadline.
+    /// Calls `on_deadline` if the time of the current entry is at or after the deadline.
     fn handle_deadline(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -318,7 +319,7 @@ impl Applier {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
         let deadline = MachineError::catch(|| writer.deadline(self.last_change), on_panic)?;
         self.deadline = deadline.map(|time| {
-            // A time before 1970 is due. Entries have whole microseconds, so the time is rounded up.
+            // A time before 1970 is due. Entries count whole microseconds, so the time is rounded up.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
             Timestamp::after_epoch(since_epoch.saturating_add(Duration::from_nanos(999)))
         });
@@ -330,7 +331,7 @@ impl Applier {
         let Some(unfinished) = &self.header.unfinished else {
             return self.machine.capture(&self.header);
         };
-        // The responses to this process have no limit in memory, but they must not fill the disk.
+        // The responses to this process are unlimited in memory, but they must not fill the disk.
         let outcomes = unfinished.outcomes.limited_to(self.max_response_bytes);
         let unfinished =
             Some(Box::new(UnfinishedBatch { entry: unfinished.entry.clone(), outcomes }));

@@ -9,8 +9,8 @@ use crate::timestamp::Timestamp;
 /// How much time of the log a checksum covers, in microseconds.
 const WINDOW: u64 = 10_000_000;
 
-/// The checksum of the responses to a range of entries. If two servers have different ones for the same
-/// range, `apply` is not deterministic.
+/// The checksum of the responses to a range of entries. If two servers compute different ones for the same range,
+/// `apply` is not deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checksum {
     pub first: Index,
@@ -20,8 +20,8 @@ pub(crate) struct Checksum {
 
 /// The checksums of the last two windows.
 ///
-/// The times of the entries decide where a window begins, so the servers need not agree about that. After a
-/// loaded snapshot, the first window has another range than on other servers, and is not compared.
+/// The times of the entries decide where a window begins, so the servers need not agree about that. After a loaded
+/// snapshot, the first window covers a different range than on other servers, and is not compared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checksums {
     /// The window before the current one.

@@ -51,7 +51,7 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
 ///
 /// A field that is nil means the same as an absent one, so a newer program can add an `Option` to a command. An unknown
 /// field with any other value is an error, because the servers that know it would apply a different command. That
-/// includes zero and `false`, since `Some(0)` has the same encoding as `0`.
+/// includes zero and `false`, since `Some(0)` is encoded like `0`.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
     from.set_max_depth(MAX_DEPTH);
@@ -65,7 +65,7 @@ pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Cod
 
 /// Fails unless each unknown field of a command is nil.
 ///
-/// The command has been decoded once already, so this can only fail at the unknown field that was reported last.
+/// The command was decoded once already, so this can only fail at the unknown field that was reported last.
 #[cold]
 fn check_unknown_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<(), CodecError> {
     let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
@@ -194,7 +194,7 @@ mod tests {
         name: String,
     }
 
-    /// Decodes an order whose item has these values in two fields that `Item` lacks.
+    /// Decodes an order whose item contains these values in two fields that `Item` lacks.
     fn decode_with_unknown_fields(color: &Value, size: &Value) -> Result<Order, CodecError> {
         let item = json!({"color": color, "name": "cap", "size": size});
         let order = json!({"Place": {"items": [item], "note": null}});

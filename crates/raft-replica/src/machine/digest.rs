@@ -10,8 +10,9 @@ use super::codec::{self, CodecError};
 
 /// A hash of a command that ignores the order within its maps and sequences, and the fields that are nil.
 ///
-/// An honest retry must have the same digest, or its client would get `Reused` and send the command under a new id. But a
-/// `HashMap` or a `HashSet` has another order in each attempt, and an upgraded server adds its new fields as nil.
+/// An honest retry must produce the same digest, or its client would get `Reused` and send the command under a new id.
+/// But a `HashMap` or a `HashSet` iterates in a different order in each attempt, and an upgraded server adds its new
+/// fields as nil.
 ///
 /// MessagePack tells neither a set from a list, nor a struct from a map or a variant. Some different commands therefore
 /// share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or `Open(None)` and `Close(None)`. That is acceptable, because
@@ -26,9 +27,8 @@ impl Digest {
         Ok(Self(hash))
     }
 
-    /// Replaces half of the bits by a hash of the owner of the request id. A command has no
-    /// influence on these bits, so no client can craft a command to match the digest of another
-    /// owner.
+    /// Replaces half of the bits by a hash of the owner of the request id. A command cannot influence these bits, so no
+    /// client can craft a command to match the digest of another owner.
     pub(super) fn owned_by(self, owner: &str) -> Self {
         const OWNER_BITS: u64 = u64::MAX << 32;
         Self((xxh3_64_with_seed(owner.as_bytes(), 0) & OWNER_BITS) | (self.0 & !OWNER_BITS))

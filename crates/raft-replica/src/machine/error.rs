@@ -1,4 +1,4 @@
-//! Why a state machine has stopped.
+//! Why a state machine stopped.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,7 +61,7 @@ impl MachineError {
         run: impl FnOnce() -> Result<R, Self>,
         on_panic: impl FnOnce() -> Self,
     ) -> Result<R, Self> {
-        // The panic hook has reported the message.
+        // The panic hook already reported the message.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(on_panic()))
     }
 }

@@ -9,12 +9,12 @@ use super::codec;
 
 const MAX_CHARS: usize = 400;
 
-/// Each part of a command has a limit of its own, so that a long payload does not hide the fields after it.
+/// Each part of a command is limited separately, so that a long payload does not hide the fields after it.
 const MAX_STRING_CHARS: usize = 40;
 const MAX_ELEMENTS: usize = 8;
 const MAX_FIELDS: usize = 32;
 
-/// A short line that is safe to print: it has no line breaks and no terminal escapes.
+/// A short line that is safe to print: it contains no line breaks and no terminal escapes.
 #[derive(Debug)]
 pub(crate) struct TextExcerpt(String);
 

@@ -14,7 +14,7 @@ use super::Entry;
 
 /// A sequence of events, as a field of the state: a feed of changes, an audit trail, or an outbox.
 ///
-/// Because it is ordinary state, all servers have the same events, and snapshots and backups include them. A clone takes
+/// Because it is ordinary state, all servers see the same events, and snapshots and backups include them. A clone takes
 /// constant time. A machine on disk uses a `DiskFeed` instead.
 ///
 /// ```
@@ -47,10 +47,9 @@ use super::Entry;
 /// other cursor gets [`Gone`]. A reader therefore gets each event once and in order, or learns that
 /// it cannot:
 ///
-/// - The reader was too slow, and the feed has dropped an unread event.
-/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the
-///   reader has seen. A counter would not reveal this, because the new cluster would give the same
-///   numbers to other events.
+/// - The reader was too slow, and the feed dropped an unread event.
+/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the reader had seen. A
+///   counter would not reveal this, because the new cluster would give the same numbers to other events.
 ///
 /// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never replace a missing cursor by the
 /// current [`floor`](Self::floor), which moves while the reader waits and would hide the dropped events.
@@ -63,13 +62,13 @@ pub struct Feed<T: Clone> {
     events: OrdMap<EventId, T>,
 }
 
-/// A [`Feed`] cannot continue at a cursor: it has dropped later events, or a restore has undone that event.
+/// A [`Feed`] cannot continue at a cursor: it dropped later events, or a restore undid that event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the feed cannot continue at this cursor; read the whole state again")]
 pub struct Gone;
 
 impl<T: Clone> Feed<T> {
-    /// Appends an event, and returns its id. Pass the entry that `apply` or `on_deadline` has received.
+    /// Appends an event, and returns its id. Pass the entry that `apply` or `on_deadline` received.
     pub fn push(&mut self, entry: &Entry, event: T) -> EventId {
         let id = self.last().next(entry);
         self.events.insert(id, event);
@@ -118,12 +117,12 @@ impl<T: Clone> Feed<T> {
         self.events.iter().map(|(id, event)| (*id, event))
     }
 
-    /// Returns how many events the feed has.
+    /// Returns the number of events in the feed.
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Returns whether the feed has no events.
+    /// Returns whether the feed contains no events.
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What the two kinds of state machine have in common.
+//! The interface that both kinds of state machine share.
 //!
 //! The applier sees a state machine only as a [`DynMachine`], whose commands and responses are bytes. The library can
 //! therefore compile the applier, and an application compiles little more than its own `apply` and its encodings.
@@ -177,7 +177,7 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
             let result =
                 catch_panic(|| machine.restore(&mut file)).map_err(MachineError::LoadSnapshot)?;
             result.map_err(MachineError::LoadSnapshot)?;
-            // The reader repeats an error that the application has ignored.
+            // The reader repeats an error that the application ignored.
             io::copy(&mut file, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
             Ok(())
         })

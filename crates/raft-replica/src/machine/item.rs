@@ -16,7 +16,7 @@ use crate::request_id::RequestId;
 
 const MARK: u8 = 0xc1;
 
-/// One element of a batch. It takes one index, and has one outcome.
+/// One element of a batch. It takes one indexand produces one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Item<'a> {
     Command(&'a [u8]),

@@ -17,7 +17,7 @@ pub(crate) enum NoResponse {
     Invalid(String),
     /// The outcome was dropped to stay within a limit.
     Lost,
-    /// The command was not applied, since these servers have an older version.
+    /// The command was not applied, since these servers run an older version.
     NotUpgraded(Vec<Pid>),
     /// The request id belongs to another command.
     Reused,
@@ -25,7 +25,7 @@ pub(crate) enum NoResponse {
     Expired,
     /// The request id is too far ahead of its entry.
     WrongClock,
-    /// An earlier attempt with the request id was applied, and the table has dropped its response.
+    /// An earlier attempt with the request id was applied, and the table dropped its response.
     AlreadyApplied,
 }
 

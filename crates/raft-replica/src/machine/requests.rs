@@ -4,13 +4,13 @@
 //! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
 //! command when it returns, however late that is. Only [`RequestTable::reset_time`] gives this up, for the ids that it drops.
 //!
-//! The table evicts ids only when it has too many, never because of their age. The log's time may
-//! be far ahead of correct clocks. Ids from those clocks then still work, until other clients fill
-//! the table with ids from the log's time.
+//! The table evicts ids only when it contains too many, never because of their age. The log's time may be far ahead of
+//! correct clocks. Ids from those clocks then still work, until other clients fill the table with ids from the log's
+//! time.
 //!
-//! The ids and the floor follow from the log alone, so all servers decide alike. The responses do
-//! not: their sizes differ between versions of a program. Responses therefore have a separate
-//! limit, and never affect which commands are applied.
+//! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
+//! differ between versions of a program. Responses are therefore limited separately and never affect which commands are
+//! applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 /// How far an id may be ahead of its entry. A busy client with later ids would lift the floor above all other clients.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
-/// How many old responses one command drops at most. After an idle day, it would otherwise have to drop all of them.
+/// How many old responses one command drops at most. After an idle day, it would otherwise drop all of them at once.
 const MAX_EXPIRED: usize = 8;
 
 /// The size of the table. The defaults are part of the format. Only simulations choose others, for all their servers.
@@ -56,7 +56,8 @@ pub(crate) struct Request {
     pub digest: Digest,
 }
 
-/// The part of the table that the header of a snapshot has. A clone shares the maps, so a capture takes constant time.
+/// The part of the table that the header of a snapshot stores. A clone shares the maps, so a capture takes constant
+/// time.
 ///
 /// A machine on disk leaves both maps empty and keeps its own in the database, so that a checkpoint
 /// writes only their changes.
@@ -69,14 +70,14 @@ pub(crate) struct Requests {
     summary: Summary,
 }
 
-/// A forged backup may have any numbers here. They never cause a panic.
+/// A forged backup may contain any numbers here. They never cause a panic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Summary {
-    /// The greatest id that the table has forgotten, or that a restore has dropped.
+    /// The greatest id that the table evicted, or that a restore dropped.
     floor: Option<RequestId>,
-    /// The greatest id that the table has recorded. It becomes the floor if the table is deleted.
+    /// The greatest id that the table recorded. It becomes the floor if the table is deleted.
     greatest: Option<RequestId>,
-    /// How many ids the table has ever recorded.
+    /// How many ids the table recorded in total.
     recorded: u64,
     /// The size of all responses.
     response_bytes: usize,
@@ -195,8 +196,8 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Keeps the summary correct if a command has deleted the maps. A machine on disk can do that,
-    /// since they are tables in its database. All servers then forget the same ids.
+    /// Keeps the summary correct if a command deleted the maps. A machine on disk can do that, since they are tables in
+    /// its database. All servers then forget the same ids.
     fn forget_deleted(&mut self) -> Result<(), MachineError> {
         if self.records.count()? == 0 {
             self.summary.floor = self.summary.floor.max(self.summary.greatest);
@@ -281,7 +282,7 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Continues at an earlier time, after an operator has reset it. The later ids lose their protection.
+    /// Continues at an earlier time, after an operator resets it. The later ids lose their protection.
     ///
     /// Otherwise a floor in the future would refuse all new ids, and the later ids would fill the table for as long.
     pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {

@@ -34,7 +34,7 @@ impl Responses {
         kept.drop_while(|kept| kept.bytes > max_bytes);
     }
 
-    /// Drops the responses that are acknowledged, or whose session has ended.
+    /// Drops the responses that are acknowledged, or whose session ended.
     pub(super) fn release(&mut self, sessions: &Sessions) {
         self.0.retain(|id, _| sessions.get(*id).is_some());
         for (id, kept) in &mut self.0 {

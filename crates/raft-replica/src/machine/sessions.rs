@@ -47,9 +47,9 @@ pub(crate) struct Session {
     pub protocol: u8,
     /// The sequence number of the last batch.
     pub last: u64,
-    /// The process has the responses up to this sequence number.
+    /// The process received the responses up to this sequence number.
     pub acknowledged: u64,
-    /// A quorum has responded differently than the process, so its state is probably wrong.
+    /// A quorum responded differently from the process, so its state is probably wrong.
     pub has_diverged: bool,
 }
 
@@ -103,7 +103,7 @@ impl Sessions {
         older
     }
 
-    /// Returns the greatest sequence number that any session has reached or acknowledged.
+    /// Returns the greatest sequence number that any session reached or acknowledged.
     pub(super) fn greatest_sequence(&self) -> u64 {
         let sessions = self.by_member.values().filter_map(|seat| seat.session.as_ref());
         sessions.map(|session| session.last.max(session.acknowledged)).max().unwrap_or(0)

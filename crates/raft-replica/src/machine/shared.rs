@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 
-/// The state machine of a server. Readers never see a change that has failed halfway.
+/// The state machine of a server. Readers never see a change that failed halfway.
 #[derive(Debug)]
 pub struct SharedMachine<M>(RwLock<Guarded<M>>);
 
@@ -18,9 +18,9 @@ struct Guarded<M> {
 /// Why the state machine cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// A change has not ended in time.
+    /// A change did not finish in time.
     Locked,
-    /// A change has failed halfway.
+    /// A change failed halfway.
     Poisoned,
 }
 

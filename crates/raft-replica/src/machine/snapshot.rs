@@ -128,8 +128,8 @@ pub(crate) struct SnapshotHeader {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct UnfinishedBatch {
-    /// The commands that were applied. A server applies a committed entry even before its own log has it, so a backup may
-    /// need this copy. It omits the other commands, because a restore may drop those.
+    /// The commands that were applied. A server applies a committed entry even before its own log stores it, so a
+    /// backup may need this copy. It omits the other commands, because a restore may drop those.
     pub entry: LogEntry,
     /// The outcomes of the commands that were applied.
     pub outcomes: Outcomes,
@@ -160,7 +160,7 @@ impl SnapshotHeader {
 
     /// Rewinds to the entry before a partly applied batch.
     ///
-    /// The time and the version stay those of the batch, because its commands have seen them.
+    /// The time and the version stay those of the batch, because its commands already saw them.
     pub(super) fn interrupt(
         &mut self,
         previous: LogId,
@@ -197,13 +197,13 @@ impl SnapshotHeader {
         decode(&header.into()).map_err(io::Error::other)
     }
 
-    /// Returns whether the beginning of a snapshot's content has the whole header.
+    /// Returns whether the beginning of a snapshot's content contains the whole header.
     pub(crate) fn fits_in(beginning: &[u8]) -> bool {
         let Some((length, rest)) = beginning.split_first_chunk() else { return false };
         rest.len() as u64 >= u64::from_le_bytes(*length)
     }
 
-    /// Returns whether further entries can be applied without an overflow. A decoded header may have any numbers.
+    /// Returns whether further entries can be applied without an overflow. A decoded header may contain any numbers.
     pub(crate) fn is_consistent(&self) -> bool {
         // Each batch takes at least one index.
         let max_sequence = self.last.index.0;

@@ -58,8 +58,8 @@ impl<M: Machine> Builder<M> {
         self
     }
 
-    /// Sets the secret key of this server. It is required if the configuration has public keys, and needs the
-    /// feature `tls`. Without keys, anyone who reaches the port of a server can change the state.
+    /// Sets the secret key of this server. It is required if the configuration lists public keys, and needs the feature
+    /// `tls`. Without keys, anyone who reaches the port of a server can change the state.
     ///
     /// The cluster keeps the public keys in its log, so [generate](SecretKey::generate) each key only once.
     /// [Save](SecretKey::save) it, and [load](SecretKey::load) it at each start.
@@ -110,8 +110,8 @@ impl<M: Machine> Builder<M> {
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. For a machine in memory,
     /// the threshold is never below a quarter of the size of the last snapshot.
     ///
-    /// The server also keeps older entries on its disk: four times this value, which is 256 MiB by default, or the size of
-    /// the last snapshot if that is more. A server that has missed at most that much catches up without a snapshot.
+    /// The server also keeps older entries on its disk: four times this value, which is 256 MiB by default, or the size
+    /// of the last snapshot if that is more. A server that missed at most that much catches up without a snapshot.
     pub fn snapshot_after(mut self, bytes: u64) -> Self {
         self.options.settings.snapshot_after_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.options.settings.trailing_bytes = self.options.settings.snapshot_after_bytes / 4;

@@ -35,7 +35,7 @@ pub enum StartError {
         /// The cause, and how to correct it.
         reason: String,
     },
-    /// All servers have `"voter": false`.
+    /// The configuration gives all servers `"voter": false`.
     #[error("the configuration has no voter; remove `\"voter\": false` from a server")]
     NoVoters,
     /// The operating system failed to start a thread or to provide a random number.
@@ -46,15 +46,14 @@ pub enum StartError {
     },
 }
 
-/// Why a read has failed.
+/// Why a read failed.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader has confirmed the read in time, or the state machine is blocked. The state is unknown.
+    /// No leader confirmed the read in time, or the state machine is blocked. The state is unknown.
     #[error("the read has timed out; check that enough servers run, or see `Replica::status`")]
     TimedOut,
-    /// [`wait_for`](crate::Replica::wait_for) has timed out, and a final linearizable read did not
-    /// find the awaited state.
+    /// [`wait_for`](crate::Replica::wait_for) timed out, and a final linearizable read did not find the awaited state.
     #[error("the awaited state has not appeared in time")]
     NotFound,
     /// This server has [diverged](crate::ConditionKind::Diverged), so its state is probably wrong. Use another server.
@@ -69,8 +68,7 @@ pub enum ReadError {
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// The server has not become the leader in time. It may be down, or it may not have the whole
-    /// log.
+    /// The server did not become the leader in time. It may be down, or its log may be incomplete.
     #[error("server {to} has not become the leader in time")]
     TimedOut {
         /// The server that should lead.

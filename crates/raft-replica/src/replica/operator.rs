@@ -14,7 +14,7 @@ use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Operator<'a> {
     pub shared: &'a Shared,
-    /// The configuration with which the server has started.
+    /// The configuration with which the server started.
     pub config: &'a Config,
     pub timeout: Duration,
 }

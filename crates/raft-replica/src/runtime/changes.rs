@@ -27,7 +27,7 @@ struct State {
     applied: Index,
     /// The value of `applied` at the last announcement.
     announced: Index,
-    /// The next announcement fills this slot. It has given out `claims` positions.
+    /// The next announcement fills this slot. `claims` counts the positions that it handed out.
     slot: Arc<Slot>,
     claims: usize,
     paused_until: Option<Instant>,
@@ -54,7 +54,7 @@ impl Changes {
         self.0.lock().applied = index;
     }
 
-    /// Announces the last change, unless the waiters have a pause. Returns the end of such a pause.
+    /// Announces the last change, unless announcements are paused. Returns the end of such a pause.
     pub(super) fn announce(&self, now: Instant) -> Option<Instant> {
         let mut state = self.0.lock();
         if state.announced == state.applied || state.is_closed {

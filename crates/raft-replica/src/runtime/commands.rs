@@ -1,4 +1,4 @@
-//! Gathers the commands of this process into batches, and keeps them until they have their outcomes.
+//! Gathers the commands of this process into batches, and keeps them until their outcomes arrive.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use crate::engine::{GateChange, Refusal};
 use crate::entry::{CommandBatch, OpenBatch};
 use crate::machine::{Outcomes, SpaceUse};
 
-/// How many commands may wait, and how many bytes they may have.
+/// How many commands may wait, and how many bytes they may take.
 const MAX_COUNT: u32 = 1 << 18;
 const MAX_BYTES: usize = 128 << 20;
 
 /// The size of a full batch, in bytes. A larger command is a batch of its own.
 pub(crate) const BATCH_BYTES: usize = 128 << 10;
 
-/// How long the next batch waits for each caller that has just got its response, and for all of them.
+/// How long the next batch waits for each caller that just received its response, and for all of them.
 const LINGER: Duration = Duration::from_micros(10);
 const MAX_LINGER: Duration = Duration::from_micros(500);
 
@@ -38,7 +38,7 @@ pub(crate) struct CommandQueue {
 struct State {
     /// The batches that the engine has not taken yet. All but the last one are full.
     fresh: Vec<(OpenBatch, WaitingBatch)>,
-    /// The batches that it has taken, in order.
+    /// The batches that it took, in order.
     proposed: VecDeque<WaitingBatch>,
     /// The last fresh batch waits until this time.
     held_until: Option<Instant>,
@@ -59,7 +59,7 @@ struct WaitingBatch {
     since: Instant,
     /// The positions of the commands that free space. They share batches with the others, since that is faster.
     freeing: Vec<usize>,
-    /// Why the batch has lost its other commands.
+    /// Why the batch lost its other commands.
     refusal: Option<Refusal>,
 }
 
@@ -214,7 +214,7 @@ impl State {
 
     /// Takes all batches that have not left this process, in order. The withdrawn ones are the last proposed ones.
     fn take_unsent(&mut self, withdrawn: Vec<CommandBatch>) -> Vec<(CommandBatch, WaitingBatch)> {
-        // A closed queue has forgotten its batches.
+        // A closed queue already dropped its batches.
         let first = self.proposed.len().saturating_sub(withdrawn.len());
         let withdrawn = withdrawn.into_iter().zip(self.proposed.drain(first..));
         let fresh = self.fresh.drain(..).map(|(batch, waiting)| (batch.close(), waiting));
@@ -248,7 +248,7 @@ impl WaitingBatch {
         if refusal.applies_to(SpaceUse::Frees) {
             return None;
         }
-        // This also holds after an earlier refusal, which has moved the commands to other positions.
+        // This also holds after an earlier refusal, which moved the commands to other positions.
         if self.freeing.len() == usize::from(batch.count()) {
             return Some(batch);
         }

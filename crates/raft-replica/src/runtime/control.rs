@@ -1,4 +1,4 @@
-//! Lets other threads call the engine. Commands and reads have queues of their own.
+//! Lets other threads call the engine. Commands and reads use queues of their own.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub enum SnapshotError {
     /// The server knows no committed entry yet.
     #[error("the server has no state yet; see its status")]
     NoState,
-    /// The snapshot has failed for this reason, such as a full disk.
+    /// The snapshot failed for this reason, such as a full disk.
     #[error("the snapshot cannot be written: {0}")]
     Failed(String),
     /// The snapshot takes longer. [`Event::Snapshot`](crate::Event::Snapshot) reports its end.

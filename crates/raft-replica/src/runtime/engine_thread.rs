@@ -48,7 +48,7 @@ pub(super) struct Jobs {
     pub reader: Sender<ReadJob>,
 }
 
-/// The input that has woken the thread, if any. It comes first among those of its kind.
+/// The input that woke the thread, if any. It comes first among those of its kind.
 #[derive(Default)]
 struct First {
     envelope: Option<Envelope>,
@@ -115,7 +115,7 @@ impl EngineThread {
         let timeout = batches.into_iter().flatten().fold(self.engine.poll_timeout(), Duration::min);
         let failed = |_| Failure::Network("its socket has failed".to_owned());
         let mut first = First::default();
-        // `Shared` has the sender of the requests, so that channel never disconnects.
+        // `Shared` owns the sender of the requests, so that channel never disconnects.
         select_biased! {
             recv(self.inputs.requests) -> request => first.request = request.ok(),
             recv(self.inputs.signal) -> _ => {}
@@ -165,7 +165,7 @@ impl EngineThread {
                 self.engine.handle_undeliverable(to);
             }
         }
-        // A caller that gets its reply finds the events that have led to it.
+        // A caller that gets its reply finds the events that led to it.
         for event in &output.events {
             shared.events.publish(event.clone());
         }

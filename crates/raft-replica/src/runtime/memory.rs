@@ -93,7 +93,7 @@ impl<R> MeteredReader<R> {
         Self { file, measure, headroom_bytes, allowance_bytes: 0, has_run_out: false }
     }
 
-    /// Returns whether a read has failed for lack of memory.
+    /// Returns whether a read failed for lack of memory.
     pub(super) fn has_run_out(&self) -> bool {
         self.has_run_out
     }
@@ -160,7 +160,7 @@ impl Cgroups {
     }
 }
 
-/// Returns a size that a file has in KiB, in bytes.
+/// Reads a size in KiB from a file, and returns it in bytes.
 fn kibibytes(file: &Path, key: &str) -> Option<u64> {
     number(file, key).map(|size| size.saturating_mul(1_024))
 }
@@ -228,7 +228,7 @@ mod tests {
     const LIMIT_BYTES: u64 = 400 * MIB;
 
     thread_local! {
-        /// The memory that the decoder of this thread has allocated.
+        /// The memory that the decoder of this thread allocated.
         static DECODED_BYTES: Cell<u64> = const { Cell::new(0) };
     }
 

@@ -14,7 +14,7 @@ use crate::status::{Condition, ConditionKind};
 
 /// A server of the transport, whose peers the engine chooses.
 pub(crate) struct Network {
-    /// The configuration with which the process has started.
+    /// The configuration with which the process started.
     config: Config,
     lanes: Arc<Lanes>,
     mailbox: Mailbox,
@@ -36,7 +36,7 @@ impl Network {
         Self { config, lanes: Arc::default(), mailbox, server }
     }
 
-    /// Returns a configuration without peers. The transport starts with it, since the file may have revoked keys.
+    /// Returns a configuration without peers. The transport starts with it, since the file may list revoked keys.
     pub(crate) fn own_config(config: &Config, pid: Pid) -> ConfigBuilder {
         let mut builder = Config::builder();
         if let Some(name) = config.cluster() {

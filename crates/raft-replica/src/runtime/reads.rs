@@ -24,7 +24,7 @@ struct State {
     /// The batch that the engine has not begun yet, and the number of its reads.
     fresh: Arc<Slot>,
     count: usize,
-    /// The batches that it has begun, with their numbers, in order.
+    /// The batches that it began, with their numbers, in order.
     begun: Vec<(ReadNumber, Arc<Slot>)>,
     /// For how long the fresh batch still waits for these.
     hold: Duration,
@@ -60,7 +60,7 @@ impl ReadQueue {
         if state.count == 0 || !state.hold.is_zero() || state.is_closed {
             return;
         }
-        // Without a leader, the reads of callers that have given up would pile up.
+        // Without a leader, the reads of callers that gave up would pile up.
         if state.begun.len() == state.begun.capacity() {
             state.begun.retain(|(_, slot)| Arc::strong_count(slot) > 1);
         }
@@ -98,7 +98,7 @@ impl ReadQueue {
         }
     }
 
-    /// Fails all waiting and later reads, since the server has stopped.
+    /// Fails all waiting and later reads, since the server stopped.
     pub(super) fn close(&self) {
         self.fail_all(|| Completion::Stopped);
     }

@@ -11,7 +11,7 @@ use crate::engine::{CallError, CallId, Engine, InquiryId, InquiryResult};
 use crate::event::Event;
 use crate::id::Index;
 
-/// The requests that have no result yet. Dropping this tells their callers that the server has stopped.
+/// The requests that still await a result. Dropping this tells their callers that the server stopped.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     calls: BTreeMap<CallId, Sender<Result<(), CallError>>>,

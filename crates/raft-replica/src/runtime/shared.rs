@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub settings: Settings,
     pid: Pid,
     engine: Signal,
-    /// Each job has one report, and the engine limits the jobs.
+    /// Each job produces one report, and the engine limits the jobs.
     reports: Sender<JobResult>,
     /// `None` once the server has stopped, since this holds the lock of the directory.
     snapshots: Mutex<Option<SharedStore<Directory>>>,

@@ -13,12 +13,12 @@ impl Signal {
     }
 
     pub(super) fn notify(&self) {
-        // Otherwise the thread has a notification already, or has ended.
+        // Otherwise a notification is already pending, or the thread ended.
         let _ = self.0.try_send(());
     }
 }
 
-/// Sends a value to a thread. If that has ended or given up, the value is no longer needed.
+/// Sends a value to a thread. If the thread ended or gave up, the value is no longer needed.
 pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
     let _ = to.send(value);
 }

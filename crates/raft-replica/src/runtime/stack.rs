@@ -12,8 +12,8 @@ const MAX_STACK_BYTES: usize = 256 << 20;
 /// The usual size of the main thread's stack.
 const MIN_STACK_BYTES: usize = 8 << 20;
 
-/// A resource limit counts whole stacks, used or not. A service has about a dozen large ones, which together take a fifth
-/// of the limit with this divisor.
+/// A resource limit counts whole stacks, used or not. A service runs with about a dozen large ones, which together take
+/// a fifth of the limit with this divisor.
 const LIMIT_DIVISOR: u64 = 64;
 
 /// Returns a builder for a thread whose stack is as large as those on which the server clones and drops the state.
@@ -21,9 +21,9 @@ const LIMIT_DIVISOR: u64 = 64;
 /// Cloning, encoding or dropping a nested value recurses once for each level, and a stack overflow aborts the process.
 /// Use such a thread to [read](crate::Replica::read) a state whose depth depends on clients, such as a tree of folders.
 ///
-/// The stack has 256 MiB, but takes memory only as far as it is used. If the process has a resource limit on its data or
-/// address space, such as `ulimit -v`, the stack has 1/64 of that limit, and at least 8 MiB. It counts in full towards the
-/// limit, so start only a few of these threads.
+/// The stack spans 256 MiB, but takes memory only as far as it is used. If the process has a resource limit on its data
+/// or address space, such as `ulimit -v`, the stack gets 1/64 of that limit, and at least 8 MiB. It counts in full
+/// towards the limit, so start only a few of these threads.
 ///
 /// ```
 /// let reader = raft_replica::large_stack_thread().name("reader".into()).spawn(|| {

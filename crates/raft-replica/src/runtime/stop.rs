@@ -1,4 +1,4 @@
-//! Records that a server has stopped, and why.
+//! Records that a server stopped, and why.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -20,7 +20,7 @@ pub(crate) struct StopFlag {
     sockets: Mutex<Vec<UnixStream>>,
 }
 
-/// Why a server has stopped by itself.
+/// Why a server stopped by itself.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
@@ -52,7 +52,7 @@ impl StopFlag {
         self.failure.get()
     }
 
-    /// Says why the server has stopped.
+    /// Says why the server stopped.
     pub(crate) fn problem(&self) -> Condition {
         let reason = self.failure().map_or_else(|| Stop::Shutdown.to_string(), Failure::to_string);
         Condition::problem(ConditionKind::Stopped, format!("stopped: {reason}"))
@@ -65,7 +65,7 @@ impl StopFlag {
         Ok(receiver)
     }
 
-    /// Sets the flag. The first failure counts, since it has caused the others.
+    /// Sets the flag. The first failure counts, since it caused the others.
     pub(super) fn set(&self, result: Result<(), Failure>) {
         if let Err(failure) = result {
             self.failure.get_or_init(|| {

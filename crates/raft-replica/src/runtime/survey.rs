@@ -11,7 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an inquiry waits for members that are silent or behind.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many more voters may fail, according to the latest inquiry that has ended.
+/// How many more voters may fail, according to the latest completed inquiry.
 ///
 /// No other data depends on these values, so relaxed access is enough.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! Logs with the crate `tracing`. The span of each thread has the pid.
+//! Logs with the crate `tracing`. The span of each thread includes the pid.
 
 use std::fmt::Display;
 
@@ -38,7 +38,7 @@ impl StatusLog {
 
 pub(super) fn event(event: &Event) {
     match event {
-        // The status has the learners too.
+        // The membership is logged from the status, which also lists the learners.
         Event::Members(_) => {}
         Event::ConditionRaised(condition) => raised(condition),
         Event::ConditionCleared(condition) => {

@@ -43,7 +43,7 @@ impl TransportFaults {
     }
 }
 
-/// Returns the first fault whose counter has risen.
+/// Returns the first fault whose counter increased.
 fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<PeerFault> {
     for ((fault, count), (_, earlier_count)) in failed(now).into_iter().zip(failed(before)) {
         if count > earlier_count {

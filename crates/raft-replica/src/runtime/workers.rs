@@ -30,8 +30,8 @@ use crate::storage::{
 /// The time between two runs of the log maintenance.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// About how many commands share a transaction at most. If its pages do not fit into the cache, redb has to read and write
-/// each of them again at the commit.
+/// About how many commands share a transaction at most. If its pages do not fit into the cache, redb must read and
+/// write each of them again at the commit.
 const MAX_TRANSACTION_COMMANDS: u64 = 1_024;
 
 /// Returns the default settings for a kind of machine. The engine sees only these numbers, and not the kind.
@@ -84,7 +84,7 @@ impl<F: Files> ProcessParts<F> {
             needs_snapshot: false,
             store: is_on_disk.then(|| Arc::clone(&snapshots)),
         };
-        // If a full disk has stopped the last process, its unfinished writes take the space that the replay needs.
+        // If a full disk stopped the last process, its unfinished writes take the space that the replay needs.
         apply.trim_if_low_on_space(apply.max_changed_bytes());
         Ok(Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
@@ -109,7 +109,7 @@ pub(crate) struct LogWorker<F: Files> {
     jobs: VecDeque<LogJob>,
 }
 
-/// A report of the log, and the packets that have waited for it.
+/// A report of the log, and the packets that waited for it.
 pub(crate) struct LogResult {
     pub report: JobResult,
     pub packets: Vec<(Pid, Packet)>,
@@ -279,7 +279,7 @@ impl<F: Files> ApplyWorker<F> {
         Ok(outcomes)
     }
 
-    /// Returns the pages that the last checkpoint has freed to the file system. redb may fill the holes of its file before
+    /// Returns the pages that the last checkpoint freed to the file system. redb may fill the holes of its file before
     /// it reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
     fn trim_if_low_on_space(&self, max_changed_bytes: u64) {
         let Some(store) = &self.store else { return };
@@ -289,8 +289,8 @@ impl<F: Files> ApplyWorker<F> {
         }
     }
 
-    /// Returns how many bytes may change between two checkpoints while the disk has its reserve. The rest of the reserve
-    /// is for the last command, and for the changed pages that are still in the cache.
+    /// Returns how many bytes may change between two checkpoints while the disk's reserve is intact. The rest of the
+    /// reserve is for the last command, and for the changed pages that are still in the cache.
     fn usual_changed_bytes(&self) -> u64 {
         self.database_reserve_bytes / 4 * 3
     }
@@ -309,7 +309,7 @@ impl<F: Files> ApplyWorker<F> {
 }
 
 impl<F: Files> Drop for ApplyWorker<F> {
-    /// The application may keep its handle, and read through it, while the next process has the directory.
+    /// The application may keep its handle, and read through it, while the next process owns the directory.
     fn drop(&mut self) {
         if let Some(store) = &self.store {
             store.close();
@@ -317,7 +317,7 @@ impl<F: Files> Drop for ApplyWorker<F> {
     }
 }
 
-/// Reads old entries and snapshots for followers. It has its own thread, so they need not wait for a new snapshot.
+/// Reads old entries and snapshots for followers. It runs on its own thread, so they need not wait for a new snapshot.
 pub(crate) struct ReadWorker<F: Files> {
     history: History<F>,
     snapshots: SharedStore<F>,
@@ -369,7 +369,7 @@ pub(crate) struct SnapshotWorker<F: Files> {
     pub check: CheckPolicy,
     database_reserve_bytes: u64,
     incoming: Option<Box<dyn Incoming>>,
-    /// The last entry of the latest snapshot that has arrived.
+    /// The last entry of the latest snapshot that arrived.
     completed: Index,
 }
 
@@ -402,7 +402,7 @@ impl<F: Files> SnapshotWorker<F> {
         })
     }
 
-    /// Closes the incoming file once a newer snapshot has deleted it, which frees its space. A leader does not announce
+    /// Closes the incoming file once a newer snapshot deletes it, which frees its space. A leader does not announce
     /// that it gives up a transfer, so each step of the scrub looks for that.
     fn close_abandoned_transfer(&mut self) {
         // After an error, the next chunk opens the file again.
@@ -469,8 +469,9 @@ impl<F: Files> SnapshotWorker<F> {
         }
     }
 
-    /// Keeps a quarter of the reserve for this server's own database, which could not even replay its log on a full disk.
-    /// A transfer may use the rest, so that a cluster whose disks have reached their reserves can still replace a server.
+    /// Keeps a quarter of the reserve for this server's own database, which could not even replay its log on a full
+    /// disk. A transfer may use the rest, so that a cluster whose disks are down to their reserves can still replace a
+    /// server.
     fn check_space_for_transfer(&self) -> io::Result<()> {
         let space = self.snapshots.space_for_state();
         let Some(DiskSpace { total_bytes, free_bytes }) = space else { return Ok(()) };

@@ -36,7 +36,7 @@ pub(crate) fn compact<F: Files>(
     let files = MemberFiles::new(directory, identity.member);
     let snapshots = new_store(&files, identity.machine);
     let found = Found::read_all(&files, &snapshots)?;
-    // A backup may have to salvage such a directory, so it stays as it is.
+    // A backup may need to salvage such a directory, so it stays as it is.
     if let Some(corruption) = members.corruption.or(found.corruption) {
         return Err(io::Error::from(corruption).into());
     }

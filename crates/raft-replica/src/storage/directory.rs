@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //!
-//! **Only one process changes a directory, and none reads it meanwhile.** The lock belongs to the open directory, and all
-//! files are opened relative to it, so a process never reaches another directory that has taken its path.
+//! **Only one process changes a directory, and none reads it meanwhile.** The lock belongs to the open directory, and
+//! all files are opened relative to it, so a process never reaches another directory that took over its path.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};

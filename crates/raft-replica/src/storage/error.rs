@@ -75,10 +75,10 @@ impl From<Corruption> for io::Error {
 /// Why the log or its maintenance could not write.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    /// Space or file descriptors have run out. Nothing is lost, and a later attempt can succeed.
+    /// Space or file descriptors ran out. Nothing is lost, and a later attempt can succeed.
     #[error("the data directory cannot be written for now: {0}")]
     Retry(io::Error),
-    /// The server has to stop.
+    /// The server must stop.
     #[error("the data directory cannot be written: {0}")]
     Failed(io::Error),
 }
@@ -107,13 +107,13 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
         || matches!(error_code(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Returns whether the disk has failed. btrfs and ZFS also use these errors for a flipped bit, and
-/// ext4 and XFS use them for a wrong checksum in their metadata.
+/// Returns whether the disk failed. btrfs and ZFS also use these errors for a flipped bit, and ext4 and XFS use them
+/// for a wrong checksum in their metadata.
 pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
 }
 
-/// Returns the code that the operating system has reported, even if a path or an offset was added to the error.
+/// Returns the code that the operating system reported, even if a path or an offset was added to the error.
 pub(crate) fn error_code(error: &io::Error) -> Option<Errno> {
     let Some(inner) = error.get_ref() else { return Errno::from_io_error(error) };
     match inner.downcast_ref::<PathError>() {

@@ -12,7 +12,7 @@ pub(crate) const SECTOR: usize = 512;
 
 /// The files of one data directory. A clone is another handle to the same directory.
 ///
-/// [`Directory`](super::Directory) has them in the file system, and the simulation in memory.
+/// [`Directory`](super::Directory) keeps them in the file system, and the simulation in memory.
 pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     type File: File;
 

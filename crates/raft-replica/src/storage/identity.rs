@@ -43,9 +43,9 @@ pub(super) struct StoredMembers {
     pub identity: Option<Identity>,
     /// The identity is missing, unreadable, or older than other files.
     pub corruption: Option<Corruption>,
-    /// The current member, and the former ones that have files.
+    /// The current member, and the former ones whose files still exist.
     pub all: BTreeSet<MemberId>,
-    /// Members whose creation was interrupted. They have never run.
+    /// Members whose creation was interrupted. They never ran.
     pub unfinished: BTreeSet<MemberId>,
 }
 

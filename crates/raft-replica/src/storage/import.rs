@@ -19,7 +19,7 @@ use super::recovery::Found;
 use super::snapshots::{NewStore, SharedStore};
 use crate::id::MemberId;
 
-/// A new volume has this directory.
+/// A freshly formatted volume contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The files of a member that does not own its directory yet. After a crash, the directory still counts as empty.
@@ -30,7 +30,7 @@ pub(crate) struct Import<F: Files> {
     unfinished: Unfinished<F>,
 }
 
-/// Removes the files of a member when it is dropped, unless the member has got the directory.
+/// Removes the files of a member when it is dropped, unless the member took over the directory.
 #[derive(Debug)]
 struct Unfinished<F: Files> {
     files: MemberFiles<F>,
@@ -79,7 +79,7 @@ impl<F: Files> Import<F> {
         notes::create(files, note)?;
         let new = Name::NewIdentity.of(files.member);
         if let Err(error) = files.directory.rename(&new, IDENTITY) {
-            // Perhaps only the sync has failed.
+            // Perhaps only the sync failed.
             if_found(files.directory.rename(IDENTITY, &new))?;
             return Err(error);
         }

@@ -30,7 +30,7 @@ pub(crate) struct Inspection<F: Files> {
     /// If the latest snapshot is lost, these entries come between the recovered snapshot and the recovered entries.
     pub replaced: ReplacedEntries<F>,
     pub standing: Standing,
-    /// The first error that the disk has reported.
+    /// The first error that the disk reported.
     pub read_error: Option<io::Error>,
     pub machine: MachineKind,
     pub snapshots: SharedStore<F>,
@@ -41,9 +41,9 @@ pub(crate) struct Inspection<F: Files> {
 pub(crate) enum Standing {
     /// It is the latest member, and does not know of a removal.
     Current,
-    /// The cluster has removed or evicted it.
+    /// The cluster removed or evicted it.
     Retired,
-    /// Another member has taken its place, or may have.
+    /// Another member certainly or possibly took its place.
     Former,
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn inspect<F: Files>(
     };
     found.corruption = found.corruption.or(own_corruption).or(members.corruption);
     let machine = match (snapshots.machine(), found.snapshot, &members.identity) {
-        // The files of a member that has never run do not show its kind.
+        // The files of a member that never ran do not show its kind.
         (MachineKind::InMemory, None, Some(identity)) => identity.machine,
         (machine, ..) => machine,
     };
@@ -117,7 +117,7 @@ fn kind_of_files(files: &MemberFiles<impl Files>) -> io::Result<MachineKind> {
     Ok(if has_database { MachineKind::OnDisk } else { MachineKind::InMemory })
 }
 
-/// Returns the member that has run last, if the directory shows that.
+/// Returns the member that ran last, if the directory shows that.
 fn current_member(members: &StoredMembers) -> Option<MemberId> {
     match &members.identity {
         Some(identity) if members.corruption.is_none() => Some(identity.member),

@@ -3,11 +3,10 @@
 //! # Invariants
 //!
 //! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`LogProgress::oldest`] after the
-//!   snapshot has its name, and never beyond the segment with its last synced batch. They are deleted oldest first, as
+//!   snapshot gets its name, and never beyond the segment with its last synced batch. They are deleted oldest first, as
 //!   far as the [`Retention`] demands.
-//! - **The files of a former member stay while they may be the last copy.** They are deleted when
-//!   the cluster has promoted its successor, which then has all committed entries. The files of
-//!   another cluster are never deleted.
+//! - **The files of a former member stay while they may be the last copy.** They are deleted when the cluster promotes
+//!   its successor, which then stores all committed entries. The files of another cluster are never deleted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -50,7 +49,7 @@ pub(crate) struct LogMaintenance<F: Files> {
 #[derive(Debug, Default)]
 struct UnreadableMembers {
     members: BTreeSet<MemberId>,
-    /// How many runs of the maintenance have found such members waiting.
+    /// How many runs of the maintenance found such members waiting.
     runs: u64,
 }
 
@@ -102,7 +101,7 @@ pub(crate) struct LogProgress<F: Files> {
     /// The oldest segment that the log needs.
     pub oldest: u64,
     pub retention: Retention,
-    /// The cluster that has committed the promotion of this member.
+    /// The cluster that committed the promotion of this member.
     pub promoted_in: Option<ClusterId>,
 }
 
@@ -149,7 +148,7 @@ impl<F: Files> LogMaintenance<F> {
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         self.snapshots.maintain()?;
-        // Deleting files can free space for a note that has to be retried.
+        // Deleting files can free space for a note that must be retried.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
             if has_deleted {
@@ -229,7 +228,7 @@ impl<F: Files> LogMaintenance<F> {
 impl Released {
     fn measure(files: &MemberFiles<impl Files>, number: u64) -> Self {
         let size = files.open(Name::Segment(number)).and_then(|file| file.size());
-        // A lack of file descriptors must not prevent the deletion. Even an empty file has to count.
+        // A lack of file descriptors must not prevent the deletion. Even an empty file must count.
         let bytes = size.unwrap_or(files.directory.segment_size()).max(1);
         Self { number, bytes }
     }

@@ -28,7 +28,7 @@ pub(crate) enum Name {
     NewSnapshot(u64),
     /// A snapshot that is being received, with its full size.
     Incoming(LogId, u64),
-    /// A database, with the entry at which the member got it.
+    /// A database, with the entry at which the member created or received it.
     Database(LogId),
     /// A database that is being received, with the size and the nonce of its checkpoint.
     IncomingDatabase(LogId, u64, u64),

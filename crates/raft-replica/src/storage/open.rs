@@ -2,11 +2,11 @@
 //!
 //! # Invariants
 //!
-//! - **A member runs only if it still has everything that it has synced.** If recovery finds corruption, a new member takes
+//! - **A member runs only if everything that it synced is intact.** If recovery finds corruption, a new member takes
 //!   the directory.
 //! - **Only a read error that repeats on a working disk replaces a member.** An outage is temporary, and can hit all
 //!   servers at once.
-//! - **A member has all its files before `identity` names it.** A missing file thus cannot be the result of a crash.
+//! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the result of a crash.
 
 use std::io;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub(crate) struct Recovered {
     pub member: MemberId,
     /// The directory had another member before, so this one must never bootstrap a cluster.
     pub is_join_only: bool,
-    /// The corruption that this process has found.
+    /// The corruption that this process found.
     pub corruption: Option<Corruption>,
     pub state: HardState,
     pub snapshot: Option<SnapshotId>,
@@ -78,8 +78,8 @@ impl Recovered {
     }
 }
 
-/// Opens a data directory. Creates a new member if the directory has none, or if the current member
-/// is corrupt or retired.
+/// Opens a data directory. Creates a new member if the directory contains none, or if the current member is corrupt or
+/// retired.
 ///
 /// When this returns, everything that was recovered is on the disk.
 pub(crate) fn open<F: Files>(

@@ -9,7 +9,7 @@
 //!   lost, the old segments may replace it. They can be as large as the state, so recovery reads
 //!   them one by one, and leaves their entries on the disk.
 //!
-//! A last batch that has lost whole sectors looks torn. It counts as corrupt if a later batch or the [note](super::notes)
+//! A last batch that lost whole sectors looks torn. It counts as corrupt if a later batch or the [note](super::notes)
 //! shows that it was synced.
 
 use std::io;
@@ -40,8 +40,8 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// If a later snapshot is lost: the last entry of each term among the entries that it has replaced, as far as the
-    /// segments still have these.
+    /// If a later snapshot is lost: the last entry of each term among the entries that it replaced, as far as the
+    /// segments still contain them.
     pub replaced: Vec<LogId>,
     /// The entries after the snapshot, or after the replaced ones.
     pub entries: Vec<LogEntry>,
@@ -132,7 +132,7 @@ impl Found {
         self.corruption.get_or_insert(corruption);
     }
 
-    /// Returns the numbers of the segments that can have entries after the snapshot, the oldest first.
+    /// Returns the numbers of the segments that can contain entries after the snapshot, the oldest first.
     fn find_segments(
         &self,
         files: &MemberFiles<impl Files>,
@@ -189,7 +189,8 @@ impl Found {
         Ok(self.check_tails(files, segments))
     }
 
-    /// Finds the remains of a torn batch. Returns the corruption if the segments have anything else after their batches.
+    /// Finds the remains of a torn batch. Returns the corruption if the segments contain anything else after their
+    /// batches.
     fn check_tails(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -254,7 +255,7 @@ impl Found {
         }
         self.batch = batch;
         if header.snapshot.index > self.before_entries().index {
-            // This snapshot is lost. The log ends here, unless it has all entries of the snapshot.
+            // This snapshot is lost. The log ends here, unless it contains all entries of the snapshot.
             let Some(replaced) = log.take(self.before_entries(), header.snapshot) else {
                 return false;
             };
@@ -303,7 +304,7 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
 
 /// Frees the bytes of a segment without changing the limits of the allocator.
 ///
-/// Once a process has freed a block of 16 MiB, glibc keeps up to 32 MiB of free memory in the heap of each thread
+/// Once a process frees a block of 16 MiB, glibc keeps up to 32 MiB of free memory in the heap of each thread
 /// (`M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block returns its memory without that effect.
 fn free_segment(mut bytes: Vec<u8>) {
     bytes.clear();
@@ -346,7 +347,7 @@ impl Replay {
         (end == index).then_some(count)
     }
 
-    /// Returns whether the log has this entry, or begins after it.
+    /// Returns whether the log contains this entry, or begins after it.
     fn reaches(&self, id: LogId) -> bool {
         match self.count_to(id.index) {
             None => id.index < self.base,
@@ -355,7 +356,7 @@ impl Replay {
         }
     }
 
-    /// Discards the log, unless it has the last entry of a snapshot (Ongaro's thesis, §5.1).
+    /// Discards the log, unless it contains the last entry of a snapshot (Ongaro's thesis, §5.1).
     fn install(&mut self, snapshot: LogId) {
         if !self.reaches(snapshot) {
             *self = Self::after(snapshot);

@@ -1,6 +1,6 @@
 //! A disk in memory that can lose power and fail.
 //!
-//! Processes read and write the page cache, which outlives them. After a power cut, the disk has everything that was
+//! Processes read and write the page cache, which outlives them. After a power cut, the disk keeps everything that was
 //! synced, and any selection of the [later changes](Unsynced). Writes thus tear by sectors, in any order.
 //!
 //! A failed sync or [writeback](SimulatedDisk::fail_writeback) loses writes as it does on Linux. The pages count as clean, so
@@ -35,24 +35,24 @@ struct State {
     directory: Names,
     /// The directory on the disk.
     synced: Names,
-    /// The changes that the disk does not have. A change gives each name a new file, or none.
+    /// The changes that are not on the disk yet. A change gives each name a new file, or none.
     unsynced: Vec<Vec<(String, Option<SharedContent>)>>,
-    /// The number of the process that uses the disk. Earlier ones have ended.
+    /// The number of the process that uses the disk. Earlier ones are dead.
     process: u64,
-    /// How many changes the processes have tried to make.
+    /// How many changes the processes tried to make.
     changes: u64,
     faults: BTreeMap<u64, DiskFault>,
-    /// How many bytes all files together can have, or `None` if there is no limit.
+    /// The limit for the total size of all files in bytes, or `None` if there is no limit.
     space: Option<usize>,
     is_space_hidden: bool,
     is_copy_on_write: bool,
     cannot_punch_holes: bool,
     lacks_descriptors: bool,
-    /// How many reads the processes have tried.
+    /// How many reads the processes tried.
     reads: u64,
     read_errors: BTreeSet<u64>,
     fails_all_reads: bool,
-    /// The files that the present process has opened, including those that it has removed since.
+    /// The files that the present process opened, including those that it removed later.
     opened: Vec<Weak<Mutex<FileContent>>>,
 }
 
@@ -65,7 +65,7 @@ struct FileContent {
     cached: Vec<u8>,
     /// The bytes on the disk.
     synced: Vec<u8>,
-    /// The writes that the disk does not have, each with its offset.
+    /// The writes that are not on the disk yet, each with its offset.
     unsynced: Vec<(usize, Vec<u8>)>,
     /// The numbers of the pages that take no space, since they were never written.
     holes: BTreeSet<usize>,
@@ -73,7 +73,7 @@ struct FileContent {
     unreadable: BTreeSet<usize>,
     /// The process whose next sync reports a failed writeback. A later process may never learn of it.
     writeback_error_for: Option<u64>,
-    /// How often processes have the file open.
+    /// The number of open handles to the file.
     handles: usize,
 }
 
@@ -82,7 +82,7 @@ struct FileContent {
 pub(crate) enum Unsynced {
     /// A file was created, renamed or removed.
     Name,
-    /// A write or an allocation has made a file longer. The sectors that the disk lacks read as zeros.
+    /// A write or an allocation made a file longer. The sectors that the disk lacks read as zeros.
     Size,
     /// The part of a write that lies in one sector. The parts of each write are numbered from 0.
     Sector(usize),
@@ -105,12 +105,12 @@ impl SimulatedDisk {
         Self { state: Arc::default(), segment_size }
     }
 
-    /// Returns an independent disk with the files as processes see them. It has no faults or limits.
+    /// Returns an independent disk with the files as processes see them. Faults and limits are not copied.
     pub(crate) fn copy(&self) -> Self {
         self.copy_of(&self.state.lock().directory, |content| &content.cached)
     }
 
-    /// Returns an independent disk with only the synced names and bytes. It has no faults or limits.
+    /// Returns an independent disk with only the synced names and bytes. Faults and limits are not copied.
     pub(crate) fn durable_copy(&self) -> Self {
         self.copy_of(&self.state.lock().synced, |content| &content.synced)
     }
@@ -191,22 +191,22 @@ impl SimulatedDisk {
         removed.map(|content| content.lock().used_space()).sum()
     }
 
-    /// Returns how many changes the processes have tried to make.
+    /// Returns how many changes the processes tried to make.
     pub(crate) fn changes(&self) -> u64 {
         self.state.lock().changes
     }
 
-    /// Makes a later change fail. The next change has the number [`changes`](Self::changes).
+    /// Makes a later change fail. The next change gets the number [`changes`](Self::changes).
     pub(crate) fn inject(&self, change: u64, fault: DiskFault) {
         self.state.lock().faults.insert(change, fault);
     }
 
-    /// Returns how often the processes have tried to list, open or read files.
+    /// Returns how often the processes tried to list, open or read files.
     pub(crate) fn reads(&self) -> u64 {
         self.state.lock().reads
     }
 
-    /// Makes a later read fail. The next read has the number [`reads`](Self::reads).
+    /// Makes a later read fail. The next read gets the number [`reads`](Self::reads).
     pub(crate) fn inject_read_error(&self, read: u64) {
         self.state.lock().read_errors.insert(read);
     }
@@ -241,7 +241,7 @@ impl SimulatedDisk {
         self.state.lock().cannot_punch_holes = true;
     }
 
-    /// Cancels the faults that have not happened yet.
+    /// Cancels the faults that are still pending.
     pub(crate) fn cancel_faults(&self) {
         let mut state = self.state.lock();
         state.faults.clear();
@@ -249,7 +249,7 @@ impl SimulatedDisk {
         state.fails_all_reads = false;
     }
 
-    /// Limits how many bytes all files together can have.
+    /// Limits the total size of all files, in bytes.
     pub(crate) fn limit_space(&self, space: Option<usize>) {
         self.state.lock().space = space;
     }
@@ -313,7 +313,7 @@ impl FileContent {
         self.cached.len() - self.holes.len() * PAGE
     }
 
-    /// Returns how many bytes a sync has to store. Holes take no space, and the page cache merges repeated writes.
+    /// Returns how many bytes a sync must store. Holes take no space, and the page cache merges repeated writes.
     fn unsynced_space(&self) -> usize {
         let mut writes: Vec<_> =
             self.unsynced.iter().map(|(at, bytes)| (*at, at + bytes.len())).collect();
@@ -375,7 +375,7 @@ impl FileContent {
         has_failed
     }
 
-    /// Forgets the bytes that only the page cache has, unless they still wait for a sync.
+    /// Forgets the bytes that exist only in the page cache, unless they still wait for a sync.
     fn drop_cache(&mut self) {
         self.cached.clone_from(&self.synced);
         for (offset, bytes) in &self.unsynced {

@@ -37,7 +37,7 @@ const CLUSTER: ClusterId = ClusterId(7);
 /// The member that an unused disk gets.
 const FIRST: MemberId = MemberId(0);
 
-/// Which unsynced changes the disk has after a power cut.
+/// Which unsynced changes survive a power cut.
 type Survives = fn(Unsynced) -> bool;
 
 /// The event that follows a crash. Without a power cut, the page cache survives.
@@ -100,7 +100,7 @@ fn voted(term: u64, vote: u64) -> HardState {
     HardState { term: Term(term), vote: Some(MemberId(vote)) }
 }
 
-/// Returns an entry. Its command depends on the position, and has up to 255 bytes.
+/// Returns an entry. Its command depends on the position, and takes up to 255 bytes.
 fn entry(term: u64, index: u64) -> LogEntry {
     let length = usize::try_from((term * 31 + index * 57) % 256).unwrap();
     let bytes = vec![u8::try_from(index % 256).unwrap(); length];

@@ -10,7 +10,7 @@ use redb::{ReadTransaction, TransactionError};
 #[derive(Debug, Default)]
 pub(super) struct Readers(Mutex<State>);
 
-/// Each open read has a clone of the ticket that was current at its beginning.
+/// Each open read holds a clone of the ticket that was current at its beginning.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TransactionTicket(Arc<()>);
 
@@ -19,7 +19,7 @@ struct State {
     current: TransactionTicket,
     previous: Weak<()>,
     older: Vec<Weak<()>>,
-    /// The transactions whose closures have ended, but whose tables the application still has.
+    /// The transactions whose closures returned, but whose tables the application still holds.
     escaped: Vec<(TransactionTicket, ReadTransaction)>,
 }
 
@@ -52,7 +52,7 @@ impl Readers {
         !self.0.lock().older.is_empty()
     }
 
-    /// Ends the transactions whose tables the application has dropped meanwhile.
+    /// Ends the transactions whose tables the application dropped meanwhile.
     pub(super) fn close_unused(&self) {
         self.0.lock().close_unused();
     }

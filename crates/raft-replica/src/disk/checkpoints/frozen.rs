@@ -17,7 +17,7 @@ use crate::storage::piece::Piece;
 use crate::storage::{Outgoing, Pieces, SnapshotContent};
 
 /// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view
-/// has ended for lack of space, which says nothing about the database.
+/// ended for lack of space, which says nothing about the database.
 ///
 /// All reads are verified. At a server, a read that finds corruption also marks the database.
 #[derive(Debug)]

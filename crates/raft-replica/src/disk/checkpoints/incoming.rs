@@ -17,14 +17,14 @@ const SYNCS_PER_COMMIT: u64 = 4;
 
 /// The first bytes of a database, in a volume of their own. After an I/O error, open it again.
 ///
-/// The length in each commit of the volume says how much has arrived. An interrupted transfer resumes from there.
+/// The length in each commit of the volume says how much arrived. An interrupted transfer resumes from there.
 #[derive(Debug)]
 pub(super) struct IncomingDatabase {
     id: SnapshotId,
     volume: Arc<Volume>,
     header: Vec<u8>,
     received: u64,
-    /// The file is synced after this many written bytes. Otherwise the log would have to wait for all of it.
+    /// The file is synced after this many written bytes. Otherwise the log would wait for all of it.
     sync_interval: u64,
     unsynced_bytes: u64,
     syncs: u64,
@@ -54,12 +54,12 @@ impl IncomingDatabase {
         self.id
     }
 
-    /// Returns how many bytes of the database this server has.
+    /// Returns the number of bytes of the database received so far.
     pub(super) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Writes a piece, unless it would leave a gap or has nothing new.
+    /// Writes a piece, unless it would leave a gap or contains nothing new.
     pub(super) fn write(&mut self, offset: u64, piece: &Piece) -> io::Result<()> {
         let runs = piece::place(piece, offset)?;
         let end = offset.saturating_add(piece.length);

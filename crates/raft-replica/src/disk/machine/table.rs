@@ -1,4 +1,4 @@
-//! Hides the types of the tables that an application has declared.
+//! Hides the types of the tables that an application declares.
 
 use redb::{Key, MultimapTableDefinition, TableDefinition, TableError, Value, WriteTransaction};
 #[cfg(feature = "testing")]

@@ -7,7 +7,7 @@ use crate::data_directory::compact;
 
 const BALLAST_ROWS: u64 = 1_200;
 
-/// Returns the disk of a stopped server that has deleted every other row.
+/// Returns the disk of a stopped server that deleted every other row.
 fn thinned() -> SimulatedDisk {
     let disk = new_disk();
     let process = Process::filled(&disk);

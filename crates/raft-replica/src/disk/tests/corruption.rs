@@ -87,7 +87,7 @@ fn no_old_block_gives_a_wrong_answer_or_reaches_another_server() {
             assert!(is_refused_as_corrupt(&disk), "case {case}");
         }
     }
-    // The other cases have hit a free block.
+    // The other cases hit a free block.
     assert!((700..1_000).contains(&noticed), "{noticed}");
 }
 

@@ -1,6 +1,7 @@
 //! Decodes version 3 of redb's file format, which `docs/design.md` in the crate `redb` describes.
 //!
-//! A backup or a transfer can have any bytes. Each function therefore returns `None` for a malformed input, and never panics.
+//! A backup or a transfer can contain any bytes. Each function therefore returns `None` for a malformed input, and
+//! never panics.
 
 use std::ops::Range;
 
@@ -18,14 +19,14 @@ const REGION_HEADER_PAGES: usize = 16;
 const REGION_DATA_PAGES: usize = 20;
 const SLOTS: usize = 64;
 
-// Offsets in a commit slot. Each root has a flag that says whether it exists.
+// Offsets in a commit slot. A flag for each root says whether it exists.
 const SLOT_BYTES: usize = 128;
 const USER_ROOT: Optional = Optional { flag: 1, value: 8 };
 const SYSTEM_ROOT: Optional = Optional { flag: 2, value: 40 };
 const SLOT_CHECKSUM: usize = 112;
 const VERSION: u8 = 3;
 
-/// No page is larger than a region, which has 4 GiB.
+/// No page is larger than a region, which spans 4 GiB.
 const MAX_ORDER: u64 = 20;
 
 // The first byte of a page.
@@ -46,7 +47,7 @@ const TABLE_ROOT: Optional = Optional { flag: 9, value: 10 };
 const KEY_WIDTH: Optional = Optional { flag: 42, value: 43 };
 const VALUE_WIDTH: Optional = Optional { flag: 47, value: 48 };
 
-/// The first byte of the values of a key in a multimap, if they have a tree of their own. Its root follows.
+/// The first byte of the values of a key in a multimap, if they are stored in a tree of their own. Its root follows.
 const SUBTREE: u8 = 3;
 
 /// The part of the header that describes the latest commit.
@@ -135,8 +136,8 @@ impl Geometry {
         Some(PageReference { blocks, checksum: checksum_at(bytes, offset + PAGE_NUMBER)?, tree })
     }
 
-    /// Decodes a page number. From its lowest bit, it has 20 bits each for the index and the region. The highest 5 bits
-    /// are the order, and the page takes `2^order` blocks.
+    /// Decodes a page number. From its lowest bit, it uses 20 bits each for the index and the region. The highest 5
+    /// bits are the order, and the page takes `2^order` blocks.
     fn blocks_at(self, bytes: &[u8], offset: usize) -> Option<Range<u64>> {
         const TWENTY_BITS: u64 = 0xf_ffff;
         let number = u64::from_le_bytes(array_at(bytes, offset)?);
@@ -195,7 +196,7 @@ impl Tree {
         Some(roots)
     }
 
-    /// A branch has the checksums of all its children, and then their page numbers.
+    /// A branch stores the checksums of all its children, and then their page numbers.
     fn children_of_branch(self, page: &[u8], geometry: Geometry) -> Option<Vec<PageReference>> {
         let children = count(page)? + 1;
         let numbers = BRANCH_PREFIX + children * CHECKSUM;
@@ -221,7 +222,8 @@ impl Tree {
     }
 }
 
-/// A page begins with its *head*, which has all numbers and offsets. All keys follow, and in a leaf then all values.
+/// A page begins with its *head*, which contains all numbers and offsets. All keys follow, and in a leaf then all
+/// values.
 impl Widths {
     /// Returns the size of the head. The first block of the page suffices for that.
     pub(super) fn head_length(self, page: &[u8]) -> Option<usize> {
@@ -236,7 +238,8 @@ impl Widths {
         }
     }
 
-    /// Returns how many bytes of a page are in use. Its head suffices for that. The rest can have remains of deleted rows.
+    /// Returns how many bytes of a page are in use. Its head suffices for that. The rest can contain remains of deleted
+    /// rows.
     pub(super) fn used_length(self, page: &[u8]) -> Option<usize> {
         if is_leaf(page) { self.value_end(page, count(page)? - 1) } else { self.keys_end(page) }
     }
@@ -276,7 +279,7 @@ impl Optional {
     }
 }
 
-/// Returns how many keys a page has. No page is empty.
+/// Returns the number of keys in a page. No page is empty.
 fn count(page: &[u8]) -> Option<usize> {
     let count = u16::from_le_bytes(array_at(page, 2)?);
     (count > 0).then_some(count.into())

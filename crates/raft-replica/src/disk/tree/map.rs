@@ -23,7 +23,7 @@ impl PageMap {
     pub(crate) fn new(view: &View) -> io::Result<Self> {
         let forest = Forest::open(view)?;
         let mut map = Self::default();
-        // All leaves of a B+tree have the same depth. The height of a page is therefore known, except for a root.
+        // All leaves of a B+tree are at the same depth. The height of a page is therefore known, except for a root.
         let mut stack: Vec<_> = forest.roots.iter().map(|root| (root.clone(), None)).collect();
         while let Some((node, height)) = stack.pop() {
             forest.check_bounds(&node)?;

@@ -4,9 +4,9 @@
 //! root ──▶ index ──▶ a table for each group ──▶ 512 blocks
 //! ```
 //!
-//! Each level has the checksums of the next one, so an old block cannot pass for a new one unless the root is old as well.
-//! The volume then has an earlier checkpoint, which the notes of the log reveal. The root and the index stay in memory. The index
-//! has 4 KiB per GiB. All checksums are XXH3-64, and numbers are little-endian.
+//! Each level stores the checksums of the next one, so an old block cannot pass for a new one unless the root is old as
+//! well. The volume then contains an earlier checkpoint, which the notes of the log reveal. The root and the index stay
+//! in memory. The index takes 4 KiB per GiB. All checksums are XXH3-64, and numbers are little-endian.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +29,7 @@ const _: () = assert!(GROUP * ENTRY as u64 == BLOCK_BYTES);
 pub(super) trait BlockSource {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Returns the error for a block of the file that does not have its checksum.
+    /// Returns the error for a block of the file that does not match its checksum.
     fn mismatch(&self, offset: u64) -> io::Error;
 }
 
@@ -200,7 +200,7 @@ impl ChecksumTable {
         self.0[entry_of(block)].copy_from_slice(&bits.to_le_bytes());
     }
 
-    /// Reads and verifies blocks of this group. A hole reads as zeros, whatever the file has in its place.
+    /// Reads and verifies blocks of this group. A hole reads as zeros, whatever the file contains in its place.
     pub(super) fn read_blocks(
         &self,
         source: &impl BlockSource,

@@ -2,7 +2,7 @@
 //!
 //! | blocks of 4 KiB | content |
 //! |---|---|
-//! | 1 | the *mark*, which is not zero once a server has found the file corrupt |
+//! | 1 | the *mark*, which is not zero if a server found the file corrupt |
 //! | 1 | the [root](super::checksums::Root) of the last commit, in its first sector |
 //! | 1 | the *bookmark* of the scrub |
 //!
@@ -10,7 +10,7 @@
 //!
 //! | blocks of 4 KiB | content |
 //! |---|---|
-//! | 2 | the two copies of a block of the index. The index needs one block per GiB, so most groups have a hole here |
+//! | 2 | the two copies of a block of the index. The index needs one block per GiB, so most groups leave a hole here |
 //! | 2 | the two copies of the table with the checksums of this group |
 //! | 512 | blocks of the database. Unused ones are holes |
 //!
@@ -30,7 +30,7 @@ pub(super) const BOOKMARK: u64 = 2 * BLOCK_BYTES;
 /// The size of the blocks before the first group, in bytes.
 pub(super) const PREAMBLE: usize = 3 * BLOCK;
 
-/// How many blocks of the database a group has.
+/// The number of database blocks in a group.
 pub(super) const GROUP: u64 = 512;
 
 const INDEX_COPIES: u64 = 0;
@@ -62,7 +62,7 @@ pub(super) fn blocks_of(group: u64) -> Range<u64> {
     group * GROUP..(group + 1) * GROUP
 }
 
-/// Returns the groups that have a block of the database within a file of this size.
+/// Returns the groups that contain a database block within a file of this size.
 pub(super) fn groups_within(file_size: u64) -> impl Iterator<Item = u64> {
     (0..).take_while(move |&group| block(blocks_of(group).start) < file_size)
 }

@@ -1,4 +1,4 @@
-//! Keeps the blocks of a frozen view that the database has overwritten since (copy-on-write).
+//! Keeps the blocks of a frozen view that the database overwrote after the freeze (copy-on-write).
 
 use std::fmt::Display;
 use std::io;
@@ -10,16 +10,16 @@ use crate::storage::files::File;
 /// The old content of the changed blocks of a file. A failure ends the view, and never affects the database.
 #[derive(Debug)]
 pub(super) struct Saved {
-    /// Has the old blocks, at their offsets. It takes at most as much space as the database did.
+    /// Stores the old blocks, at their offsets. It takes at most as much space as the database did.
     side: Option<Box<dyn File>>,
     changed: BlockSet,
-    /// The changed blocks that the side file has.
+    /// The changed blocks that the side file stores.
     copied: BlockSet,
     /// The changed blocks that had only zeros. Because of these, a database that grows costs its views no space.
     zeroed: BlockSet,
-    /// The volume has a later commit than the view.
+    /// The volume committed again after the view was frozen.
     is_outdated: bool,
-    /// Why the view has ended.
+    /// Why the view ended.
     failure: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl Saved {
         }
     }
 
-    /// Fails if the view has ended.
+    /// Fails if the view ended.
     pub(super) fn check(&self) -> io::Result<()> {
         match &self.failure {
             Some(cause) => Err(io::Error::other(cause.as_str())),

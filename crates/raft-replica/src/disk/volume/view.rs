@@ -54,7 +54,7 @@ impl View {
         Ok(bytes)
     }
 
-    /// Returns the error for a block that has its checksum, but that the database cannot use.
+    /// Returns the error for a block that matches its checksum, but that the database cannot use.
     pub(crate) fn invalid_block(&self, block: u64) -> io::Error {
         self.volume.stored().mismatch(layout::block(block))
     }
@@ -64,8 +64,8 @@ impl View {
         self.saved.lock().check().is_err()
     }
 
-    /// Turns the blocks of the volume into holes, unless they are needed or have changed since the freeze. No view of an
-    /// earlier commit may be open.
+    /// Turns the blocks of the volume into holes, unless they are needed or were changed after the freeze. No view of
+    /// an earlier commit may be open.
     pub(crate) fn discard_all_but(&self, needed: &BlockSet) -> io::Result<()> {
         let volume = &*self.volume;
         let size = volume.file.size()?;

@@ -1,4 +1,4 @@
-//! Watches a state while it is encoded. `rmp-serde` has no limit of depth when it writes, and drops `Some` silently.
+//! Watches a state while it is encoded. `rmp-serde` does not limit the depth when it writes, and drops `Some` silently.
 
 use std::cell::Cell;
 
@@ -56,7 +56,7 @@ impl<'a> Place<'a> {
         Ok(Self { depth: self.depth + 1, is_in_some: false, ..self })
     }
 
-    /// Notes a value that has the encoding of `None`.
+    /// Notes a value that is encoded like `None`.
     fn handle_nil(self) {
         if self.is_in_some {
             self.changed.set(Some(ChangedValue { within: self.within }));
@@ -155,7 +155,7 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         name: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        // A newtype has the encoding of its content.
+        // A newtype is encoded like its content.
         let place = Place { is_in_some: self.place.is_in_some, ..self.place.descend()? };
         self.inner.serialize_newtype_struct(name, &place.guard(value))
     }
@@ -176,7 +176,7 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
     }
 }
 
-/// Implements the traits for compound values whose parts have no names.
+/// Implements the traits for compound values with unnamed parts.
 macro_rules! unnamed_parts {
     ($($compound:ident: $($method:ident),*;)*) => {$(
         impl<C: $compound> $compound for Guard<'_, C> {
@@ -253,7 +253,7 @@ mod tests {
         Tree(Tree),
     }
 
-    /// Has no level in MessagePack.
+    /// Adds no level of nesting in MessagePack.
     #[derive(Serialize, Deserialize)]
     struct Chain(Option<Box<Chain>>);
 

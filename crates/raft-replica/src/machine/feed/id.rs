@@ -9,9 +9,9 @@ use crate::machine::Entry;
 
 /// Identifies an event of a [`Feed`](super::Feed), and serves as a reader's cursor.
 ///
-/// An id has the [index](Entry::index) of its entry, the number of the event within that entry, and the entry's
-/// [seed](Entry::seed). The seed differs between clusters, so an id never means another event after a restore. Two feeds
-/// can use the same id, however.
+/// An id consists of the [index](Entry::index) of its entry, the number of the event within that entry, and the entry's
+/// [seed](Entry::seed). The seed differs between clusters, so an id never means another event after a restore. Two
+/// feeds can use the same id, however.
 ///
 /// Later events have greater ids. In every format, an id is a string of 42 characters that sorts in the same order. Its
 /// parts are hexadecimal, so this event belongs to the entry that `raftctl log` lists as 93:
@@ -82,7 +82,7 @@ impl FromStr for EventId {
     type Err = InvalidEventId;
 
     fn from_str(text: &str) -> Result<Self, InvalidEventId> {
-        // Each id has one spelling, since clients compare the texts.
+        // Only one spelling of each id is valid, since clients compare the texts.
         match Self::parse_parts(text) {
             Some(id) if id.to_string() == text => Ok(id),
             _ => Err(InvalidEventId),

@@ -32,7 +32,7 @@ pub struct Client {
     timeout: Duration,
 }
 
-/// Why a call of a [`Client`] has failed.
+/// Why a call of a [`Client`] failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
@@ -42,16 +42,16 @@ pub enum AdminError {
     /// This user may not connect to the server in this directory.
     #[error("permission denied for the server in {}; run this as the user of the server", .0.display())]
     PermissionDenied(PathBuf),
-    /// The server has sent nothing in time. The operation may still take effect.
+    /// The server sent nothing in time. The operation may still take effect.
     #[error("the server does not answer; its process may be suspended, or its disk may hang")]
     TimedOut,
-    /// The connection has failed. The operation may still take effect.
+    /// The connection failed. The operation may still take effect.
     #[error("the connection with the server has failed")]
     Connection(#[source] io::Error),
-    /// The server has answered with "no", or with this error.
+    /// The server answered with "no", or with this error.
     #[error("{0}")]
     Failed(String),
-    /// The writer of a backup has failed.
+    /// The writer of a backup failed.
     #[error("cannot write the backup")]
     Write(#[source] io::Error),
 }
@@ -79,7 +79,7 @@ impl Client {
         self.call(Operation::ClusterStatus, io::sink())
     }
 
-    /// Checks that the server has caught up in its listed role.
+    /// Checks that the server is up to date in its listed role.
     pub fn ready(&self) -> Result<(), AdminError> {
         self.call(Operation::Ready, io::sink())
     }
@@ -114,8 +114,8 @@ impl Client {
 
     /// Works like [`reconfigure`](Self::reconfigure), but only if the cluster still lists the servers of `base`.
     ///
-    /// This is a compare-and-swap, so it never undoes a change that came after [`server_list`](Self::server_list).
-    /// It also succeeds if the cluster has the new list already, so you can repeat it after a timeout.
+    /// This is a compare-and-swap, so it never undoes a change that came after [`server_list`](Self::server_list). It
+    /// also succeeds if the cluster already uses the new list, so you can repeat it after a timeout.
     pub fn reconfigure_from(
         &self,
         base: &ServerList,

@@ -1,4 +1,4 @@
-//! The list of servers, as the log has it.
+//! The list of servers, as the log records it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::membership::{Address, Key, Servers, Suffrage, servers_of};
 
 /// The servers that a cluster or a configuration lists. While a change is under way, the members differ from them.
 ///
-/// The log has neither `info` nor `listen`, so this lacks these fields of a configuration.
+/// The log records neither `info` nor `listen`, so the list lacks these fields of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerList {

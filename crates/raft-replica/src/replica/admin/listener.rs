@@ -126,7 +126,7 @@ impl Listener {
 }
 
 impl Incomplete {
-    /// Reads the bytes that have arrived. Returns the request if it is complete.
+    /// Reads the bytes that are available. Returns the request if it is complete.
     fn read(&mut self) -> io::Result<Option<Request>> {
         let available_bytes = MAX_REQUEST_BYTES - self.bytes.len();
         match (&self.stream).take(available_bytes as u64).read_to_end(&mut self.bytes) {
@@ -167,7 +167,7 @@ impl Handlers<'_, '_> {
     fn stop(mut self) {
         if !self.running.wait(DRAIN_TIMEOUT) {
             for client in self.clients.iter().filter_map(Weak::upgrade) {
-                // This fails only if the client has disconnected.
+                // This fails only if the client disconnected.
                 let _ = client.shutdown(Shutdown::Both);
             }
         }

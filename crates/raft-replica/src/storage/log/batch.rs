@@ -16,9 +16,10 @@
 //! each sector atomically. After a power cut, each part is therefore either complete or all zeros (compare etcd's
 //! `isTornEntry`).
 //!
-//! - A frame never spans two sectors, since batches begin at multiples of its size. A torn batch thus has either an
-//!   intact frame, or a first part of zeros.
-//! - Commands can contain zeros too, so the frame counts the parts that were written as zeros. A torn batch has more.
+//! - A frame never spans two sectors, since batches begin at multiples of its size. A torn batch thus begins either
+//!   with an intact frame, or with a part that is all zeros.
+//! - Commands can contain zeros too, so the frame counts the parts that were written as zeros. A torn batch contains
+//!   more.
 //! - The last part may be tiny, but it ends with `0xff`, so a single flipped bit cannot turn it into zeros.
 //!
 //! Any other unreadable batch is corrupt.
@@ -45,7 +46,7 @@ const MAX_HEADER: usize = 128;
 /// Repeats all that recovery needs, so that any segment can be the first one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BatchHeader {
-    /// Each log begins with an empty batch that has the number 0.
+    /// Each log begins with an empty batch whose number is 0.
     pub number: u64,
     /// The checksum of the batch before.
     #[serde(with = "postcard::fixint::le")]

@@ -2,9 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **Only committed entries are returned.** Segments also hold entries that were overwritten later, and a follower would
-//! commit such an entry. Each entry must therefore have its id in the caller's [`Terms`], and continue the one before it.
-//! Nothing else is trusted: a missing, corrupt or outdated segment can only end the search.
+//! **Only committed entries are returned.** Segments also hold entries that were overwritten later, and a follower
+//! would commit such an entry. Each entry must therefore match an id in the caller's [`Terms`], and continue the one
+//! before it. Nothing else is trusted: a missing, corrupt or outdated segment can only end the search.
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,7 +36,7 @@ impl Retention {
     pub(crate) const NOTHING: Self = Self { max_bytes: 0, reserved_bytes: 0 };
     pub(crate) const EVERYTHING: Self = Self { max_bytes: u64::MAX, reserved_bytes: 0 };
 
-    /// Returns how many bytes the segments may take while the disk has this much free space.
+    /// Returns how many bytes the segments may take while this much disk space is free.
     ///
     /// They take at most half of the free space above the reserve. The other half absorbs the writes until they are
     /// deleted.
@@ -50,7 +50,7 @@ impl Retention {
 #[derive(Clone, Debug)]
 pub(crate) struct History<F: Files> {
     files: MemberFiles<F>,
-    /// Where the latest reads have ended.
+    /// Where the latest reads ended.
     bookmarks: VecDeque<Bookmark>,
 }
 
@@ -76,7 +76,8 @@ impl<F: Files> History<F> {
     ) -> io::Result<Vec<LogEntry>> {
         if let Some(start) = self.take_bookmark(after) {
             let entries = self.read_from(start, committed, bytes)?;
-            // The log maintenance may have deleted the segment of the bookmark, although the next one has the entry.
+            // The log maintenance may have deleted the segment of the bookmark, although the next one contains the
+            // entry.
             if !entries.is_empty() {
                 return Ok(entries);
             }
@@ -113,7 +114,7 @@ impl<F: Files> History<F> {
             let Some(header) = batch::read_header(&file, segment::START, self.files.member)? else {
                 continue;
             };
-            // The log did not have the entry when this segment began, so it was written later.
+            // The log did not contain the entry when this segment began, so it was written later.
             if header.last.index <= index {
                 return Ok(Some(Bookmark { index, segment, offset: segment::START }));
             }
@@ -138,7 +139,7 @@ impl<F: Files> History<F> {
                     if entry.id.index <= last.index || !committed.contains(entry.id) {
                         continue;
                     }
-                    // A snapshot has replaced the entries between, or they are corrupt.
+                    // A snapshot replaced the entries in between, or they are corrupt.
                     if entry.previous_index() != last.index {
                         return Ok(last);
                     }
@@ -158,7 +159,7 @@ impl<F: Files> History<F> {
     }
 }
 
-/// Reads the entries that a lost snapshot has replaced. They may not fit in memory. A clone reads them again.
+/// Reads the entries that a lost snapshot replaced. They may not fit in memory. A clone reads them again.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplacedEntries<F: Files> {
     history: History<F>,

@@ -1,5 +1,5 @@
 //! The note says how far the log was synced. It reveals the losses that leave no other trace: a last segment or a
-//! snapshot that is missing, and last batches that have turned into zeros.
+//! snapshot that is missing, and last batches that turned into zeros.
 //!
 //! # Invariants
 //!
@@ -18,7 +18,7 @@ use crate::storage::record;
 const FILE_SIZE: usize = 128;
 const _: () = assert!(FILE_SIZE <= SECTOR);
 
-/// Describes data that the disk has.
+/// Describes data that is on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
     /// The number of the last batch.
@@ -54,7 +54,7 @@ pub(crate) fn create(files: &MemberFiles<impl Files>, note: Note) -> io::Result<
 pub(crate) struct Notes<F: Files> {
     file: F::File,
     member: MemberId,
-    /// The last note that this process has synced. The note of the previous process may be only in the page cache.
+    /// The last note that this process synced. The note of the previous process may be only in the page cache.
     synced: Option<Note>,
 }
 

@@ -1,6 +1,7 @@
 //! The files of the log. Their space is allocated in advance, so that writing a batch cannot fail for lack of space.
 //!
-//! A segment begins with a [record] that has its size. Its [batches](batch) follow from byte [`START`] on, and then zeros.
+//! A segment begins with a [record] that states its size. Its [batches](batch) follow from byte [`START`] on, and then
+//! zeros.
 //!
 //! # Invariant
 //!
@@ -101,7 +102,7 @@ impl<F: Files> Spare<F> {
         Self { files, number, segment: None }
     }
 
-    /// Returns a segment that has space for a batch of this size.
+    /// Returns a segment with enough space for a batch of this size.
     pub(crate) fn take(&mut self, batch: u64) -> io::Result<Segment<F>> {
         self.allocate(batch)?;
         match self.segment.take() {
@@ -113,14 +114,14 @@ impl<F: Files> Spare<F> {
         }
     }
 
-    /// Ensures that the segment exists, and has space for a batch of this size.
+    /// Ensures that the segment existsand is large enough for a batch of this size.
     pub(crate) fn allocate(&mut self, batch: u64) -> io::Result<()> {
         let size = self.files.directory.segment_size().max(START + batch);
         if let Some(segment) = &self.segment {
             if segment.size >= size {
                 return Ok(());
             }
-            // The disk may not have space for both.
+            // The disk may lack the space for both.
             self.segment = None;
             self.files.remove(Name::Segment(self.number))?;
         }

@@ -81,7 +81,7 @@ impl<F: Files> Wal<F> {
             note,
             segment: Arc::clone(&segment),
             oldest,
-            // The history must survive until the engine has decided.
+            // The history must survive until the engine decides.
             retention: Retention::EVERYTHING,
             promoted_in: None,
         };
@@ -106,8 +106,8 @@ impl<F: Files> Wal<F> {
         Arc::clone(&self.shared)
     }
 
-    /// Writes and syncs a batch, unless nothing is new. After a crash or an error, the log has either all
-    /// of the batch or nothing.
+    /// Writes and syncs a batch, unless nothing is new. After a crash or an error, the log contains either all of the
+    /// batch or nothing.
     ///
     /// An entry replaces everything from its index on, including entries before it in the same batch.
     pub(crate) fn write(
@@ -133,7 +133,7 @@ impl<F: Files> Wal<F> {
     }
 
     fn append(&mut self, header: BatchHeader, entries: &[LogEntry]) -> io::Result<()> {
-        // The disk may have the batch of a failed attempt. A different one with its number would fork the chain.
+        // The disk may contain the batch of a failed attempt. A different one with its number would fork the chain.
         self.flush()?;
         let is_known = header.cluster == self.header.cluster && header.state == self.header.state;
         if is_known && entries.is_empty() {
@@ -194,9 +194,9 @@ impl<F: Files> Wal<F> {
         Ok(())
     }
 
-    /// Continues the log after a snapshot that the disk has, and releases the segments before it.
+    /// Continues the log after a durable snapshot, and releases the segments before it.
     ///
-    /// If the log does not have the last entry of the snapshot, it becomes empty.
+    /// If the log does not contain the last entry of the snapshot, it becomes empty.
     pub(crate) fn compact(&mut self, snapshot: LogId) {
         if snapshot.index > self.snapshot.index {
             self.snapshot = snapshot;
@@ -234,9 +234,9 @@ impl<F: Files> Wal<F> {
     }
 }
 
-/// Ensures that the disk has the last batch, and only zeros after it.
+/// Ensures that the disk contains the last batch, and only zeros after it.
 ///
-/// If a power cut interrupts this, the torn batch has only lost further sectors, so it still looks torn.
+/// If a power cut interrupts this, the torn batch only loses further sectors, so it still looks torn.
 fn settle_end(file: &impl File, found: &Found) -> io::Result<()> {
     let batch = &found.batch;
     if found.note.is_none_or(|note| note.batch < batch.header.number) {

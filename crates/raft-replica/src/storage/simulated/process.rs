@@ -254,7 +254,7 @@ impl File for SimulatedFile {
         let content = &mut *self.content.lock();
         let has_lost_pages = content.writeback_error_for.take() == Some(self.files.process);
         for (offset, bytes) in content.unsynced.drain(..) {
-            // After an error, the page cache has bytes that the disk never gets.
+            // After an error, the page cache contains bytes that the disk never gets.
             if change.is_ok() {
                 write(&mut content.synced, offset, &bytes);
             }

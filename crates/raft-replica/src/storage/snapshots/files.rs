@@ -25,7 +25,7 @@ use crate::storage::salvage::Salvage;
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles<F: Files> {
     files: MemberFiles<F>,
-    /// Counts the writers, so that each one has its own file.
+    /// Counts the writers, so that each one gets its own file.
     writers: AtomicU64,
 }
 
@@ -138,7 +138,7 @@ impl<F: Files> Outgoing for OutgoingFile<F> {
         self.id
     }
 
-    /// Returns a part of the file, unverified. Fails with `InvalidData` if the file has another size.
+    /// Returns a part of the file, unverified. Fails with `InvalidData` if the size of the file is wrong.
     fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
         let size = self.file.size()?;
         if size != self.id.size {
@@ -178,7 +178,7 @@ impl<F: Files> SnapshotWriter<F> {
         let size = self.file.size();
         let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
         check(&mut content, size)?;
-        // This verifies the rest, and repeats an error that the check has ignored.
+        // This verifies the rest, and repeats an error that the check ignored.
         io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
         Ok(SnapshotId::of_file(self.last, size))
@@ -211,7 +211,7 @@ impl<F: Files> Write for SnapshotWriter<F> {
 
 impl<F: Files> Drop for SnapshotWriter<F> {
     fn drop(&mut self) {
-        // If this fails, the next start removes the file. A finished file has another name.
+        // If this fails, the next start removes the file. A finished file was already renamed.
         let _ = self.files.remove(self.name);
     }
 }

@@ -5,9 +5,9 @@
 //!
 //! # Invariant
 //!
-//! **A reader gets only bytes of this snapshot, and reaches the end only if it has all of them.** The chain of checksums
-//! ties each block to its place and to the name. Only a short block ends the file, so a truncation between two blocks is
-//! detected.
+//! **A reader gets only bytes of this snapshot, and reaches the end only if it received all of them.** The chain of
+//! checksums ties each block to its place and to the name. Only a short block ends the file, so a truncation between
+//! two blocks is detected.
 
 use std::io::{self, BufRead, Cursor, Read};
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const CHECKSUM: usize = 8;
 /// How many blocks a running server verifies at a time.
 const BLOCKS_PER_PART: usize = 4;
 
-/// A file is synced at each multiple of this size. Otherwise the log would have to wait for all of it.
+/// A file is synced at each multiple of this size. Otherwise the log would wait for all of it.
 pub(crate) const SYNC_INTERVAL: u64 = 4 << 20;
 
 /// The chain of the checksums of a file.
@@ -131,7 +131,7 @@ impl<F: Files> SnapshotReader<F> {
         Ok(self.size)
     }
 
-    /// Fails unless the file has this size in bytes.
+    /// Fails unless the size of the file is `expected` bytes.
     pub(crate) fn check_size(&self, expected: u64) -> io::Result<()> {
         if self.size == expected {
             return Ok(());

@@ -26,7 +26,7 @@ fn check_corruption(disk: &SimulatedDisk) -> Corruption {
     found.corruption.unwrap()
 }
 
-/// Returns a server that has written three batches with one entry each, and has noted none.
+/// Returns a server that wrote three batches with one entry each, and recorded none in a note.
 fn with_three_batches() -> (SimulatedDisk, Server) {
     let (disk, mut server) = Server::new(1024);
     for index in 1..=3 {
@@ -56,7 +56,7 @@ fn a_log_that_is_changed_or_cut_at_any_byte_is_corrupt_without_a_note() {
     }
 }
 
-/// The commands have different lengths, so the last batch begins and ends at each possible place of a sector.
+/// The commands differ in length, so the last batch begins and ends at each possible place of a sector.
 #[test]
 #[ignore = "slow; `.ci/run` runs it"]
 fn zeros_in_a_command_do_not_hide_a_flipped_bit() {
@@ -98,7 +98,7 @@ fn a_lost_sector_is_corruption_if_a_later_batch_was_begun() {
         server.write(&[entry_with(1, vec![1; 2 * SECTOR])]).unwrap();
         server.write(&[entry_with(2, vec![1; 2 * SECTOR])]).unwrap();
         let first = batches(&disk, 1)[1].range.start.max(lost * SECTOR);
-        // Sector 2 also has the header of the later batch.
+        // Sector 2 also contains the header of the later batch.
         disk.corrupt(&segment(1), |content| content[first..(lost + 1) * SECTOR].fill(0));
         check_corruption(&disk);
     }

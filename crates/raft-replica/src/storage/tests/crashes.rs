@@ -18,10 +18,10 @@ fn actions() -> Vec<Action> {
         Action::Create(at(2, 9)),
         // The entries replace each other within a batch.
         write(None, [entries(2, 12..16), entries(3, 14..18)].concat()),
-        // The log has this entry.
+        // The log contains this entry.
         Action::Receive(at(3, 15)),
         write(None, entries(3, 18..24)),
-        // The log has another entry there.
+        // The log contains a different entry there.
         Action::Receive(at(4, 20)),
         write(Some(voted(4, 1)), entries(4, 21..30)),
         // The log ends before.

@@ -19,7 +19,7 @@ fn after_a_failed_sync_nothing_is_written() {
     let failed = server.write(&entries(1, 3..5));
     assert!(matches!(failed, Err(WriteError::Failed(_))));
     assert_eq!(disk.changes(), changes);
-    // The page cache has the batch, and the disk does not. The next process writes it again.
+    // The batch is in the page cache, but not on the disk. The next process writes it again.
     let (_, found) = Server::start(&disk).unwrap();
     disk.cut_power(|_| false);
     let (_, again) = Server::start(&disk).unwrap();

@@ -13,7 +13,7 @@ fn terms(committed: &[LogEntry]) -> Terms {
     terms
 }
 
-/// Returns a server that has written the entries 1 to 40 one by one, and has a snapshot of them.
+/// Returns a server that wrote the entries 1 to 40 one by one, and took a snapshot of them.
 fn compacted() -> (SimulatedDisk, Server) {
     let (disk, mut server) = Server::new(1024);
     server.wal.retain(Retention::EVERYTHING);

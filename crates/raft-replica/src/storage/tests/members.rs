@@ -158,7 +158,7 @@ fn inspect_returns_the_most_up_to_date_member_of_the_current_cluster() {
     }
 }
 
-/// Returns a directory with the long log of a former cluster. Its current member has these entries of another one.
+/// Returns a directory with the long log of a former cluster. Its current member stores these entries of another one.
 fn with_former_cluster(entries: &[LogEntry]) -> (SimulatedDisk, Server, MemberId) {
     let (disk, mut former) = Server::with_data();
     former.wal.retire().unwrap();

@@ -80,7 +80,7 @@ fn a_transfer_continues_after_a_failed_sync_and_a_restart() {
 
 #[test]
 fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
-    // Two servers have the same state in another order, as with a `HashMap`.
+    // Two servers encode the same state in different orders, as with a `HashMap`.
     let create = |bytes: [u8; 2]| {
         let (_, server) = Server::new(1024);
         let snapshots = server.snapshots;

@@ -1,4 +1,4 @@
-//! A batch that a power cut has torn does not count as corruption, and leaves nothing behind.
+//! A batch that is torn by a power cut does not count as corruption, and leaves nothing behind.
 
 use super::crashes::check_restart;
 use super::*;
@@ -7,10 +7,10 @@ use crate::storage::files::SECTOR;
 
 const SEGMENT: u64 = 4096;
 
-/// Each large batch of these tests has at most so many sectors.
+/// Each large batch of these tests spans at most this many sectors.
 const SECTORS: usize = 5;
 
-/// Cuts the power. The disk has the sectors of each write whose bits are set.
+/// Cuts the power. The disk keeps the sectors of each write whose bits are set.
 fn keep_sectors(disk: &SimulatedDisk, bits: u32) {
     disk.cut_power(|change| match change {
         Unsynced::Sector(number) => number < SECTORS && bits & (1 << number) != 0,
