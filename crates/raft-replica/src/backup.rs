@@ -22,6 +22,7 @@
 //!
 //! To undo a mistake, find it with [`commands`], and restore the log [before](RestoreOptions::before) it.
 
+mod base;
 mod commands;
 mod cut;
 mod error;
@@ -90,6 +91,28 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
     let locked = Directory::open_read_only(directory)?;
     let source = Source::stopped(locked.clone())?;
     source.require_data()?.write(to)
+}
+
+/// Like [`from_directory`], but continues an earlier backup of the same cluster.
+///
+/// The result is a complete backup: the snapshot and the entries of `base`, followed by all later entries of this server.
+/// A restore can thus go back to [before](RestoreOptions::before) a command that the server's own snapshot includes.
+/// Entries at the end of `base` that the cluster has overwritten are left out. For a running server, use
+/// [`Client::backup_with_base`](crate::admin::Client::backup_with_base).
+///
+/// # Errors
+///
+/// As for [`from_directory`]. Also if the base is [unreadable](BackupError::Base), comes from
+/// [another cluster](BackupError::OtherCluster), is [too old](BackupError::Gap) for the server's history, or is
+/// [newer](BackupError::BehindBase) than its log.
+pub fn from_directory_with_base(
+    directory: &Path,
+    base: impl Read,
+    to: impl Write,
+) -> Result<BackupInfo, BackupError> {
+    let locked = Directory::open_read_only(directory)?;
+    let source = Source::stopped(locked.clone())?;
+    source.require_data()?.require_member()?.write_with_base(base, locked, to)
 }
 
 /// Verifies the directory of a stopped server, and describes the backup that it would produce.

@@ -111,11 +111,16 @@ Examples:
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 backup monday.backup
-  raftctl -d data/1 backup - | gzip >monday.backup.gz")]
+  raftctl -d data/1 backup - | gzip >monday.backup.gz
+  raftctl -d data/1 backup since-monday.backup --base monday.backup")]
     Backup {
         /// The file to write, or - for standard output
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
+        /// Continue this earlier backup, or - for standard input, so that the new one lists all commands since
+        #[arg(long, value_name = "EARLIER", value_hint = ValueHint::FilePath)]
+        #[arg(conflicts_with = "allow_stale")]
+        base: Option<Location>,
         /// Replace the file if it exists
         #[arg(long)]
         force: bool,

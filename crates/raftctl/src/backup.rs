@@ -29,30 +29,38 @@ pub enum Stale {
     Allow,
 }
 
-pub fn write(client: &Client, to: &Location, existing: Existing, stale: Stale) -> Result<Outcome> {
+/// Where a new backup begins.
+pub enum Content {
+    /// At the server's latest snapshot.
+    Latest(Stale),
+    /// At the snapshot of this earlier backup.
+    WithBase(File),
+}
+
+pub fn write(client: &Client, to: &Location, existing: Existing, content: &Content) -> Result<Outcome> {
     match to {
-        Location::Standard => write_stdout(client, stale),
-        Location::File(path) => write_file(client, path, existing, stale),
+        Location::Standard => write_stdout(client, content),
+        Location::File(path) => write_file(client, path, existing, content),
     }
 }
 
-fn write_stdout(client: &Client, stale: Stale) -> Result<Outcome> {
+fn write_stdout(client: &Client, content: &Content) -> Result<Outcome> {
     let stdout = duplicate(io::stdout()).context("cannot write to stdout")?;
     ensure!(!stdout.is_terminal(), "stdout is a terminal; redirect it, or name a file");
     let info = if stdout.metadata()?.is_file() {
-        copy(client, SyncingWriter::new(&stdout), stale)?
+        copy(client, SyncingWriter::new(&stdout), content)?
     } else {
-        copy(client, &stdout, stale)?
+        copy(client, &stdout, content)?
     };
     describe(&info, "The backup is written. `raftctl inspect` verifies it where it arrives.")
 }
 
 /// Writes a file, reads it again, and only then gives it its name.
-fn write_file(client: &Client, path: &Path, existing: Existing, stale: Stale) -> Result<Outcome> {
+fn write_file(client: &Client, path: &Path, existing: Existing, content: &Content) -> Result<Outcome> {
     let cannot_write = || format!("cannot write {}", path.display());
     let new = NewFile::create(path, existing).with_context(cannot_write)?;
     let mut file = new.file();
-    copy(client, SyncingWriter::new(file), stale)?;
+    copy(client, SyncingWriter::new(file), content)?;
     file.sync_all().with_context(cannot_write)?;
     file.rewind()?;
     let reader = with_progress(file.try_clone()?, "verifying")?;
@@ -61,14 +69,21 @@ fn write_file(client: &Client, path: &Path, existing: Existing, stale: Stale) ->
     describe(&info, &format!("{} is written and verified.", path.display()))
 }
 
-fn copy(client: &Client, to: impl Write, stale: Stale) -> Result<BackupInfo> {
+fn copy(client: &Client, to: impl Write, content: &Content) -> Result<BackupInfo> {
     let progress = byte_bar("writing", None);
     let mut writer = progress.wrap_write(to);
-    match client.backup(&mut writer) {
+    let result = match content {
+        Content::Latest(_) => client.backup(&mut writer),
+        Content::WithBase(base) => client.backup_with_base(base, &mut writer),
+    };
+    match result {
         Err(AdminError::NotRunning(directory)) => {
-            let info = match stale {
-                Stale::Refuse => backup::from_directory(&directory, writer)?,
-                Stale::Allow => backup::from_stale_directory(&directory, writer)?,
+            let info = match content {
+                Content::Latest(Stale::Refuse) => backup::from_directory(&directory, writer)?,
+                Content::Latest(Stale::Allow) => backup::from_stale_directory(&directory, writer)?,
+                Content::WithBase(base) => {
+                    backup::from_directory_with_base(&directory, base, writer)?
+                }
             };
             progress.finish_and_clear();
             note(format_args!(

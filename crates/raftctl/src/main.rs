@@ -30,7 +30,7 @@ use raft_replica::admin::{AdminError, Client};
 use serde_json::json;
 
 use crate::args::{Args, Command, Location, Restore, wrong_use};
-use crate::backup::Stale;
+use crate::backup::{Content, Stale};
 use crate::new_file::Existing;
 use crate::output::{Outcome, escape_lines, note, spinner};
 use crate::reconfigure::Consent;
@@ -69,10 +69,14 @@ fn run(args: &Args) -> Result<ExitCode> {
             let consent = if *yes { Consent::Given } else { Consent::Ask };
             reconfigure::run(args, config, consent)?
         }
-        Command::Backup { file, force, allow_stale } => {
+        Command::Backup { file, base, force, allow_stale } => {
             let existing = if *force { Existing::Replace } else { Existing::Keep };
             let stale = if *allow_stale { Stale::Allow } else { Stale::Refuse };
-            backup::write(&args.client()?, file, existing, stale)?
+            let content = match base {
+                Some(base) => Content::WithBase(backup::open(base)?),
+                None => Content::Latest(stale),
+            };
+            backup::write(&args.client()?, file, existing, &content)?
         }
         Command::Restore(restore) => backup::restore(restore, args.directory()?)?,
         Command::Log { source, from } => {

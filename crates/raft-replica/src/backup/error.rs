@@ -60,6 +60,26 @@ pub enum BackupError {
         /// The index of the last entry.
         last: u64,
     },
+    /// The earlier backup that a new one should continue is unreadable or invalid.
+    #[error("cannot use the base: {0}")]
+    Base(Box<BackupError>),
+    /// The base comes from another cluster. Each restore starts a new one.
+    #[error(
+        "the base comes from another cluster, or from before a restore; use a backup of this cluster"
+    )]
+    OtherCluster,
+    /// The server no longer stores the entries that follow the base.
+    #[error(
+        "the history of this server goes back only to index {oldest}, and the base does not reach that; use a later \
+         base, or try another server"
+    )]
+    Gap {
+        /// The least [`index`](super::BackupInfo::index) that the committed entries of a base must reach.
+        oldest: u64,
+    },
+    /// The base contains entries that the server has not received, and that may be committed.
+    #[error("this server is behind the base; back up a server that is up to date")]
+    BehindBase,
     /// The backup has no database to export, for this reason.
     #[error("the backup has no database: {0}")]
     NoDatabase(&'static str),
@@ -118,6 +138,11 @@ impl From<OpenError> for BackupError {
 }
 
 impl BackupError {
+    /// Attributes an error to the base, rather than to the backup that is being written.
+    pub(super) fn in_base(self) -> Self {
+        Self::Base(Box::new(self))
+    }
+
     /// Returns whether a running server should verify its snapshot after this error.
     pub(crate) fn suggests_corruption(&self) -> bool {
         matches!(self, Self::Directory(error) if error.kind() != io::ErrorKind::StorageFull)

@@ -1,4 +1,4 @@
-//! Makes backups whose checksums are correct, but whose content is wrong.
+//! Takes backups apart, and makes ones whose checksums are correct, but whose content is wrong.
 
 use std::sync::Arc;
 
@@ -14,6 +14,14 @@ use crate::timestamp::Timestamp;
 
 /// The encoding of `u64::MAX`.
 const LARGEST_VARINT: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+
+/// Returns the entries that follow the snapshot of a backup.
+pub(crate) fn entries(backup: &[u8]) -> Vec<LogEntry> {
+    let mut reader = Reader::new(backup).unwrap();
+    reader.skip_snapshot().unwrap();
+    let checked = std::iter::from_fn(|| reader.next_entry().unwrap());
+    checked.map(|checked| checked.entry).collect()
+}
 
 /// Changes the library's part of a backup. The state and the commands of the application stay decodable.
 pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {

@@ -41,21 +41,64 @@ pub(super) fn write(
     entries: impl Iterator<Item = io::Result<LogEntry>>,
     to: impl Write,
 ) -> Result<BackupInfo, BackupError> {
-    let mut records = Records::new(BufWriter::with_capacity(BLOCK_BYTES, to));
-    records.stream.write_all(MAGIC).map_err(BackupError::Write)?;
-    records.write(&VERSION)?;
-    records.write(&manifest)?;
+    let mut writer = Writer::new(manifest, to)?;
     if let Some(content) = snapshot {
-        records.write_blocks(content)?;
+        writer.records.write_blocks(content)?;
     }
     if let Some(database) = database {
-        records.write_database(database, manifest.database_bytes)?;
+        writer.records.write_database(database, writer.manifest.database_bytes)?;
     }
     for entry in entries {
-        records.write(&entry.map_err(BackupError::Directory)?)?;
+        writer.write_entry(&entry.map_err(BackupError::Directory)?)?;
     }
-    records.stream.flush().map_err(BackupError::Write)?;
-    Ok(BackupInfo::new(manifest, records.offset))
+    writer.finish()
+}
+
+/// Writes a backup step by step: first the snapshot that the manifest names, then the entries.
+pub(super) struct Writer<W: Write> {
+    records: Records<BufWriter<W>>,
+    manifest: Manifest,
+}
+
+impl<W: Write> Writer<W> {
+    pub(super) fn new(manifest: Manifest, to: W) -> Result<Self, BackupError> {
+        let mut records = Records::new(BufWriter::with_capacity(BLOCK_BYTES, to));
+        records.stream.write_all(MAGIC).map_err(BackupError::Write)?;
+        records.write(&VERSION)?;
+        records.write(&manifest)?;
+        Ok(Self { records, manifest })
+    }
+
+    pub(super) fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// Copies the snapshot of an earlier backup, if it has one.
+    pub(super) fn copy_snapshot(
+        &mut self,
+        base: &mut Reader<impl Read>,
+    ) -> Result<(), BackupError> {
+        if base.manifest.snapshot.is_none() {
+            return Ok(());
+        }
+        while let Some(block) = base.next_block().map_err(BackupError::in_base)? {
+            self.records.write(&Slice(block))?;
+        }
+        self.records.write(&Slice(Bytes::new()))?;
+        while let Some(piece) = base.next_piece().map_err(BackupError::in_base)? {
+            self.records.write(&piece)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_entry(&mut self, entry: &LogEntry) -> Result<(), BackupError> {
+        self.records.write(entry)
+    }
+
+    pub(super) fn finish(mut self) -> Result<BackupInfo, BackupError> {
+        self.records.stream.flush().map_err(BackupError::Write)?;
+        Ok(BackupInfo::new(self.manifest, self.records.offset))
+    }
 }
 
 /// Reads a backup: first the blocks, then the pieces, then the entries. It returns only verified data.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use raft_cluster::Pid;
 
+use super::base::{self, ServerLog};
 use super::format;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
@@ -14,7 +15,7 @@ use crate::data_directory;
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
-use crate::storage::{Files, Inspection, Recovered, SharedStore, Standing};
+use crate::storage::{Files, History, Inspection, Recovered, SharedStore, Standing};
 
 /// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
 const MAX_EXCERPT: usize = 16_384;
@@ -54,7 +55,7 @@ pub(crate) struct Source {
 }
 
 /// Entries that may still have to be read from the disk.
-trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
+pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
 
 impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 
@@ -147,6 +148,21 @@ impl Source {
         };
         let content = io::Cursor::new(header.encode()).chain(state.bytes);
         format::write(manifest, Some(content), state.pieces.as_deref(), self.entries, to)
+    }
+
+    /// Writes a backup that [continues](base) an earlier one. `directory` is the one that this source was collected from.
+    pub(crate) fn write_with_base(
+        self,
+        base: impl Read,
+        directory: impl Files,
+        to: impl Write,
+    ) -> Result<BackupInfo, BackupError> {
+        let manifest = self.manifest();
+        // This closes the server's snapshot. An open checkpoint would take space for as long as the backup lasts.
+        let compacted = self.snapshot.map(|snapshot| snapshot.header.terms).unwrap_or_default();
+        let history = History::of_member(directory, self.member);
+        let log = ServerLog::new(history, compacted, self.entries, self.end);
+        base::write(base, manifest, log, to)
     }
 
     fn manifest(&self) -> Manifest {

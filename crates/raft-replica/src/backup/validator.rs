@@ -71,6 +71,11 @@ impl Validator {
         Ok(validator)
     }
 
+    /// Begins after a state that another validator has reached.
+    pub(super) fn after(state: SnapshotHeader) -> Self {
+        Self { state }
+    }
+
     /// Returns the library's state before the next entry.
     pub(super) fn state(&self) -> &SnapshotHeader {
         &self.state

@@ -31,6 +31,11 @@ impl Terms {
         terms
     }
 
+    /// Returns the first index of the range, or its end if it is empty.
+    pub(crate) fn first(&self) -> Index {
+        self.starts.front().map_or(self.last, |start| start.index)
+    }
+
     pub(crate) fn last(&self) -> Index {
         self.last
     }

@@ -1,6 +1,6 @@
 //! The parts that the threads share with the application.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -110,20 +110,39 @@ impl Shared {
         to: impl Write,
         timeout: Duration,
     ) -> Result<BackupInfo, BackupError> {
-        let barrier = self.control.call(Call::Barrier, timeout).ok_or(BackupError::Stopped)?;
-        barrier.map_err(|_| BackupError::TimedOut)?;
-        let snapshots = self.snapshots.lock().clone().ok_or(BackupError::Stopped)?;
+        let snapshots = self.begin_backup(timeout)?;
         let source = Source::running(self.pid, &snapshots, |after| self.control.excerpt(after));
         // A blocked writer must not keep the directory locked.
         drop(snapshots);
-        // A backup reveals the whole state, even if it is abandoned shortly before its end.
-        #[cfg(feature = "tracing")]
-        tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
         let result = source.and_then(|source| source.write(to));
         if result.as_ref().is_err_and(BackupError::suggests_corruption) {
             self.report(JobResult::Snapshot(SnapshotReport::Unreadable));
         }
         result
+    }
+
+    /// Writes a backup that continues an earlier one. This reads the history as it writes, so it keeps the server's
+    /// `directory` locked. The caller must therefore make both streams fail when the server stops.
+    pub(crate) fn backup_with_base(
+        &self,
+        base: impl Read,
+        directory: Directory,
+        to: impl Write,
+        timeout: Duration,
+    ) -> Result<BackupInfo, BackupError> {
+        let snapshots = self.begin_backup(timeout)?;
+        let source = Source::running(self.pid, &snapshots, |after| self.control.excerpt(after))?;
+        source.write_with_base(base, directory, to)
+    }
+
+    /// Waits until this server has committed every answered command, and returns its snapshots.
+    fn begin_backup(&self, timeout: Duration) -> Result<SharedStore<Directory>, BackupError> {
+        let barrier = self.control.call(Call::Barrier, timeout).ok_or(BackupError::Stopped)?;
+        barrier.map_err(|_| BackupError::TimedOut)?;
+        // A backup reveals the whole state, even if it is abandoned shortly before its end.
+        #[cfg(feature = "tracing")]
+        tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
+        self.snapshots.lock().clone().ok_or(BackupError::Stopped)
     }
 
     /// Passes a report to the engine. Most reports wait until it wakes up anyway.

@@ -138,6 +138,11 @@ impl SimulatedDisk {
         SimulatedFiles::new(self.clone(), state.process)
     }
 
+    /// Returns access for another thread of the current process.
+    pub(crate) fn current_process(&self) -> SimulatedFiles {
+        SimulatedFiles::new(self.clone(), self.state.lock().process)
+    }
+
     /// Cuts the power, and ends the process. `survives` decides which changes reach the disk.
     pub(crate) fn cut_power(&self, mut survives: impl FnMut(Unsynced) -> bool) {
         let mut state = self.state.lock();

@@ -3,6 +3,7 @@
 mod addresses;
 mod availability;
 mod backups;
+mod bases;
 mod bootstrap;
 mod catch_up;
 mod conditional_changes;

@@ -6,6 +6,7 @@ mod commands;
 mod databases;
 mod directories;
 mod keys;
+mod long_log;
 mod membership;
 mod metrics;
 mod options;

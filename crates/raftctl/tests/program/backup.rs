@@ -55,6 +55,42 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
 }
 
 #[test]
+fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
+    let site = Site::of(&[1]);
+    let server = site.start(1);
+    server.propose(1).unwrap();
+    server.snapshot().unwrap();
+    server.propose(2).unwrap();
+    site.expect("-d 1 backup monday", 0, "written and verified");
+    server.propose(4).unwrap();
+    server.propose(8).unwrap();
+    server.snapshot().unwrap();
+    assert_eq!(site.stdout("-d 1 log"), "");
+    site.expect("-d 1 backup online --base monday", 0, "written and verified");
+    server.propose(16).unwrap();
+    drop(server);
+    let base = File::open(site.path("online")).unwrap();
+    let output = site.raftctl("-d 1 backup offline --base -").stdin(base).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let log = site.stdout("log offline");
+    let lines: Vec<serde_json::Value> =
+        log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let commands: Vec<_> = lines.iter().map(|line| &line["command"]).collect();
+    assert_eq!(commands, [2, 4, 8, 16]);
+    fs::remove_dir_all(site.path("1")).unwrap();
+    let index = lines[2]["index"].as_str().unwrap();
+    let restore = format!("-d 1 restore offline --config config.json --pid 1 --before {index} --yes");
+    site.expect(&restore, 0, "This drops 2 commands");
+    let server = site.start(1);
+    assert_eq!(server.propose(0).unwrap(), 7);
+
+    site.expect("-d 1 backup later --base offline", 1, "another cluster");
+    site.expect("-d 1 backup later --base config.json", 1, "cannot use the base");
+    assert!(!site.path("later").exists());
+}
+
+#[test]
 fn a_restore_without_the_state_prepares_the_directory_for_one_kind_of_machine() {
     let site = Site::of(&[1]);
     site.start(1).propose(5).unwrap();

@@ -8,7 +8,7 @@ use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 
 use super::list::ServerList;
-use super::protocol::{Operation, Request, ResponseLine, send};
+use super::protocol::{Operation, Request, ResponseLine, receive, send};
 use super::socket::connect;
 use crate::backup::BackupInfo;
 use crate::engine::Until;
@@ -20,7 +20,6 @@ const GRACE: Duration = Duration::from_secs(3);
 
 /// How long the client waits within a backup. The server checks a whole database before it sends the last part.
 const DATA_TIMEOUT: Duration = Duration::from_secs(3_600);
-const MAX_LINE_BYTES: u64 = 16 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Operates the server that runs in a data directory. Each call makes a connection of its own.
@@ -54,6 +53,9 @@ pub enum AdminError {
     /// The writer of a backup failed.
     #[error("cannot write the backup")]
     Write(#[source] io::Error),
+    /// The reader of a base has failed.
+    #[error("cannot read the base")]
+    ReadBase(#[source] io::Error),
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents the errors of all methods")]
@@ -71,45 +73,45 @@ impl Client {
 
     /// Returns the state of the server.
     pub fn status(&self) -> Result<Status, AdminError> {
-        self.call(Operation::Status, io::sink())
+        self.call(Operation::Status)
     }
 
     /// Returns the state of all servers.
     pub fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
-        self.call(Operation::ClusterStatus, io::sink())
+        self.call(Operation::ClusterStatus)
     }
 
     /// Checks that the server is up to date in its listed role.
     pub fn ready(&self) -> Result<(), AdminError> {
-        self.call(Operation::Ready, io::sink())
+        self.call(Operation::Ready)
     }
 
     /// Checks that the cluster keeps working without the server: a quorum of the voters stays
     /// healthy and connected, and has enough free space for the commands that the cluster accepts
     /// now. See [`Replica::can_stop`](crate::Replica::can_stop).
     pub fn can_stop(&self) -> Result<(), AdminError> {
-        self.call(Operation::CanStop, io::sink())
+        self.call(Operation::CanStop)
     }
 
     /// Makes a server the leader.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), AdminError> {
-        self.call(Operation::TransferLeadership(to), io::sink())
+        self.call(Operation::TransferLeadership(to))
     }
 
     /// Returns the steps that [`reconfigure`](Self::reconfigure) would take.
     pub fn plan(&self, config: &str) -> Result<Plan, AdminError> {
-        self.call(Operation::Plan(config.to_owned()), io::sink())
+        self.call(Operation::Plan(config.to_owned()))
     }
 
     /// Changes the members to the servers listed in `config`, which is the text of a configuration
     /// file.
     pub fn reconfigure(&self, config: &str) -> Result<(), AdminError> {
-        self.call(Operation::Reconfigure(config.to_owned()), io::sink())
+        self.call(Operation::Reconfigure(config.to_owned()))
     }
 
     /// Returns the servers that the cluster lists, with every change that was committed before this call.
     pub fn server_list(&self) -> Result<ServerList, AdminError> {
-        self.call(Operation::ServerList, io::sink())
+        self.call(Operation::ServerList)
     }
 
     /// Works like [`reconfigure`](Self::reconfigure), but only if the cluster still lists the servers of `base`.
@@ -124,24 +126,44 @@ impl Client {
     ) -> Result<(), AdminError> {
         let operation =
             Operation::ReconfigureFrom { base: base.clone(), config: config.to_owned(), until };
-        self.call(operation, io::sink())
+        self.call(operation)
     }
 
     /// Makes the server write a snapshot. Returns the index of its last entry.
     pub fn snapshot(&self) -> Result<u64, AdminError> {
-        self.call(Operation::Snapshot, io::sink())
+        self.call(Operation::Snapshot)
     }
 
     /// Writes a backup with every command that was answered before this call.
     pub fn backup(&self, mut to: impl Write) -> Result<BackupInfo, AdminError> {
-        let info = self.call(Operation::Backup, &mut to)?;
+        let info = self.exchange(Operation::Backup, io::empty(), &mut to)?;
         to.flush().map_err(AdminError::Write)?;
         Ok(info)
     }
 
-    fn call<T: DeserializeOwned>(
+    /// Like [`backup`](Self::backup), but continues an earlier backup, as
+    /// [`from_directory_with_base`](crate::backup::from_directory_with_base) describes.
+    ///
+    /// If the server is [not running](AdminError::NotRunning), this has read nothing from `base`.
+    pub fn backup_with_base(
+        &self,
+        base: impl Read,
+        mut to: impl Write,
+    ) -> Result<BackupInfo, AdminError> {
+        let info = self.exchange(Operation::BackupWithBase, base, &mut to)?;
+        to.flush().map_err(AdminError::Write)?;
+        Ok(info)
+    }
+
+    fn call<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, AdminError> {
+        self.exchange(operation, io::empty(), io::sink())
+    }
+
+    /// Runs an operation that may read a base, and may write data.
+    fn exchange<T: DeserializeOwned>(
         &self,
         operation: Operation,
+        mut base: impl Read,
         mut data: impl Write,
     ) -> Result<T, AdminError> {
         let stream = connect(&self.directory, self.timeout.saturating_add(GRACE));
@@ -156,26 +178,24 @@ impl Client {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, stream);
         loop {
             match receive(&mut reader).map_err(connection_error)? {
-                ResponseLine::Data(length) => {
-                    reader
-                        .get_ref()
-                        .set_read_timeout(Some(DATA_TIMEOUT))
-                        .map_err(connection_error)?;
-                    copy(reader.by_ref().take(length), &mut data)?;
+                ResponseLine::Data(length) => copy(reader.by_ref().take(length), &mut data)?,
+                ResponseLine::ReadBase(max_bytes) => {
+                    send_base(&mut base, max_bytes, reader.get_ref())?;
                 }
                 ResponseLine::Done(result) => return Ok(result),
                 ResponseLine::Failed(reason) => return Err(AdminError::Failed(reason)),
             }
+            reader.get_ref().set_read_timeout(Some(DATA_TIMEOUT)).map_err(connection_error)?;
         }
     }
 }
 
-fn receive<T: DeserializeOwned>(from: impl BufRead) -> io::Result<ResponseLine<T>> {
-    let mut line = Vec::new();
-    if from.take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
-        return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed it"));
-    }
-    Ok(serde_json::from_slice(&line)?)
+/// Sends the next bytes of the base.
+fn send_base(base: impl Read, max_bytes: u64, mut to: impl Write) -> Result<(), AdminError> {
+    let mut bytes = Vec::new();
+    base.take(max_bytes).read_to_end(&mut bytes).map_err(AdminError::ReadBase)?;
+    send(&mut to, &bytes.len()).map_err(connection_error)?;
+    to.write_all(&bytes).map_err(connection_error)
 }
 
 /// Works like [`io::copy`], but tells the errors of the two sides apart.

@@ -1,7 +1,7 @@
 //! Runs one request of the admin socket.
 
 use std::error::Error;
-use std::io::{self, Write};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -9,20 +9,27 @@ use raft_cluster::Config;
 use serde::Serialize;
 
 use super::list::ServerList;
-use super::protocol::{Operation, Request, ResponseLine, send};
+use super::protocol::{Operation, Request, ResponseLine, receive, send};
 use crate::engine::Question;
 use crate::replica::operator::Operator;
 use crate::runtime::Shared;
+use crate::storage::Directory;
 
 /// How long an operation waits for the cluster at most, since its client may be gone.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// For how long a client may take no bytes.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the server waits for a client to take or send further bytes.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) fn handle(client: &UnixStream, request: Request, shared: &Shared, config: &Config) {
+pub(super) fn handle(
+    client: &UnixStream,
+    request: Request,
+    shared: &Shared,
+    config: &Config,
+    directory: &Directory,
+) {
     let operator = Operator { shared, config, timeout: request.timeout.min(MAX_TIMEOUT) };
-    if let Err(error) = run(client, request.operation, operator) {
+    if let Err(error) = run(client, request.operation, operator, directory) {
         let causes = std::iter::successors(Some(&*error), |&error| error.source());
         let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
         // The client cannot ask a stopped server for the reason.
@@ -45,9 +52,11 @@ fn run(
     client: &UnixStream,
     operation: Operation,
     operator: Operator,
+    directory: &Directory,
 ) -> Result<(), Box<dyn Error>> {
     client.set_nonblocking(false)?;
-    client.set_write_timeout(Some(WRITE_TIMEOUT))?;
+    client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
+    client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     let Operator { shared, timeout, .. } = operator;
     match operation {
         Operation::Status => Ok(send(client, &ResponseLine::Done(shared.status()))?),
@@ -69,6 +78,11 @@ fn run(
         }
         Operation::Snapshot => respond(client, shared.control.snapshot(timeout)),
         Operation::Backup => respond(client, shared.backup(DataFrames(client), timeout)),
+        Operation::BackupWithBase => {
+            let base = BaseReader(BufReader::new(client));
+            let to = DataFrames(client);
+            respond(client, shared.backup_with_base(base, directory.clone(), to, timeout))
+        }
     }
 }
 
@@ -91,5 +105,20 @@ impl Write for DataFrames<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Asks the client for each read. Because the two sides take turns, neither can block the other with a full buffer.
+struct BaseReader<'a>(BufReader<&'a UnixStream>);
+
+impl Read for BaseReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        send(*self.0.get_ref(), &ResponseLine::<()>::ReadBase(buffer.len() as u64))?;
+        let length: usize = receive(&mut self.0)?;
+        let Some(part) = buffer.get_mut(..length) else {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the client sends too many bytes"));
+        };
+        self.0.read_exact(part)?;
+        Ok(length)
     }
 }

@@ -42,14 +42,21 @@ pub(in crate::replica) fn serve(
     config: Config,
     threads: &mut Threads,
 ) -> io::Result<()> {
-    let socket = SocketFile::bind(directory)?;
+    let socket = SocketFile::bind(directory.clone())?;
     let stop = threads.shared().stopped.socket()?;
     let listener = Listener { socket, stop, incomplete: VecDeque::new() };
     threads.spawn("admin", listener, move |listener, shared| {
         thread::scope(|scope| {
             let clients = Vec::new();
             let running = WaitGroup::new();
-            listener.run(Handlers { scope, shared, config: &config, clients, running });
+            listener.run(Handlers {
+                scope,
+                shared,
+                config: &config,
+                directory: &directory,
+                clients,
+                running,
+            });
         });
         Ok(())
     })
@@ -73,6 +80,7 @@ struct Handlers<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     shared: &'env Shared,
     config: &'env Config,
+    directory: &'env Directory,
     clients: Vec<Weak<UnixStream>>,
     running: WaitGroup,
 }
@@ -146,13 +154,13 @@ impl Handlers<'_, '_> {
         if self.clients.len() >= limit {
             return send_failure(&stream, "the server has too many requests; try again later");
         }
-        let Self { shared, config, .. } = *self;
+        let Self { shared, config, directory, .. } = *self;
         let stream = Arc::new(stream);
         let client = Arc::clone(&stream);
         let token = self.running.token();
         let builder = thread::Builder::new().name("admin-client".to_owned());
         let started = builder.spawn_scoped(self.scope, move || {
-            handle(&client, request, shared, config);
+            handle(&client, request, shared, config, directory);
             drop(token);
         });
         match started {

@@ -1,4 +1,4 @@
-//! Reads compacted entries from the segments, for followers that are behind.
+//! Reads compacted entries from the segments, for followers that are behind and for backups with a base.
 //!
 //! # Invariant
 //!
@@ -12,7 +12,7 @@ use std::io;
 use super::batch;
 use super::segment;
 use crate::entry::{LogEntry, Terms};
-use crate::id::{Index, LogId};
+use crate::id::{Index, LogId, MemberId};
 use crate::storage::error::if_found;
 use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};
@@ -65,6 +65,40 @@ struct Bookmark {
 impl<F: Files> History<F> {
     pub(crate) fn new(files: MemberFiles<F>) -> Self {
         Self { files, bookmarks: VecDeque::new() }
+    }
+
+    pub(crate) fn of_member(directory: F, member: MemberId) -> Self {
+        Self::new(MemberFiles { directory, member })
+    }
+
+    /// Returns the least index after which the segments contain all committed entries. This reads the whole history.
+    pub(crate) fn start(&self, committed: &Terms) -> io::Result<Index> {
+        // The segments so far contain the entries after `start`, up to `end`.
+        let mut start = None;
+        let mut end = Index::ZERO;
+        for name in self.files.list()? {
+            let Name::Segment(_) = name else { continue };
+            let Some(file) = if_found(self.files.open(name))? else { continue };
+            let mut offset = segment::START;
+            while let Some(batch) = batch::read(&file, offset, self.files.member)? {
+                // `find` looks for no entry at or before the end of the log that precedes the oldest segment.
+                let start = start.get_or_insert(batch.header.last.index);
+                for entry in &batch.entries {
+                    if entry.id.index <= end || !committed.contains(entry.id) {
+                        continue;
+                    }
+                    if entry.previous_index() != end {
+                        *start = entry.previous_index().max(*start);
+                    }
+                    end = entry.id.index;
+                }
+                offset += batch.size;
+            }
+        }
+        match start {
+            Some(start) if end == committed.last() => Ok(start.min(end)),
+            _ => Ok(committed.last()),
+        }
     }
 
     /// Returns the committed entries after an index, until they reach `bytes`. Returns none if the first one is gone.

@@ -32,6 +32,27 @@ impl<M: Machine> Cluster<M> {
         result.map(|_| backup)
     }
 
+    /// Like [`backup`](Self::backup), but continues an earlier backup.
+    pub(crate) fn backup_with_base(
+        &mut self,
+        pid: Pid,
+        base: &[u8],
+    ) -> Result<Vec<u8>, BackupError> {
+        let mut backup = Vec::new();
+        if self.process(pid).is_some() {
+            let directory = self.disk(pid).current_process();
+            let source = self.running_source(pid)?;
+            // The server may delete old segments while the base is copied.
+            self.run(Duration::from_millis(10));
+            source.write_with_base(base, directory, &mut backup)?;
+        } else {
+            let directory = self.disk(pid).start_process();
+            let source = Source::stopped(directory.clone())?.require_data()?;
+            source.write_with_base(base, directory, &mut backup)?;
+        }
+        Ok(backup)
+    }
+
     fn running_source(&mut self, pid: Pid) -> Result<Source, BackupError> {
         let barrier = self.call(pid, Call::Barrier, Duration::from_secs(1));
         self.wait_for_result(barrier)

@@ -3,13 +3,13 @@
 use super::*;
 
 /// Returns servers that take a snapshot after about 25 commands, and keep about 700 of them on their disks.
-fn with_history(servers: u32) -> Scenario {
+pub(super) fn with_history(servers: u32) -> Scenario {
     let settings = Settings { history_bytes: 100_000, ..small_log() };
     Scenario::with(servers, settings, Recorder::default)
 }
 
 /// Writes commands in groups, so that the servers take several snapshots.
-fn write_slowly(cluster: &mut Scenario, server: Pid, ids: std::ops::Range<u64>) {
+pub(super) fn write_slowly(cluster: &mut Scenario, server: Pid, ids: std::ops::Range<u64>) {
     for first in ids.clone().step_by(20) {
         let group = first..ids.end.min(first + 20);
         cluster.write(server, group.map(|id| Command::sized(id, 100)));

@@ -1,6 +1,7 @@
 //! How much of its disk a database takes.
 
 use super::*;
+use crate::backup::forgery::entries;
 use crate::backup::{RestoreOptions, commands};
 use crate::disk::Checkpoints;
 use crate::machine::StoredSnapshot;
@@ -262,6 +263,31 @@ fn a_backup_has_the_applied_part_of_a_batch_although_the_log_lacks_it() {
     cluster.try_start(ONE).unwrap();
     // Every second command of the batch appends an id.
     assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+}
+
+#[test]
+fn a_shortened_batch_at_the_end_of_a_base_is_read_again() {
+    let mut cluster = crowded(3, 600_000);
+    let earlier = cluster.backup(ONE).unwrap();
+    cluster.server(THREE).disk_delay = FOREVER;
+    rewrite_rows(&mut cluster, 64);
+    cluster.run(millis(100));
+    cluster.kill(THREE);
+    checkpoint(&mut cluster, ONE);
+    let end = verify(&cluster.backup(ONE).unwrap()[..]).unwrap();
+    assert_eq!(end.snapshot, end.index, "the batch must come from the history");
+
+    // The checkpoint of the first base includes the beginning of the batch. That of the second one is older.
+    for base in [cluster.backup(THREE), cluster.backup_with_base(THREE, &earlier)] {
+        let base = base.unwrap();
+        let shortened = entries(&base).pop().unwrap();
+        assert!((1..2 * u64::from(ROWS)).contains(&shortened.payload.width()));
+        let backup = cluster.backup_with_base(ONE, &base).unwrap();
+        let mut restored = start(1, settings());
+        restored.rebuild(&file([ONE]), ONE, &backup);
+        restored.try_start(ONE).unwrap();
+        assert_has(&mut restored, ONE, 128);
+    }
 }
 
 #[test]
