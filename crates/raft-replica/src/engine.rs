@@ -743,8 +743,8 @@ impl Engine {
         if self.space.wants_snapshot(&self.snapshots) {
             self.snapshots.hurry();
         }
-        if let Some(interval) = self.space.trim_interval() {
-            self.snapshots.trim(interval, &mut self.output);
+        if let Some(schedule) = self.space.trim_schedule() {
+            self.snapshots.trim(schedule, &mut self.output);
         }
         if let Some(free_space) = self.space.poll_report() {
             self.router

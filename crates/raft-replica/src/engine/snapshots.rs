@@ -19,6 +19,7 @@ use self::receiver::SnapshotReceiver;
 use self::scrub::Scrub;
 use self::sender::{SnapshotSender, Transferred};
 use self::trim::Trim;
+pub(super) use self::trim::TrimSchedule;
 use super::output::{ApplyJob, LogJob, Output, ReadJob, Receipt, SnapshotJob, WrittenSnapshot};
 use super::packet::{Chunk, ChunkResult, Content};
 use super::routing::Router;
@@ -278,8 +279,8 @@ impl SnapshotCoordinator {
     }
 
     /// Frees the space of deleted data, at most once in each interval.
-    pub(super) fn trim(&mut self, interval: Duration, output: &mut Output) {
-        if !self.trim.is_due(interval) || self.compaction.is_writing() {
+    pub(super) fn trim(&mut self, schedule: TrimSchedule, output: &mut Output) {
+        if !self.trim.is_due(schedule.interval) || self.compaction.is_writing() {
             return;
         }
         match self.compaction.latest() {
@@ -288,7 +289,9 @@ impl SnapshotCoordinator {
                 output.snapshots.push(SnapshotJob::Trim);
             }
             // A few deletions can free much space, so they must not wait until a snapshot is due.
-            _ => self.hurry(),
+            _ if schedule.needs_space => self.hurry(),
+            // A snapshot would gain space that nobody needs, and would remove the latest commands from the next backup.
+            _ => {}
         }
     }
 

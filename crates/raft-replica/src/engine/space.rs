@@ -17,7 +17,7 @@ use super::packet::FreeSpace;
 use super::refusal::Refusal;
 use super::routing::Router;
 use super::settings::Settings;
-use super::snapshots::{Compaction, SnapshotCoordinator};
+use super::snapshots::{Compaction, SnapshotCoordinator, TrimSchedule};
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
@@ -135,10 +135,13 @@ impl Space {
         self.disk.reserved_bytes()
     }
 
-    /// Returns how long this server waits between two trims, if there is anything to trim.
-    pub(super) fn trim_interval(&self) -> Option<Duration> {
+    /// Returns how urgently this server trims its database, if it has one.
+    pub(super) fn trim_schedule(&self) -> Option<TrimSchedule> {
         let timeouts = self.disk.trim_interval_timeouts()?;
-        Some(self.settings.election_timeouts(timeouts))
+        Some(TrimSchedule {
+            interval: self.settings.election_timeouts(timeouts),
+            needs_space: !self.is_disk_ample() || self.disk.lacks_space_for_transfer(),
+        })
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {

@@ -12,6 +12,15 @@ const RETRY: u32 = 10;
 /// How many election timeouts a trim waits for an old read before it tries again.
 const POSTPONEMENT: u32 = 2;
 
+/// How urgently a server trims its database.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct TrimSchedule {
+    /// The time between two trims.
+    pub interval: Duration,
+    /// The server warns about its free space, so a trim is worth an early snapshot.
+    pub needs_space: bool,
+}
+
 /// Allows one trim for each snapshot, since only a snapshot frees the space of deleted data.
 #[derive(Debug, Default)]
 pub(super) struct Trim {

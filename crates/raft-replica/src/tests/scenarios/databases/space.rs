@@ -108,9 +108,9 @@ fn a_server_that_starts_on_a_full_disk_returns_its_free_pages_before_it_replays_
 
 #[test]
 #[ignore = "slow; `.ci/run` runs it"]
-fn deleted_rows_return_their_space_without_an_operator() {
-    // The first disk is full enough for the warning, while the second one is mostly empty.
-    for (free_bytes, wait) in [(270_000, seconds(15)), (5_000_000, seconds(1_250))] {
+fn deleted_rows_return_their_space_without_an_operator_if_the_server_warns_about_space() {
+    // The first disk is low on space. The second one only lacks the space for a transfer.
+    for (free_bytes, wait) in [(270_000, seconds(15)), (1_000_000, seconds(1_250))] {
         let mut cluster = crowded(1, free_bytes);
         // A disk that is low on space first reclaims the pages that were free all along.
         cluster.run(seconds(6));
@@ -121,6 +121,26 @@ fn deleted_rows_return_their_space_without_an_operator() {
         let has_shrunk = |cluster: &Databases| cluster.disk(ONE).used_space() < before - 1_000_000;
         assert!(cluster.run_until(wait, has_shrunk), "{cluster:#?}");
     }
+}
+
+#[test]
+#[ignore = "slow; `.ci/run` runs it"]
+fn a_mistake_on_a_quiet_server_with_ample_space_stays_in_its_backups_until_a_checkpoint_is_due() {
+    let mut cluster = crowded(1, 5_000_000);
+    // The second trim finds nothing new, so it stays due.
+    cluster.run(2 * FIRST_TRIM);
+    let before = cluster.disk(ONE).used_space();
+    let ticket = cluster.propose(ONE, Command::DropBallast);
+    assert!(cluster.wait(ticket).is_some());
+    for wait in [seconds(2), FIRST_TRIM] {
+        cluster.run(wait);
+        let backup = cluster.backup(ONE).unwrap();
+        assert_eq!(commands(&backup[..]).unwrap().count(), 1, "after {wait:?}");
+    }
+
+    checkpoint(&mut cluster, ONE);
+    cluster.run(seconds(1));
+    assert!(cluster.disk(ONE).used_space() < before - 1_000_000, "{cluster:#?}");
 }
 
 #[test]
