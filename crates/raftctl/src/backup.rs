@@ -37,7 +37,12 @@ pub enum Content {
     WithBase(File),
 }
 
-pub fn write(client: &Client, to: &Location, existing: Existing, content: &Content) -> Result<Outcome> {
+pub fn write(
+    client: &Client,
+    to: &Location,
+    existing: Existing,
+    content: &Content,
+) -> Result<Outcome> {
     match to {
         Location::Standard => write_stdout(client, content),
         Location::File(path) => write_file(client, path, existing, content),
@@ -56,7 +61,12 @@ fn write_stdout(client: &Client, content: &Content) -> Result<Outcome> {
 }
 
 /// Writes a file, reads it again, and only then gives it its name.
-fn write_file(client: &Client, path: &Path, existing: Existing, content: &Content) -> Result<Outcome> {
+fn write_file(
+    client: &Client,
+    path: &Path,
+    existing: Existing,
+    content: &Content,
+) -> Result<Outcome> {
     let cannot_write = || format!("cannot write {}", path.display());
     let new = NewFile::create(path, existing).with_context(cannot_write)?;
     let mut file = new.file();

@@ -5,7 +5,7 @@
 //!
 //! | role | modules |
 //! |---|---|
-//! | what happens | `clients`, `retries`, `faults`, `storm`, `operator`, `releases`, `backups`, `bootstrap` |
+//! | what happens | `clients`, `retries`, `faults`, `storm`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
 //! | what must happen after them | `recovery`, `health`, `space` |
@@ -18,6 +18,7 @@
 //! | `SIMULATION_TRACE` | if it is 1, prints all packets and the actions of the operator |
 
 mod backups;
+mod bases;
 mod bootstrap;
 mod clients;
 mod corruption;
@@ -166,6 +167,7 @@ fn exercise(
 
     await_recovery(site, health::check_status);
     check_restarts(site);
+    operator.prepare_undo(site);
     match random.u8(..16) {
         0 => destroy_a_majority(site, random),
         1..4 => await_recovery(site, health::check_idleness),

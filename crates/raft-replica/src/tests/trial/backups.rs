@@ -8,11 +8,12 @@ use std::time::SystemTime;
 use redb::ReadableDatabase;
 use redb::backends::FileBackend;
 
+use super::bases::Bases;
 use super::durability::recover;
 use super::faults::wrong_clock;
 use super::model::Model;
 use super::*;
-use crate::backup::forgery::forge;
+use crate::backup::forgery::{entries, forge};
 use crate::backup::{self, BackupError, BackupInfo, RestoreOptions, RestoreTime, Source, verify};
 use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
@@ -30,32 +31,65 @@ pub(super) struct Backup {
     model: Model,
     /// The calls of the state machine that a restore must repeat exactly, as far as they have happened.
     calls: BTreeMap<u64, Entry>,
+    has_base: bool,
 }
 
 /// The backups of all clusters of a trial, and the fencing tokens that these clusters issued.
 #[derive(Default)]
 pub(super) struct Archive {
     backups: Vec<Backup>,
+    pub bases: Bases,
     greatest_token: u64,
     /// A restore used a clock that was ahead, so later tokens need not be above all earlier ones.
     was_clock_ahead: bool,
+}
+
+/// A backup that has just begun.
+#[derive(Clone, Copy)]
+struct Attempt {
+    pid: Pid,
+    is_running: bool,
+    /// How many commands the clients have seen.
+    seen: usize,
+    has_base: bool,
+}
+
+impl Attempt {
+    fn begin(site: &Site, pid: Pid) -> Self {
+        let is_running = site.cluster.process(pid).is_some();
+        let seen = site.checks.borrow().history.seen();
+        Self { pid, is_running, seen, has_base: false }
+    }
 }
 
 impl Archive {
     /// Backs up a server, unless a fault prevents that.
     pub(super) fn back_up(&mut self, site: &mut Site, pid: Pid) {
         use BackupError::{Directory, NoData, Stopped, TimedOut};
-        let is_running = site.cluster.process(pid).is_some();
-        let seen = site.checks.borrow().history.seen();
+        let attempt = Attempt::begin(site, pid);
         let bytes = match site.cluster.backup(pid) {
             Err(Directory(_) | NoData(_) | Stopped | TimedOut) => return,
             result => result.unwrap(),
         };
+        self.check_and_keep(site, attempt, bytes);
+    }
+
+    /// Continues an earlier backup at a server, if there is one and the server can.
+    pub(super) fn back_up_with_base(&mut self, site: &mut Site, pid: Pid, random: &mut Rng) {
+        let Some(base) = self.bases.choose(random) else { return };
+        let attempt = Attempt { has_base: true, ..Attempt::begin(site, pid) };
+        let Some(bytes) = base.continue_at(site, pid) else { return };
+        self.check_and_keep(site, attempt, bytes);
+    }
+
+    fn check_and_keep(&mut self, site: &Site, attempt: Attempt, bytes: Vec<u8>) {
+        let Attempt { pid, is_running, seen, has_base } = attempt;
         let info = verify(&bytes[..]).unwrap();
         let end = LogId { term: Term(info.term), index: Index(info.index) };
         let checks = site.checks.borrow();
-        // A backup ends inside a batch only if its checkpoint does, and the log lacks that batch.
-        let last = if info.index == info.snapshot { checks.safety.whole_entry(end) } else { end };
+        // A backup ends inside a batch only if the server's checkpoint does, and its log lacks that batch.
+        let may_be_shortened = has_base || info.index == info.snapshot;
+        let last = if may_be_shortened { checks.safety.whole_entry(end) } else { end };
         let is_committed = checks.safety.is_committed(last);
         assert!(is_committed || !is_running, "a backup has uncommitted entries");
         // A corrupt directory may end before the first entry of its cluster.
@@ -70,6 +104,7 @@ impl Archive {
             check_directory(site, pid, &info, &model);
         }
         check_info(&info, &model);
+        assert!(model.log().ends_with(&entries(&bytes)), "a backup contains other entries");
         let snapshot = Index(info.snapshot);
         let listed = backup::commands(&bytes[..]).unwrap().map(Result::unwrap);
         let listed: Vec<_> = listed.map(|command| (command.index, command.time)).collect();
@@ -78,7 +113,8 @@ impl Archive {
             check_export(&bytes, &model, &listed);
         }
         let calls = if is_committed { site.record.lock().clone() } else { BTreeMap::new() };
-        self.backups.push(Backup { bytes, snapshot, model, calls });
+        self.bases.add(bytes.clone());
+        self.backups.push(Backup { bytes, snapshot, model, calls, has_base });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -88,7 +124,9 @@ impl Archive {
     /// Gives up a cluster, and restores any backup on new machines. The checks continue from that backup.
     pub(super) fn restore(&mut self, old: &Site, retries: &mut Retries, random: &mut Rng) -> Site {
         self.greatest_token = self.greatest_token.max(old.checks.borrow().model.token());
-        let backup = random.choice(&self.backups).unwrap();
+        let with_base =
+            self.backups.iter().rfind(|backup| backup.has_base).filter(|_| random.bool());
+        let backup = with_base.or_else(|| random.choice(&self.backups)).unwrap();
         let extent = backup.choose_extent(old.cluster.machine_kind(), random);
         let record = Record::default();
         record.lock().clone_from(&backup.calls);
@@ -143,6 +181,7 @@ impl Backup {
         let (options, end) = match (random.u8(..8), random.choice(&commands)) {
             (0, _) => (whole.without_state(machine), 0),
             (1..4, Some(&(token, _))) => (whole.before(token), token),
+            (4..7, Some(&(token, _))) if self.has_base => (whole.before(token), token),
             _ => (whole, u64::MAX),
         };
         let kept = self.model.before(end);

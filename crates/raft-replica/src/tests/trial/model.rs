@@ -119,6 +119,10 @@ impl Model {
         }
     }
 
+    pub(super) fn log(&self) -> &[LogEntry] {
+        &self.log
+    }
+
     /// Returns the state before an `Entry::index`, which may be in the middle of a batch.
     pub(super) fn before(&self, token: u64) -> Self {
         let mut model = Self::new(self.limits);

@@ -43,11 +43,13 @@ enum Action {
     PromoteOrDemote,
     PromoteOrDemoteFromOldList,
     BackUp,
+    BackUpWithBase,
+    KeepDoubtfulBases,
     Compact,
 }
 
 /// Each seed chooses some of these groups.
-const GROUPS: [&[Action]; 15] = {
+const GROUPS: [&[Action]; 17] = {
     use Action::*;
     [
         &[Add, Add, Remove, Replace],
@@ -64,6 +66,8 @@ const GROUPS: [&[Action]; 15] = {
         &[PromoteOrDemote, PromoteOrDemote, PromoteOrDemoteFromOldList],
         &[Add, PromoteOrDemote, BackUp],
         &[BackUp],
+        &[BackUp, BackUpWithBase, BackUpWithBase],
+        &[KeepDoubtfulBases, KeepDoubtfulBases, BackUpWithBase],
         &[Compact, Compact, BackUp],
     ]
 };
@@ -150,12 +154,26 @@ impl Operator {
                 }
                 self.archive.back_up(site, pid);
             }
+            Action::BackUpWithBase => {
+                if self.random.u8(..4) == 0 {
+                    site.cluster.crash(pid);
+                }
+                self.archive.back_up_with_base(site, pid, &mut self.random);
+            }
+            Action::KeepDoubtfulBases => self.archive.bases.add_doubtful(site),
             Action::Compact => self.compact(&mut site.cluster, pid),
         }
         // Otherwise the server starts later, and a fault may interrupt that.
         if self.random.u8(..4) != 0 {
             site.cluster.supervise(pid);
         }
+    }
+
+    /// Continues an earlier backup after the faults, when the cluster has settled which entries are committed.
+    pub(super) fn prepare_undo(&mut self, site: &mut Site) {
+        let running: Vec<Pid> = site.cluster.running().collect();
+        let pid = self.random.choice(running).unwrap();
+        self.archive.back_up_with_base(site, pid, &mut self.random);
     }
 
     /// Copies a file to most servers, and calls `reconfigure` on any one. Often does not wait for the result.
