@@ -27,7 +27,7 @@ mod commands;
 mod cut;
 mod error;
 #[cfg(feature = "redb")]
-mod export;
+pub(crate) mod export;
 #[cfg(all(test, feature = "testing"))]
 pub(crate) mod forgery;
 mod format;
@@ -56,6 +56,8 @@ pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
 use crate::data_directory;
 pub use crate::id::MachineKind;
+use crate::machine::RequestLimits;
+pub use crate::machine::{CommandOutcome, Rehearsal};
 pub use crate::storage::Compacted;
 use crate::storage::Directory;
 
@@ -166,9 +168,12 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 
 /// Returns the commands that follow the snapshot of a backup. It reads the backup as it goes, and holds one batch at a time.
 ///
-/// The list has each attempt of a command with a request id, although at most one of them was applied. It omits commands
-/// that failed with [`NotUpgraded`](crate::ProposeError::NotUpgraded). The backup of a stopped server may end with commands
-/// that were never committed.
+/// The list includes retries and refused commands. To tell their [outcome](LoggedCommand::outcome), this function replays
+/// the table of request ids. A machine on disk keeps that table in its database, which is therefore copied to a file in the
+/// [temporary directory](std::env::temp_dir). The outcomes may be wrong after a command that deletes this table.
+///
+/// The backup of a stopped server may end with commands that were never committed. They get the outcome that they would
+/// have after a restore.
 ///
 /// ```no_run
 /// use std::fs::File;
@@ -182,9 +187,9 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 ///
 /// # Errors
 ///
-/// As for [`verify`]. The iterator returns the intact commands first, and then the error.
+/// As for [`verify`], and if the temporary file cannot be written. The iterator returns the intact commands first, and then the error.
 pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
-    LoggedCommands::new(from)
+    LoggedCommands::new(from, RequestLimits::default())
 }
 
 /// Exports the database in a backup as a plain [`redb`] file, overwriting the given file. That file
@@ -210,7 +215,7 @@ pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
 /// [written](BackupError::Export). Discard the file then.
 #[cfg(feature = "redb")]
 pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupError> {
-    export::export(from, to)
+    export::export(from, to, RequestLimits::default())
 }
 
 /// Fills an empty or missing directory for server `pid`, which becomes the first server of a new

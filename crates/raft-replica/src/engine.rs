@@ -188,7 +188,6 @@ impl Engine {
         &self.settings
     }
 
-    #[cfg(feature = "testing")]
     pub(crate) fn raft(&self) -> &Raft {
         &self.raft
     }

@@ -10,6 +10,8 @@ mod feed;
 pub(crate) mod host;
 pub(crate) mod item;
 mod outcomes;
+mod rehearsal;
+mod request_replay;
 pub(crate) mod requests;
 mod responses;
 mod sessions;
@@ -22,7 +24,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::applier::{Applied, Applier, Deadline};
+pub(crate) use self::applier::{Applied, Applier, Deadline, FailedCommand};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
 pub(crate) use self::error::MachineError;
@@ -30,6 +32,9 @@ pub use self::feed::{EventId, Feed, Gone, InvalidEventId};
 pub use self::host::Machine;
 pub(crate) use self::host::{Captured, DynMachine, Host};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
+pub use self::rehearsal::Rehearsal;
+pub use self::request_replay::CommandOutcome;
+pub(crate) use self::request_replay::RequestReplay;
 pub(crate) use self::requests::{RequestLimits, is_from_the_future};
 pub(crate) use self::sessions::{Sessions, TooOld};
 #[cfg(test)]

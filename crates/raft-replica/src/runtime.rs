@@ -217,7 +217,11 @@ fn apply_entries<F: Files>(
             Ok(_) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => continue,
         };
-        let ApplyResult { report, outcomes } = apply.run(job)?;
+        let result = apply.run(job);
+        if let Some(command) = apply.failed_command() {
+            shared.commands.blame(command);
+        }
+        let ApplyResult { report, outcomes } = result?;
         // This comes first, so that no caller gets a response or ends a barrier, and then sees an earlier index.
         if let JobResult::Applied(applied) = &report {
             shared.changes.handle_applied(applied.index);

@@ -55,7 +55,7 @@ pub(crate) use open::{Opened, Owner, Recovered, open};
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::files::SnapshotFiles;
 pub(crate) use snapshots::{
-    Incoming, Outgoing, Pieces, SharedStore, SnapshotContent, Verified, piece,
+    Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified, piece,
 };
 
 /// Returns the last cluster that the files of a member name.

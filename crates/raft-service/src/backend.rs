@@ -8,9 +8,10 @@ use std::time::SystemTime;
 
 use crossbeam_channel::Receiver;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{CheckError, Event, ExitReport, Pending, Replica, RequestId};
+use raft_replica::{CheckError, Event, ExitReport, Pending, ProposeError, Replica, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::field;
 
 use crate::any_service::AnyService;
 use crate::caller::Caller;
@@ -74,6 +75,24 @@ pub(crate) struct Evaluation {
     pub bytes: Vec<u8>,
 }
 
+/// The request that a command came from. The log of the cluster does not record callers.
+struct Origin {
+    caller: Caller,
+    id: Option<RequestId>,
+}
+
+impl Origin {
+    /// Names the caller of a command that stopped the server, so that the operator can revoke its token.
+    fn log_failure(&self, index: u64) {
+        tracing::error!(
+            caller = self.caller.name(),
+            request_id = self.id.map(field::display),
+            index = %index,
+            "`apply` failed at the command of this request"
+        );
+    }
+}
+
 impl<S: AnyService> Backend for Replica<S> {
     fn submit(
         &self,
@@ -93,7 +112,8 @@ impl<S: AnyService> Backend for Replica<S> {
             };
             Ok(pending)
         })?;
-        Ok(Box::pin(encode_response(pending, command.format)))
+        let origin = Origin { caller: caller.clone(), id };
+        Ok(Box::pin(encode_response(pending, command.format, origin)))
     }
 
     fn authorize(&self, caller: &Caller, query: &Payload) -> Result<(), Failure> {
@@ -153,12 +173,18 @@ impl<S: AnyService> Backend for Replica<S> {
 fn encode_response<R: Serialize + DeserializeOwned>(
     mut pending: Pending<R>,
     format: Format,
+    origin: Origin,
 ) -> impl Future<Output = Result<Committed<Vec<u8>>, Failure>> + Send {
     poll_fn(move |cx| {
         // The user's code runs only once there is a response: the poll decodes it.
         let step = catch_panic(|| match Pin::new(&mut pending).poll(cx) {
             Poll::Pending => Ok(Poll::Pending),
-            Poll::Ready(Err(error)) => Ok(Poll::Ready(Err(error.into()))),
+            Poll::Ready(Err(error)) => {
+                if let (ProposeError::Stopped, Some(index)) = (&error, pending.index()) {
+                    origin.log_failure(index);
+                }
+                Ok(Poll::Ready(Err(error.into())))
+            }
             Poll::Ready(Ok(response)) => {
                 let response = format.encode(&response)?;
                 Ok(Poll::Ready(Ok(Committed { response, index: pending.index() })))

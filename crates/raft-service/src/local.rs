@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{panic, thread};
 
 use raft_process::{ReplicaSettings, STDOUT};
-use raft_replica::backup::{RestoreOptions, RestoreTime};
+use raft_replica::backup::{Rehearsal, RestoreOptions, RestoreTime};
 use raft_replica::{Config, Pid, ReadError, Replica, SecretKey, ServerEntry};
 use serde::Serialize;
 use serde_json::json;
@@ -32,7 +32,9 @@ pub(crate) struct LocalOptions {
     /// Run N temporary servers on this machine, and print `curl` commands to try
     #[arg(long, value_name = "N", required = false, value_parser = clap::value_parser!(u16).range(1..=9))]
     local: u16,
-    /// Start the temporary servers from a backup. They run no workers
+    /// Start the temporary servers from a backup, and print a checksum of the responses to its commands
+    ///
+    /// The servers run no workers, and no deadlines after the end of the backup.
     #[arg(long, value_name = "FILE", requires = "local")]
     from: Option<PathBuf>,
     /// Leave out the entry of the backup with this index, and all later ones
@@ -47,7 +49,11 @@ pub(crate) fn run<S: AnyService>(
     mut extensions: Extensions<S>,
 ) -> Result<(), Error> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
-    let plan = plan(options.local, directory.path())?;
+    let mut plan = plan(options.local, directory.path())?;
+    let rehearsal = options.from.is_some().then(Rehearsal::new);
+    for settings in &mut plan {
+        settings.rehearsal.clone_from(&rehearsal);
+    }
     if let Some(backup) = &options.from {
         restore(backup, options.before, &plan[0].replica)?;
         // A worker would deliver the outbox of the real cluster again.
@@ -85,6 +91,9 @@ pub(crate) fn run<S: AnyService>(
         let threads: Result<Vec<_>, _> = servers.into_iter().map(start).collect();
         let is_ready = threads.is_ok() && replicas.iter().all(|replica| catches_up(replica));
         if is_ready {
+            if let Some(rehearsal) = &rehearsal {
+                STDOUT.print(describe(rehearsal));
+            }
             STDOUT.print(text);
         } else {
             // The scope waits for the servers that still run.
@@ -165,7 +174,7 @@ fn settings(
         access,
         drain: Duration::ZERO,
     };
-    Settings { replica, http }
+    Settings { replica, http, rehearsal: None }
 }
 
 /// Leaves out repetitions, and values that JSON cannot express.
@@ -174,6 +183,13 @@ fn to_json(values: impl Iterator<Item = impl Serialize>) -> Vec<String> {
         values.filter_map(|value| serde_json::to_string(&value).ok()).collect();
     bodies.dedup();
     bodies
+}
+
+/// The runbook compares this line between two programs.
+fn describe(rehearsal: &Rehearsal) -> String {
+    let commands = rehearsal.commands();
+    let checksum = rehearsal.checksum();
+    format!("replayed commands: {commands}, checksum of their responses: {checksum:016x}")
 }
 
 fn introduction(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raft_process::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use raft_replica::Pid;
+use raft_replica::backup::Rehearsal;
 
 use crate::api::{Access, Tokens};
 use crate::error::{Context, Error};
@@ -48,6 +49,8 @@ pub struct Options {
 pub(crate) struct Settings {
     pub replica: ReplicaSettings,
     pub http: HttpSettings,
+    /// The server belongs to a local copy of a backup.
+    pub rehearsal: Option<Rehearsal>,
 }
 
 pub(crate) struct HttpSettings {
@@ -99,7 +102,7 @@ impl Options {
             }
         }
         let http = self.http_settings(&addresses)?;
-        Ok(Settings { replica, http })
+        Ok(Settings { replica, http, rehearsal: None })
     }
 
     fn http_settings(&self, addresses: &Addresses) -> Result<HttpSettings, Error> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use raft_process::{Reloader, ReplicaSettings};
+use raft_replica::backup::Rehearsal;
 use raft_replica::{Pid, Replica};
 
 use crate::any_service::AnyService;
@@ -89,10 +90,10 @@ impl<S: AnyService> Server<S> {
         api: &ApiSettings,
         state: S,
     ) -> Result<Self, Error> {
-        let Settings { replica: own, http } = settings;
+        let Settings { replica: own, http, rehearsal } = settings;
         let credentials = Credentials::new(http.certificate.as_ref(), &http.access);
         let frontend = Frontend::new(http.socket, http.certificate, http.monitoring_socket)?;
-        let replica = Arc::new(start_replica(&own, state)?);
+        let replica = Arc::new(start_replica(&own, rehearsal.as_ref(), state)?);
         let api = Api::start(Arc::clone(&replica) as _, &own.config, http.access, api)?;
         let reloader = credentials.follow(api.metrics().clone())?;
         let http =
@@ -198,7 +199,11 @@ impl<S: AnyService> fmt::Debug for Server<S> {
     }
 }
 
-fn start_replica<S: AnyService>(settings: &ReplicaSettings, state: S) -> Result<Replica<S>, Error> {
+fn start_replica<S: AnyService>(
+    settings: &ReplicaSettings,
+    rehearsal: Option<&Rehearsal>,
+    state: S,
+) -> Result<Replica<S>, Error> {
     let ReplicaSettings { config, pid, directory, is_join_only, leader_priority, secret_key } =
         settings;
     let mut builder = Replica::builder(config, *pid, directory).leader_priority(*leader_priority);
@@ -207,6 +212,9 @@ fn start_replica<S: AnyService>(settings: &ReplicaSettings, state: S) -> Result<
     }
     if let Some(key) = secret_key {
         builder = builder.secret_key(key.clone());
+    }
+    if let Some(rehearsal) = rehearsal {
+        builder = builder.rehearsal(rehearsal);
     }
     builder.start(state).context(format_args!("cannot start server {pid}"))
 }

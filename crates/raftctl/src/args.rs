@@ -138,9 +138,10 @@ Examples:
     Restore(Restore),
     /// Print the commands in a backup or a data directory, as lines of JSON
     ///
-    /// Only the commands after the latest snapshot are left. Each line has the fields `index`, `time`, `request_id` and
-    /// `command`. The index is a string, because jq rounds large numbers. Of several lines with one request id, at most one
-    /// was applied. The exit status is 1 if the input is corrupt, after the intact commands were printed.
+    /// Only the commands after the latest snapshot are left. Each line has the fields `index`, `time`, `request_id`,
+    /// `outcome` and `command`. The index is a string, because jq rounds large numbers. The outcome is `applied`, `retry` or
+    /// `refused`, and only applied commands changed the state. The exit status is 1 if the input is corrupt, after the
+    /// intact commands were printed.
     #[command(after_help = "\
 Examples:
   raftctl log monday.backup --from 93 | head -1

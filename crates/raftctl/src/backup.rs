@@ -123,7 +123,12 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     if let Some(index) = before {
         let noun = if dropped == 1 { "command" } else { "commands" };
         note(format_args!(
-            "This drops {dropped} {noun} from index {index} on. Their effects are lost, even if their clients got a response."
+            "This drops {dropped} applied {noun} from index {index} on. Their effects are lost, even if their clients got a \
+             response."
+        ));
+        note(format_args!(
+            "Any deadlines that fired from there on will run again. Their events get new ids, so a receiver cannot tell \
+             that they are duplicates."
         ));
         if !args.yes {
             ask("dropping commands needs --yes; nothing was changed")?;

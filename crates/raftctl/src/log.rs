@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::str;
 
 use anyhow::{Context, Result};
-use raft_replica::backup::{self, LoggedCommand};
+use raft_replica::backup::{self, CommandOutcome, LoggedCommand};
 use serde_json::json;
 use serde_json::ser::{CompactFormatter, Formatter};
 
@@ -50,8 +50,15 @@ fn line(logged: &LoggedCommand) -> String {
     // The library refuses a backup with times that this format cannot represent.
     let time = humantime::format_rfc3339_micros(logged.time);
     let request_id = json!(logged.request_id);
+    let outcome = match logged.outcome {
+        CommandOutcome::Applied => "applied",
+        CommandOutcome::Retry => "retry",
+        CommandOutcome::Refused => "refused",
+    };
     let content = content(&logged.command);
-    format!(r#"{{"index":"{index}","time":"{time}","request_id":{request_id},{content}}}"#)
+    format!(
+        r#"{{"index":"{index}","time":"{time}","request_id":{request_id},"outcome":"{outcome}",{content}}}"#
+    )
 }
 
 /// Returns the last field of a line.

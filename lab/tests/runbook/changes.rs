@@ -1,26 +1,23 @@
 //! The procedures for a faulty command and for a new program, while clients write and retry.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
 use harness::poll;
-use lab::jobs::{Command, Jobs};
+use lab::jobs::Command;
 use raft_client::{Error, ProposeError};
 
-use crate::site::Site;
-
-type Client = raft_client::Client<Command, u64, (), Jobs>;
+use crate::queue::{
+    CORRECTED, Client, ON_DISK, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue,
+};
+use crate::site::{Site, procedure};
 
 /// The headings of the runbook that only this module follows.
 pub const HEADINGS: [&str; 5] =
-    ["Find the command", "Stop and review", "Go back", "Rehearse an upgrade", "Move to disk"];
-
-const SHOP: &str = "the-token-of-the-shop";
-const SCRIPT: &str = "the-token-of-a-faulty-script";
+    ["Find the command", "Stop and review", "Go back", "Rehearse the fix", "Move to disk"];
 
 /// Limits each client to 50 writes per second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,7 +32,7 @@ post "$1/v1/query" -d null | jq '{Import: .}' | new /v1/command -H "Idempotency-
 
 #[test]
 fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command() {
-    with_queue(|site, load| {
+    with_load(|site, load| {
         let poison = Command::Enqueue { name: "poison".into(), delay_seconds: u64::MAX };
         let retried = poison.clone();
         let retrying_client = thread::spawn(move || propose_until_final(&client(SHOP), &retried));
@@ -48,7 +45,7 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
         assert!(replay.contains(&format!("has panicked at entry {index}")), "{replay}");
 
         site.run(&format!("sed -i /{SCRIPT}/d clients/tokens"));
-        let review = go_back(site, &index);
+        let review = go_back(site, &format!("index={index}"));
         assert!(review.contains(r#""delay_seconds":18446744073709551615"#), "{review}");
 
         assert_eq!(code_of(retrying_client.join().unwrap()), "expired");
@@ -58,38 +55,68 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
 }
 
 #[test]
-fn undoing_a_mistake_loses_only_the_commands_that_it_lists() {
-    with_queue(|site, load| {
-        // After this restore, the index of a command differs from its position in the log.
-        site.run("stop_and_back_up; restore");
-        load.await_further_writes();
-        let mistake = client(SCRIPT).propose(&Command::Clear).unwrap();
-        load.await_further_writes();
+fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehearsal() {
+    with_load(|site, load| {
+        site.run("take_snapshots");
+        let poison = Command::Enqueue { name: "poison".into(), delay_seconds: u64::MAX };
+        let retrying_client = thread::spawn(move || propose_until_final(&client(SCRIPT), &poison));
+        let index = index_of_panic(site);
+        let logs = poll("the caller", || logs(site), |logs| logs.contains(r#"caller="script""#));
+        assert!(!logs.contains(r#"caller="shop""#), "{logs}");
 
+        let rehearsal = format!("index={index}\n{}", procedure("Rehearse the fix"));
+        stage_release(site, WRONG_IDS);
+        let errors = site.run_to_failure(&rehearsal);
+        assert!(errors.contains("the programs respond differently"), "{errors}");
+        site.run("cp $name.old $name");
+        let errors = site.run_to_failure(&rehearsal);
+        assert!(errors.contains(&format!("panicked at entry {index}")), "{errors}");
+        site.run(&format!("cp '{CORRECTED}' $name"));
+        site.run(&rehearsal);
+
+        site.follow("Install the fix");
+        assert_eq!(retrying_client.join().unwrap().unwrap().to_string(), index);
+        assert_eq!(load.missing_jobs(), BTreeSet::new());
+    });
+}
+
+#[test]
+fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
+    with_load(|site, load| {
+        // After this restore, the index of a command differs from its position in the log.
+        site.run("stop_and_back_up; restore; back_up 2; cp latest.backup monday.backup");
+        load.await_further_writes();
+        let script = client(SCRIPT);
+        let id = script.new_id().unwrap();
+        let retried = Command::Enqueue { name: "retried".into(), delay_seconds: 60 };
+        script.propose_once(id, &retried).unwrap();
+        let mistake = script.propose(&Command::Clear).unwrap();
+        script.propose_once(id, &retried).unwrap();
+        load.await_further_writes();
+        site.run("take_snapshots");
+
+        let find =
+            r#"jq -r 'select(.command == "Clear" and .outcome == "applied").index' commands.jsonl"#;
         site.follow("Find the command");
-        let index = site.run(r#"jq -r 'select(.command == "Clear").index' commands.jsonl"#);
-        assert_eq!(index.trim(), mistake.to_string());
-        go_back(site, index.trim());
+        assert_eq!(site.run(find), "");
+        site.follow_with("Find the command", "base=monday.backup");
+        assert_eq!(site.run(find), format!("{mistake}\n"));
+        go_back(site, &format!("index={mistake} base=latest.backup"));
 
         let dropped = site.run("jq -r '.command | objects.Enqueue.name' dropped.jsonl");
         let dropped: BTreeSet<String> = dropped.lines().map(str::to_owned).collect();
         let missing = load.missing_jobs();
         assert!(!missing.is_empty() && missing.is_subset(&dropped), "{missing:?} {dropped:?}");
+        let jobs = script.query(&()).unwrap();
+        assert!(jobs.values().any(|name| name == "retried") && !dropped.contains("retried"));
     });
 }
 
 #[test]
 fn a_move_to_disk_keeps_each_job_under_its_id() {
-    with_queue(|site, load| {
-        let rehearsal = site.follow("Rehearse an upgrade");
-        assert!(rehearsal.contains("The copy runs at http://127.0.0.1"), "{rehearsal}");
-
-        let new_program = env!("CARGO_BIN_EXE_jobs-on-disk");
-        site.run(&format!(
-            "mv $name $name.old
-            cp '{new_program}' $name
-            install /dev/stdin copy-state <<'END'\n{COPY_STATE}END"
-        ));
+    with_load(|site, load| {
+        stage_release(site, ON_DISK);
+        site.run(&format!("install /dev/stdin copy-state <<'END'\n{COPY_STATE}END"));
         site.follow("Move to disk");
         site.run("for pid in $(pids); do ssh server-$pid \"ls $data/*.database\"; done");
 
@@ -99,14 +126,10 @@ fn a_move_to_disk_keeps_each_job_under_its_id() {
     });
 }
 
-/// Runs a test with a cluster of the program `jobs` that already answered some writes.
-fn with_queue(test: impl FnOnce(&Site, &Load)) {
-    let prepare = format!(
-        r#""$GENERATE" jobs 8080 '--insecure --tokens clients/tokens --drain 0'
-        printf '%s\n' {SHOP} {SCRIPT} >clients/tokens"#
-    );
-    Site::with_program(Path::new(env!("CARGO_BIN_EXE_jobs")), &prepare, |site| {
-        site.follow("First start");
+/// Runs a test with a cluster of the program `jobs`, after a first backup and some answered writes.
+fn with_load(test: impl FnOnce(&Site, &Load)) {
+    with_queue(|site| {
+        site.follow("Back up");
         let load = Load::start();
         load.await_further_writes();
         test(site, &load);
@@ -115,23 +138,20 @@ fn with_queue(test: impl FnOnce(&Site, &Load)) {
 
 /// Waits until a server panics, and returns the index in its message.
 fn index_of_panic(site: &Site) -> String {
-    let logs = || site.run("for pid in $(pids); do ssh server-$pid journalctl -u $name; done");
-    let logs = poll("a panic", logs, |logs| logs.contains("has panicked at entry "));
+    let logs = poll("a panic", || logs(site), |logs| logs.contains("has panicked at entry "));
     let (_, rest) = logs.split_once("has panicked at entry ").unwrap();
     rest.chars().take_while(char::is_ascii_digit).collect()
 }
 
-/// Returns what the operator sees before the restore.
-fn go_back(site: &Site, index: &str) -> String {
-    let setting = format!("index={index}");
-    let review = site.follow_with("Stop and review", &setting);
-    site.follow_with("Go back", &setting);
-    review
+fn logs(site: &Site) -> String {
+    site.run("for pid in $(pids); do ssh server-$pid journalctl -u $name; done")
 }
 
-fn client(token: &str) -> Client {
-    let urls = (1..=3).map(|pid| format!("http://10.0.0.{pid}:8080"));
-    Client::builder(urls).token(token).build().unwrap()
+/// Returns what the operator sees before the restore.
+fn go_back(site: &Site, setting: &str) -> String {
+    let review = site.follow_with("Stop and review", setting);
+    site.follow_with("Go back", setting);
+    review
 }
 
 /// Repeats a command under one id until it gets a response, or until that id expires.

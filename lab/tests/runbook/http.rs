@@ -27,7 +27,7 @@ fn a_service_on_http_keeps_its_stock() {
             }
         };
         follow(&["First start"]);
-        follow(&["Rolling restart", "Upgrade your program"]);
+        follow(&["Rolling restart", "Roll out", "Finish"]);
         follow(&["Grow", "Shrink"]);
         site.lose_disk(3);
         follow(&["Lost disk"]);

@@ -8,8 +8,10 @@ mod failed_copies;
 mod http;
 mod large_backup;
 mod load;
+mod queue;
 mod scheduled_backups;
 mod site;
+mod upgrades;
 mod warnings;
 
 use std::collections::BTreeSet;
@@ -22,7 +24,7 @@ use site::Site;
 fn only_a_restore_loses_answered_writes() {
     Site::with(|site| {
         let mut trial = Trial::new(site);
-        for heading in ["First start", "Rolling restart", "Upgrade your program", "Grow"] {
+        for heading in ["First start", "Rolling restart", "Roll out", "Finish", "Grow"] {
             trial.follow_and_check(heading);
         }
         assert_eq!(voters(site), [1, 2, 3, 4]);
@@ -38,7 +40,7 @@ fn only_a_restore_loses_answered_writes() {
         for pid in 1..=3 {
             site.crash(pid);
         }
-        trial.follow_and_check("A command panics");
+        trial.follow_and_check("Install the fix");
 
         trial.repair_snapshots();
         trial.reset_the_time();
@@ -49,6 +51,7 @@ fn only_a_restore_loses_answered_writes() {
         // Each script begins with the first of these. The next tests follow the others.
         trial.followed.extend(["Prepare", "Full disks", "Keys", "Scheduled backups"]);
         trial.followed.extend(changes::HEADINGS);
+        trial.followed.extend(upgrades::HEADINGS);
         // `Site` implements its own version of this one, for any program.
         trial.followed.insert("The working directory");
         assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
@@ -104,7 +107,9 @@ impl<'a> Trial<'a> {
     }
 
     fn repair_snapshots(&mut self) {
-        warnings::break_snapshots(self.site);
+        for pid in 1..=3 {
+            warnings::break_snapshots_of(self.site, pid);
+        }
         warnings::await_warning(self.site, "snapshot_failed");
         self.follow_and_check("Snapshots fail");
         warnings::await_no_warnings(self.site);

@@ -1,7 +1,7 @@
 //! Four machines, and the working directory of their operator.
 //!
 //! Each machine is a container with systemd, and all share one network namespace. The scripts in `bin/` start a
-//! container, and stand in for `ssh` and `scp`.
+//! container, and stand in for `ssh`, `scp` and `kubectl`.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -23,6 +23,7 @@ const RUNBOOK: [&str; 9] = [
     include_str!("../../../docs/operating/disks.md"),
     include_str!("../../../docs/operating/conditions.md"),
 ];
+const KUBERNETES: &str = include_str!("../../../docs/operating/kubernetes.md");
 const LAB: &str = env!("CARGO_MANIFEST_DIR");
 pub const PASSWORD: &str = "the-password-of-the-clients";
 const SCRIPT_TIMEOUT: &str = "180s";
@@ -98,7 +99,12 @@ impl Site {
 
     /// Runs the commands below a heading, which must fail. Returns their errors.
     pub fn follow_to_failure(&self, heading: &str) -> String {
-        let output = self.execute(&procedure(heading));
+        self.run_to_failure(&procedure(heading))
+    }
+
+    /// Runs a script that must fail, and returns its errors.
+    pub fn run_to_failure(&self, script: &str) -> String {
+        let output = self.execute(script);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         String::from_utf8(output.stderr).unwrap()
     }
@@ -157,8 +163,21 @@ fn working_directory(program: &Path, prepare: &str) -> TempDir {
 
 /// Returns each heading of the runbook that contains shell blocks, with these blocks as one script.
 pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
-    let sections = RUNBOOK.into_iter().flat_map(|page| page.split("\n##"));
-    sections.filter_map(|section| {
+    RUNBOOK.into_iter().flat_map(procedures_of)
+}
+
+/// Returns the commands below a heading of the runbook.
+pub fn procedure(heading: &str) -> String {
+    find(procedures(), heading)
+}
+
+/// Returns the commands below a heading of the page on Kubernetes.
+pub fn kubernetes_procedure(heading: &str) -> String {
+    find(procedures_of(KUBERNETES), heading)
+}
+
+fn procedures_of(page: &'static str) -> impl Iterator<Item = (&'static str, String)> {
+    page.split("\n##").filter_map(|section| {
         let heading = section.lines().next()?.trim_start_matches(['#', ' ']);
         let blocks = section.split("```sh\n").skip(1);
         let script: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
@@ -166,8 +185,8 @@ pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
     })
 }
 
-fn procedure(heading: &str) -> String {
-    let found = procedures().find(|(name, _)| *name == heading);
+fn find(mut procedures: impl Iterator<Item = (&'static str, String)>, heading: &str) -> String {
+    let found = procedures.find(|(name, _)| *name == heading);
     let (_, script) =
         found.unwrap_or_else(|| panic!("the runbook has no commands for {heading:?}"));
     script

@@ -4,18 +4,16 @@ use harness::poll;
 
 use crate::site::Site;
 
-/// Makes the snapshots of all servers fail until their next start.
+/// Makes the snapshots of a server fail until its next start.
 ///
-/// raft-kv can serialize every state, so the test puts broken links at the names of the next temporary files.
-pub fn break_snapshots(site: &Site) {
-    site.run(
-        r#"for pid in $(pids); do
-            for notes in server-$pid$data/*.notes; do
-                for number in {0..99}; do ln -s /missing/file "${notes%.notes}-$number.new"; done
-            done
-            if ctl $pid snapshot; then exit 1; fi
-        done"#,
-    );
+/// The programs of the tests can serialize every state, so this puts broken links at the names of the next temporary files.
+pub fn break_snapshots_of(site: &Site, pid: u32) {
+    site.run(&format!(
+        r#"for notes in server-{pid}$data/*.notes; do
+            for number in {{0..99}}; do ln -s /missing/file "${{notes%.notes}}-$number.new"; done
+        done
+        if ctl {pid} snapshot; then exit 1; fi"#
+    ));
 }
 
 /// Runs all servers with clocks that are a year ahead, and then with correct ones again.

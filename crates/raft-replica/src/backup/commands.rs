@@ -5,9 +5,14 @@ use std::time::SystemTime;
 use std::{fmt, vec};
 
 use super::BackupError;
+#[cfg(feature = "redb")]
+use super::export::read_request_rows;
 use super::format::Reader;
 use super::validator::CheckedEntry;
+use crate::entry::Payload;
+use crate::machine::{CommandOutcome, RequestLimits, RequestReplay, SnapshotHeader};
 use crate::request_id::RequestId;
+use crate::storage::RequestRows;
 
 /// A command in a backup. [`commands`](super::commands) returns them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +24,8 @@ pub struct LoggedCommand {
     pub time: SystemTime,
     /// The id under which it was [proposed once](crate::Replica::propose_once), if any.
     pub request_id: Option<RequestId>,
+    /// Whether it was applied. Only then did it change the state.
+    pub outcome: CommandOutcome,
     /// The command as MessagePack, with the names of its fields and variants.
     pub command: Vec<u8>,
 }
@@ -27,30 +34,30 @@ pub struct LoggedCommand {
 pub struct LoggedCommands<R> {
     /// `None` after the end of the backup, or after an error.
     backup: Option<Reader<R>>,
-    first_index: u64,
+    decoder: EntryDecoder,
     /// The remaining commands of the current entry.
     batch: vec::IntoIter<LoggedCommand>,
 }
 
 impl<R: Read> LoggedCommands<R> {
-    pub(super) fn new(from: R) -> Result<Self, BackupError> {
+    pub(crate) fn new(from: R, limits: RequestLimits) -> Result<Self, BackupError> {
         let mut backup = Reader::new(from)?;
-        backup.skip_snapshot()?;
-        let snapshot = backup.state();
-        let first_index = snapshot.entry_index(snapshot.last_applied().next());
-        Ok(Self { backup: Some(backup), first_index, batch: vec::IntoIter::default() })
+        while backup.next_block()?.is_some() {}
+        let has_database = backup.manifest().database_bytes > 0;
+        let rows = if has_database { read_request_rows(&mut backup)? } else { Vec::new() };
+        let decoder = EntryDecoder::new(backup.state(), rows, limits)?;
+        Ok(Self { backup: Some(backup), decoder, batch: vec::IntoIter::default() })
     }
 
     /// Returns the first index after the snapshot. The backup contains the effects of earlier commands, but not the
     /// commands.
     pub fn first_index(&self) -> u64 {
-        self.first_index
+        self.decoder.first_index
     }
 
     fn next_command(&mut self) -> Result<Option<LoggedCommand>, BackupError> {
         loop {
-            // A checkpoint may include the beginning of the first batch.
-            if let Some(command) = self.batch.find(|command| command.index >= self.first_index) {
+            if let Some(command) = self.batch.next() {
                 return Ok(Some(command));
             }
             let Some(mut backup) = self.backup.take() else { return Ok(None) };
@@ -58,7 +65,7 @@ impl<R: Read> LoggedCommands<R> {
                 backup.finish()?;
                 return Ok(None);
             };
-            self.batch = commands_of(&entry).into_iter();
+            self.batch = self.decoder.commands_of(&entry).into_iter();
             self.backup = Some(backup);
         }
     }
@@ -75,22 +82,65 @@ impl<R: Read> Iterator for LoggedCommands<R> {
 impl<R> fmt::Debug for LoggedCommands<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LoggedCommands")
-            .field("first_index", &self.first_index)
+            .field("first_index", &self.decoder.first_index)
             .finish_non_exhaustive()
     }
 }
 
-fn commands_of(checked: &CheckedEntry) -> Vec<LoggedCommand> {
-    if !checked.has_commands_to_apply {
-        return Vec::new();
+#[cfg(not(feature = "redb"))]
+fn read_request_rows(_: &mut Reader<impl Read>) -> Result<RequestRows, BackupError> {
+    Err(BackupError::Read(crate::storage::error::needs_redb()))
+}
+
+/// Turns the entries after a snapshot into commands with their outcomes. It must see each entry, in order.
+pub(super) struct EntryDecoder {
+    requests: RequestReplay,
+    /// The first `Entry::index` after the snapshot.
+    first_index: u64,
+}
+
+impl EntryDecoder {
+    pub(super) fn new(
+        snapshot: &SnapshotHeader,
+        rows: RequestRows,
+        limits: RequestLimits,
+    ) -> Result<Self, BackupError> {
+        let Some(requests) = RequestReplay::new(snapshot, rows, limits) else {
+            return Err(BackupError::Invalid("its table of request ids is malformed"));
+        };
+        let first_index = snapshot.entry_index(snapshot.last_applied().next());
+        Ok(Self { requests, first_index })
     }
-    let time = checked.entry.time.to_system_time();
-    let indexed = checked.indexes.clone().zip(checked.items());
-    let commands = indexed.map(|(index, item)| LoggedCommand {
-        index,
-        time,
-        request_id: item.request_id(),
-        command: item.command().to_vec(),
-    });
-    commands.collect()
+
+    /// Returns how many commands of the next entry are applied, from an `Entry::index` on.
+    pub(super) fn count_applied(&mut self, checked: &CheckedEntry, from: u64) -> u64 {
+        let commands = self.commands_of(checked);
+        let applied = commands.iter().filter(|command| command.outcome == CommandOutcome::Applied);
+        applied.filter(|command| command.index >= from).count() as u64
+    }
+
+    fn commands_of(&mut self, checked: &CheckedEntry) -> Vec<LoggedCommand> {
+        self.requests.begin_entry(&checked.entry);
+        let batch = match &checked.entry.payload {
+            Payload::Command(batch) if checked.takes_effect => batch,
+            _ => return Vec::new(),
+        };
+        let is_premature = batch.body.version > checked.version;
+        let if_new = if is_premature { CommandOutcome::Refused } else { CommandOutcome::Applied };
+        let mut commands = Vec::new();
+        for (index, item) in checked.indexes.clone().zip(checked.items()) {
+            // A checkpoint may include the beginning of the first batch.
+            if index < self.first_index {
+                continue;
+            }
+            commands.push(LoggedCommand {
+                index,
+                time: checked.entry.time.to_system_time(),
+                request_id: item.request_id(),
+                outcome: self.requests.decide(item, if_new),
+                command: item.command().to_vec(),
+            });
+        }
+        commands
+    }
 }

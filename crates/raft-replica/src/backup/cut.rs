@@ -35,7 +35,6 @@ pub(super) struct Cut {
     pub last_kept: Index,
     /// The version of the cluster at that index.
     pub version: u32,
-    pub dropped_commands: u64,
     /// The greatest request id that the new cluster must refuse although its table lacks it.
     pub request_floor: Option<RequestId>,
 }
@@ -59,7 +58,6 @@ impl Cutter {
         let cut = Cut {
             last_kept: snapshot.last.index,
             version: snapshot.sessions.version(),
-            dropped_commands: 0,
             request_floor: None,
         };
         let mut cutter = Self { extent, now, seen: index + 1..=index, is_dropping: false, cut };
@@ -115,13 +113,7 @@ impl Cutter {
     /// Drops an entry, apart from its first `kept_width` commands.
     fn drop_rest(&mut self, checked: &CheckedEntry, kept_width: usize) {
         self.is_dropping = true;
-        if checked.has_commands_to_apply {
-            // Only the commands after the snapshot count, and a checkpoint can include the beginning of a batch.
-            let after_cut = checked.indexes.clone().skip(kept_width);
-            let dropped = after_cut.filter(|index| self.seen.contains(index));
-            self.cut.dropped_commands += dropped.count() as u64;
-        }
-        // The ids of other batches count too: `NotUpgraded` has promised that its command is never applied.
+        // The ids of refused commands count too: `NotUpgraded` has promised that its command is never applied.
         for item in checked.items().skip(kept_width) {
             self.refuse(item.request_id());
         }

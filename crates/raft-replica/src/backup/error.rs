@@ -86,6 +86,11 @@ pub enum BackupError {
     /// The file of an export cannot be written.
     #[error("cannot write the exported database: {0}")]
     Export(io::Error),
+    /// The temporary copy of a database cannot be written, from which [`commands`](super::commands) reads the request ids.
+    #[error(
+        "cannot copy the backup's database to a temporary file: {0}; set TMPDIR to a larger disk"
+    )]
+    TemporaryFile(io::Error),
     /// Another process uses this data directory.
     #[error("the data directory {0} is in use; stop its server first")]
     InUse(PathBuf),

@@ -1,12 +1,15 @@
 //! Reads a backup for an export, and counts the commands that the exported file lacks.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 
 use super::BackupError;
+use super::commands::EntryDecoder;
 use super::format::Reader;
 use crate::disk::export::{ExportError, PlainFile};
 use crate::id::MachineKind;
+use crate::machine::RequestLimits;
+use crate::storage::RequestRows;
 
 /// Describes the file that [`export`](super::export()) wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,11 +17,15 @@ use crate::id::MachineKind;
 pub struct ExportInfo {
     /// The [`Entry::index`](crate::Entry::index) of the last entry whose effects the file contains.
     pub index: u64,
-    /// How many commands follow that entry in the backup. The file lacks their effects.
+    /// How many applied commands follow that entry in the backup. The file lacks their effects.
     pub missing_commands: u64,
 }
 
-pub(super) fn export(from: impl Read, to: &File) -> Result<ExportInfo, BackupError> {
+pub(crate) fn export(
+    from: impl Read,
+    to: &File,
+    limits: RequestLimits,
+) -> Result<ExportInfo, BackupError> {
     let mut backup = Reader::new(from)?;
     if backup.machine() != MachineKind::OnDisk {
         return Err(BackupError::NoDatabase("it belongs to a machine in memory"));
@@ -27,27 +34,41 @@ pub(super) fn export(from: impl Read, to: &File) -> Result<ExportInfo, BackupErr
         return Err(BackupError::NoDatabase("its server has taken no checkpoint; take one first"));
     }
     while backup.next_block()?.is_some() {}
+    let rows = copy_database(&mut backup, to, BackupError::Export)?;
+
+    // The checkpoint can lie within the first entry.
+    let index = backup.state().entry_index(backup.state().last_applied());
+    let mut decoder = EntryDecoder::new(backup.state(), rows, limits)?;
+    let mut missing_commands = 0;
+    while let Some(entry) = backup.next_entry()? {
+        missing_commands += decoder.count_applied(&entry, index + 1);
+    }
+    backup.finish()?;
+    Ok(ExportInfo { index, missing_commands })
+}
+
+/// Returns the request ids in the database that comes next in a backup. redb needs random access, so this takes a
+/// temporary file.
+pub(super) fn read_request_rows(
+    backup: &mut Reader<impl Read>,
+) -> Result<RequestRows, BackupError> {
+    let file = tempfile::tempfile().map_err(BackupError::TemporaryFile)?;
+    copy_database(backup, &file, BackupError::TemporaryFile)
+}
+
+/// Writes the database that comes next in a backup into a plain file, and returns its request ids.
+fn copy_database(
+    backup: &mut Reader<impl Read>,
+    to: &File,
+    write_error: fn(io::Error) -> BackupError,
+) -> Result<RequestRows, BackupError> {
+    let explain = |error| match error {
+        ExportError::Corrupt => BackupError::Invalid("its database is corrupt"),
+        ExportError::Io(error) => write_error(error),
+    };
     let mut file = PlainFile::new(to).map_err(explain)?;
     while let Some(piece) = backup.next_piece()? {
         file.append(&piece).map_err(explain)?;
     }
-
-    // The checkpoint can lie within the first entry.
-    let index = backup.state().entry_index(backup.state().last_applied());
-    let mut missing_commands = 0;
-    while let Some(entry) = backup.next_entry()? {
-        if entry.has_commands_to_apply {
-            missing_commands += entry.indexes.filter(|command| *command > index).count() as u64;
-        }
-    }
-    backup.finish()?;
-    file.finish().map_err(explain)?;
-    Ok(ExportInfo { index, missing_commands })
-}
-
-fn explain(error: ExportError) -> BackupError {
-    match error {
-        ExportError::Corrupt => BackupError::Invalid("its database is corrupt"),
-        ExportError::Io(error) => BackupError::Export(error),
-    }
+    file.finish().map_err(explain)
 }

@@ -5,6 +5,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 
+use super::commands::EntryDecoder;
 use super::cut::{Cut, Cutter, Extent};
 use super::format::Reader;
 use super::manifest::Manifest;
@@ -12,7 +13,7 @@ use super::{BackupError, BackupInfo};
 use crate::data_directory;
 use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{ClusterId, LogId, MachineKind, SnapshotId, Term};
-use crate::machine::SnapshotHeader;
+use crate::machine::{RequestLimits, SnapshotHeader};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::storage::error::needs_redb;
 use crate::storage::{Files, Import, Owner, SharedStore, WriteError};
@@ -49,6 +50,7 @@ pub(crate) struct NewCluster {
     pub wall_clock: Timestamp,
     pub time: RestoreTime,
     pub extent: Extent,
+    pub request_limits: RequestLimits,
 }
 
 /// The complete files of a restore, in a directory that still counts as empty.
@@ -78,7 +80,7 @@ impl NewCluster {
             Extent::Everything | Extent::Before(_) => copy_snapshot(&mut backup, &mut import)?,
             Extent::NoState(_) => backup.skip_snapshot()?,
         }
-        let Cut { dropped_commands, .. } = self.write_log(&mut backup, &mut import)?;
+        let dropped_commands = self.write_log(&mut backup, &mut import)?;
         let info = backup.finish()?;
         Ok(Prepared { import, info, dropped_commands })
     }
@@ -99,11 +101,20 @@ impl NewCluster {
         Ok(())
     }
 
+    /// Returns how many applied commands a cut before an index drops.
     fn write_log(
         &self,
         backup: &mut Reader<impl Read>,
         import: &mut Import<impl Files>,
-    ) -> Result<Cut, BackupError> {
+    ) -> Result<u64, BackupError> {
+        let mut counter = match self.extent {
+            Extent::Before(index) => {
+                let rows = import.snapshots.request_rows().map_err(BackupError::Directory)?;
+                Some((EntryDecoder::new(backup.state(), rows, self.request_limits)?, index))
+            }
+            Extent::Everything | Extent::NoState(_) => None,
+        };
+        let mut dropped_commands = 0;
         let old = backup.manifest();
         let term = Term(old.last.term.0.saturating_add(1));
         let time = match self.time {
@@ -121,6 +132,9 @@ impl NewCluster {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while let Some(next) = backup.next_entry()? {
+            if let Some((decoder, first_dropped)) = &mut counter {
+                dropped_commands += decoder.count_applied(&next, *first_dropped);
+            }
             let Some(entry) = cutter.keep(next) else { continue };
             bytes += entry.size();
             batch.push(entry);
@@ -135,7 +149,7 @@ impl NewCluster {
         let id = LogId { term, index: membership.origin.index };
         batch.push(LogEntry { id, time, payload: Payload::Membership(membership.into()) });
         write(&batch)?;
-        Ok(cut)
+        Ok(dropped_commands)
     }
 
     /// `end` is the state after the last entry of the backup, even if the cut drops that entry.

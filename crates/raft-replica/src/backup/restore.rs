@@ -11,6 +11,7 @@ use super::format::Reader;
 use super::new_cluster::{NewCluster, Prepared, RestoreTime};
 use super::{BackupError, BackupInfo};
 use crate::id::{ClusterId, MachineKind, MemberId};
+use crate::machine::RequestLimits;
 use crate::membership::servers_of;
 use crate::storage::{Directory, Owner};
 use crate::timestamp::Timestamp;
@@ -56,6 +57,7 @@ impl RestoreOptions {
     /// backup, after its snapshot. This replaces an earlier call of [`without_state`](Self::without_state).
     ///
     /// **The dropped commands may have been answered**, unless no server has ever got past this entry.
+    /// Deadlines that fired from this entry on run again, and their [events](crate::Feed) get new ids.
     ///
     /// The version of the cluster returns to its value before the entry, so an older program may run again. Revoked
     /// keys, fencing tokens and the time still continue from the end of the backup.
@@ -107,6 +109,7 @@ impl RestoreOptions {
             wall_clock: Timestamp::wall_clock(),
             time: self.time,
             extent: self.extent,
+            request_limits: RequestLimits::default(),
         };
         let created = CreatedDirectories::needed_for(directory);
         let prepared = cluster.prepare(backup, Directory::open(directory)?)?;
@@ -132,7 +135,7 @@ pub struct PreparedRestore {
 }
 
 impl PreparedRestore {
-    /// Returns how many of the backup's [commands](super::commands) the new cluster will lack.
+    /// Returns how many [applied](super::CommandOutcome::Applied) commands [`before`](RestoreOptions::before) drops.
     pub fn dropped_commands(&self) -> u64 {
         self.prepared.dropped_commands
     }

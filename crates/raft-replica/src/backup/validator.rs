@@ -33,8 +33,8 @@ pub(super) struct CheckedEntry {
     pub entry: LogEntry,
     /// The values of `Entry::index` that the entry takes.
     pub indexes: RangeInclusive<u64>,
-    /// The entry is a batch that is neither a copy nor too new for the cluster.
-    pub has_commands_to_apply: bool,
+    /// The entry is neither a copy nor out of order.
+    pub takes_effect: bool,
     /// The version of the cluster after the entry.
     pub version: u32,
 }
@@ -89,17 +89,15 @@ impl Validator {
         require(entry.id.term >= previous.term, "the terms of its entries go back")?;
         let takes_effect = self.state.apply(&entry);
         let version = self.state.sessions.version();
-        let mut has_commands_to_apply = false;
         if let Payload::Command(command) = &entry.payload {
             require(
                 !takes_effect || command.body.is_complete(),
                 "an entry lacks some of its commands",
             )?;
-            has_commands_to_apply = takes_effect && command.body.version <= version;
         }
         self.check_state()?;
         let indexes = self.state.entry_index(previous.index.next())..=self.state.entry_index(index);
-        Ok(CheckedEntry { entry, indexes, has_commands_to_apply, version })
+        Ok(CheckedEntry { entry, indexes, takes_effect, version })
     }
 
     /// Checks that the manifest describes the state after the last entry. The new cluster is made from the manifest.

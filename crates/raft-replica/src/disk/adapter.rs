@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use redb::{
     CompactionMode, Durability, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
-    WriteTransaction,
+    TableError, WriteTransaction,
 };
 
 use self::backend::{Backend, FirstError};
@@ -26,10 +26,14 @@ use super::file::{Checkpoint, DatabaseFile};
 use super::volume::{View, Volume};
 use crate::encoding::{decode, encode};
 use crate::id::{LogId, SnapshotId};
+use crate::storage::RequestRows;
 use crate::storage::error::is_shortage;
 
 /// Row 0 has the position of the checkpoint. The further rows have the parts of its header.
 const CHECKPOINT: TableDefinition<u64, &[u8]> = TableDefinition::new("raft_replica::checkpoint");
+
+/// The table in which the applier records the request ids.
+pub(crate) const REQUESTS: &str = "raft_replica::requests";
 
 /// A part of the header almost fills a page of 64 KiB. A single value would need contiguous space for all of it.
 const PART_BYTES: usize = 65_000;
@@ -161,6 +165,26 @@ pub(crate) fn read_checkpoint(view: &View) -> io::Result<Checkpoint> {
             _ => Err(redb::Error::Corrupted("the checkpoint has no position".into())),
         }
     })
+}
+
+/// Returns the request ids in a view.
+pub(crate) fn read_request_rows(view: &View) -> io::Result<RequestRows> {
+    examine(view, request_rows)
+}
+
+/// Returns the request ids in a database. Only the first command with an id creates their table.
+pub(crate) fn request_rows(redb: &redb::Database) -> Result<RequestRows, redb::Error> {
+    let definition = TableDefinition::<u128, &[u8]>::new(REQUESTS);
+    let table = match redb.begin_read()?.open_table(definition) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
+        result => result?,
+    };
+    let mut rows = Vec::new();
+    for row in table.iter()? {
+        let (id, record) = row?;
+        rows.push((id.value(), record.value().to_vec()));
+    }
+    Ok(rows)
 }
 
 /// Opens a view with redb, and runs a closure on it. Any failure is corruption, unless the view itself has failed.

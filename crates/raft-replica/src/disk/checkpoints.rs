@@ -36,7 +36,7 @@ use crate::storage::salvage::Salvage;
 use crate::storage::snapshots::files::SnapshotWriter;
 use crate::storage::snapshots::{FoundSnapshot, SnapshotStore};
 use crate::storage::{
-    Compacted, Incoming, Outgoing, Pieces, SharedStore, SnapshotContent, Verified,
+    Compacted, Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified,
 };
 
 /// The minimum number of bytes that a step of the scrub verifies.
@@ -206,6 +206,11 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     fn compact(&self) -> io::Result<Option<Compacted>> {
         let Some(database) = self.latest_database() else { return Ok(None) };
         compact::compact(&self.files, Name::Database(database.origin())).map(Some)
+    }
+
+    fn request_rows(&self) -> io::Result<RequestRows> {
+        let Some(latest) = self.latest_checkpoint() else { return Ok(Vec::new()) };
+        self.freeze(latest)?.request_rows()
     }
 
     /// Removes the databases that the one in use has overtaken.

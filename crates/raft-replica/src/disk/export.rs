@@ -7,7 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use redb::backends::FileBackend;
 
+use super::adapter::request_rows;
 use super::checkpoints::piece;
+use crate::storage::RequestRows;
 use crate::storage::piece::Piece;
 
 /// How many bytes may wait for the disk. A larger sync would delay the log of a server on the same disk.
@@ -55,18 +57,23 @@ impl<'a> PlainFile<'a> {
     }
 
     /// Lets redb verify the file, and close it. A checkpoint looks like a crash, after which redb opens no file read-only.
-    pub(crate) fn finish(self) -> Result<(), ExportError> {
+    ///
+    /// Returns the request ids in the file.
+    pub(crate) fn finish(self) -> Result<RequestRows, ExportError> {
         self.file.set_len(self.length)?;
         let backend = FileBackend::new(self.file.try_clone()?);
-        let verify = || {
+        let verify = || -> Result<RequestRows, redb::Error> {
             let mut builder = redb::Database::builder();
             builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-            builder.create_with_backend(backend)?.close()
+            let database = builder.create_with_backend(backend)?;
+            let rows = request_rows(&database)?;
+            database.close()?;
+            Ok(rows)
         };
         // redb may panic on the pages of a forged database.
         let result = catch_unwind(AssertUnwindSafe(verify)).map_err(|_| ExportError::Corrupt)?;
-        match result.map_err(redb::Error::from) {
-            Ok(()) => Ok(()),
+        match result {
+            Ok(rows) => Ok(rows),
             Err(redb::Error::Io(error)) if !is_caused_by_content(&error) => Err(error.into()),
             Err(_) => Err(ExportError::Corrupt),
         }

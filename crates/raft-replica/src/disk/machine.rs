@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use self::stored_map::StoredMap;
 use self::table::Table;
-use super::adapter::Database;
+use super::adapter::{Database, REQUESTS};
 use super::checkpoints::{Checkpoints, FrozenCheckpoint};
 use super::file::{Checkpoint, DatabaseFile};
 use crate::id::MachineKind;
@@ -407,7 +407,7 @@ impl StateWriter for DiskWriter<'_> {
 
     fn stored_requests(&self) -> Result<Option<StoredRequests<'_>>, MachineError> {
         let open = |name| StoredMap::open(self.shared.database(), self.tx, name);
-        let records = Box::new(open("raft_replica::requests")?);
+        let records = Box::new(open(REQUESTS)?);
         let responses = Box::new(open("raft_replica::responses")?);
         Ok(Some(StoredRequests { records, responses }))
     }

@@ -18,6 +18,7 @@ use super::excerpt::TextExcerpt;
 use super::host::{Captured, DynMachine, EncodedResponse, StateWriter};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
+use super::rehearsal::Rehearsal;
 use super::requests::{KnownOutcome, Request, RequestLimits, RequestTable};
 use super::snapshot::{SnapshotHeader, StoredSnapshot, UnfinishedBatch};
 use crate::entry::{Command, LogEntry, Payload};
@@ -38,6 +39,22 @@ pub(crate) struct Applier {
     /// The limit for the kept responses of a session.
     max_response_bytes: usize,
     request_limits: RequestLimits,
+    /// Only the servers of a temporary copy rehearse.
+    rehearsal: Option<Rehearsal>,
+    /// The entries before this index come from the backup of a rehearsal.
+    backup_end: Index,
+    failed_command: Option<FailedCommand>,
+}
+
+/// A command of this process at which the application's `apply` failed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailedCommand {
+    /// The sequence number of its batch.
+    pub sequence: u64,
+    /// Its position in that batch.
+    pub position: usize,
+    /// Its [`Entry::index`].
+    pub index: u64,
 }
 
 /// The deadline of the state machine after the entry with this index.
@@ -87,7 +104,21 @@ impl Applier {
             own,
             max_response_bytes,
             request_limits,
+            rehearsal: None,
+            backup_end: Index::ZERO,
+            failed_command: None,
         }
+    }
+
+    /// Adds the responses before an index to a rehearsal, and runs no deadlines from there on.
+    pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
+        self.rehearsal = Some(rehearsal);
+        self.backup_end = backup_end;
+    }
+
+    /// Returns the command that caused the last error, if this process proposed it.
+    pub(crate) fn failed_command(&self) -> Option<FailedCommand> {
+        self.failed_command
     }
 
     pub(crate) fn applied(&self) -> Applied {
@@ -168,7 +199,17 @@ impl Applier {
         let count = command.body.count();
         let mut outcomes =
             unfinished.map_or_else(|| Outcomes::with_capacity(count), |batch| batch.outcomes);
-        self.apply_batch(writer, command, previous.index, &mut outcomes, max_changed_bytes)?;
+        let result =
+            self.apply_batch(writer, command, previous.index, &mut outcomes, max_changed_bytes);
+        if let Err(error) = result {
+            if command.session == self.own {
+                let sequence = command.sequence;
+                let position = outcomes.count();
+                self.failed_command =
+                    error.failed_apply().map(|index| FailedCommand { sequence, position, index });
+            }
+            return Err(error);
+        }
         if outcomes.count() < count.into() {
             let Some(entry) = entry.beginning(outcomes.count()) else {
                 unreachable!("each transaction applies at least one command");
@@ -275,7 +316,14 @@ impl Applier {
                     index: entry.index,
                     command: TextExcerpt::of_command(command),
                 };
-                MachineError::catch(|| writer.apply(command, &entry, buffer), on_panic)?
+                let response =
+                    MachineError::catch(|| writer.apply(command, &entry, buffer), on_panic)?;
+                if let Some(rehearsal) = &self.rehearsal {
+                    if index < self.backup_end {
+                        rehearsal.add_response(response.as_deref().unwrap_or(&[]));
+                    }
+                }
+                response
             }
         };
         self.checksums.add_response(outcome.as_deref().unwrap_or(&[]));
@@ -312,7 +360,11 @@ impl Applier {
     }
 
     fn deadline(&self) -> Option<Timestamp> {
-        self.deadline.filter(|_| !self.header.membership.awaits_voters)
+        let is_after_backup = self.rehearsal.is_some() && self.header.last.index >= self.backup_end;
+        if is_after_backup || self.header.membership.awaits_voters {
+            return None;
+        }
+        self.deadline
     }
 
     fn update_deadline(&mut self, writer: &dyn StateWriter) -> Result<(), MachineError> {

@@ -56,6 +56,16 @@ pub(crate) enum MachineError {
 }
 
 impl MachineError {
+    /// Returns the index of the command, if the application's `apply` is to blame.
+    pub(super) fn failed_apply(&self) -> Option<u64> {
+        match *self {
+            Self::ApplyPanicked { index, .. } => Some(index),
+            #[cfg(feature = "redb")]
+            Self::Returned { method: "apply", index, .. } => Some(index),
+            _ => None,
+        }
+    }
+
     /// Runs code of the application, and turns a panic into an error.
     pub(super) fn catch<R>(
         run: impl FnOnce() -> Result<R, Self>,

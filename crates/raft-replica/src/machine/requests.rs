@@ -155,6 +155,11 @@ impl Requests {
         }
     }
 
+    /// Adds a record of a machine that stores them itself, so that [`table`](Self::table) decides as that machine does.
+    pub(super) fn add_record(&mut self, id: RequestId, record: RequestRecord) {
+        self.records.insert(id, record);
+    }
+
     /// Refuses the unknown ids up to this one. The ids in the table keep their outcomes.
     pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
         self.summary.floor = self.summary.floor.max(floor);

@@ -10,7 +10,7 @@ use raft_cluster::{Config, Idle, Pid, SecretKey};
 use super::Replica;
 use super::error::StartError;
 use super::start::StartOptions;
-use crate::machine::{Host, Machine};
+use crate::machine::{Host, Machine, Rehearsal};
 use crate::runtime::workers::CheckPolicy;
 
 impl<M: Machine> Replica<M> {
@@ -138,6 +138,15 @@ impl<M: Machine> Builder<M> {
     /// Sets how the two network threads wait for packets. The default is [`Idle::Adaptive`].
     pub fn idle(mut self, idle: Idle) -> Self {
         self.options.idle = idle;
+        self
+    }
+
+    /// Makes the server part of a temporary copy, in which to examine a backup or to [rehearse](Rehearsal) an upgrade.
+    ///
+    /// The server replays the commands and deadlines of the backup that was [restored](crate::backup::restore) into its
+    /// directory, but **runs no later deadlines**. Use this on all servers of the copy, or their states diverge.
+    pub fn rehearsal(mut self, rehearsal: &Rehearsal) -> Self {
+        self.options.rehearsal = Some(rehearsal.clone());
         self
     }
 

@@ -51,6 +51,8 @@ impl<R: DeserializeOwned> Pending<R> {
     ///
     /// Each attempt with a request id has its own index. The result is `None` while the command is under way, if it was
     /// never proposed, or if this server has taken the response from a snapshot.
+    ///
+    /// After [`Stopped`](ProposeError::Stopped), only the command at which `apply` panicked or failed has an index.
     pub fn index(&self) -> Option<u64> {
         self.claim.index()
     }

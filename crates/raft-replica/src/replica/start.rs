@@ -17,7 +17,7 @@ use crate::data_directory;
 use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
 use crate::id::{MachineKind, MemberId};
-use crate::machine::DynMachine;
+use crate::machine::{DynMachine, Rehearsal};
 use crate::membership::{Key, servers_of};
 use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
@@ -43,6 +43,7 @@ pub(super) struct StartOptions {
     pub settings: Settings,
     pub snapshot_check: CheckPolicy,
     pub timeout: Duration,
+    pub rehearsal: Option<Rehearsal>,
 }
 
 /// Opens the state machine, which may keep its state in the store of the snapshots.
@@ -82,6 +83,7 @@ impl StartOptions {
             settings: default_settings(machine),
             snapshot_check: CheckPolicy::IfItFits(Memory::measure),
             timeout: Duration::from_secs(10),
+            rehearsal: None,
         }
     }
 
@@ -121,10 +123,13 @@ impl StartOptions {
             settings: self.settings.clone(),
             seed: random()?,
         };
-        let parts = ProcessParts::new(setup, opened, Arc::clone(&machine), self.snapshot_check)
+        let mut parts = ProcessParts::new(setup, opened, Arc::clone(&machine), self.snapshot_check)
             .map_err(|error| self.directory_error(error))?;
         if let Some(stop) = parts.engine.stopped() {
             return Err(StartError::Incompatible { reason: stop.to_string() });
+        }
+        if let Some(rehearsal) = &self.rehearsal {
+            parts.rehearse(rehearsal.clone());
         }
 
         let (mailbox, server) = self.connect(&own_config)?;

@@ -10,7 +10,7 @@ use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
 use crate::engine::{GateChange, Refusal};
 use crate::entry::{CommandBatch, OpenBatch};
-use crate::machine::{Outcomes, SpaceUse};
+use crate::machine::{FailedCommand, Outcomes, SpaceUse};
 
 /// How many commands may wait, and how many bytes they may take.
 const MAX_COUNT: u32 = 1 << 18;
@@ -48,6 +48,10 @@ struct State {
     bytes: usize,
     /// Why the engine refuses commands at present.
     refusal: Option<Refusal>,
+    /// The sequence number of the last complete batch.
+    completed: u64,
+    /// The command that is about to stop the server.
+    failed: Option<FailedCommand>,
     is_closed: bool,
 }
 
@@ -167,6 +171,7 @@ impl CommandQueue {
         let mut state = self.state.lock();
         let WaitingBatch { slot, count, bytes, since, freeing, refusal } =
             state.proposed.pop_front()?;
+        state.completed += 1;
         state.expected = state.count;
         state.count -= count;
         state.bytes -= bytes;
@@ -185,12 +190,25 @@ impl CommandQueue {
         Some(since)
     }
 
+    /// Lets [`close`](Self::close) tell a caller that the server stopped at its command.
+    pub(super) fn blame(&self, command: FailedCommand) {
+        self.state.lock().failed = Some(command);
+    }
+
     /// Fails all waiting and later commands.
     pub(super) fn close(&self) {
         let closed = State { is_closed: true, ..State::default() };
-        let State { proposed, fresh, .. } = std::mem::replace(&mut *self.state.lock(), closed);
-        for waiting in proposed.iter().chain(fresh.iter().map(|(_, waiting)| waiting)) {
-            waiting.slot.fill(Completion::Stopped);
+        let State { proposed, fresh, completed, failed, .. } =
+            std::mem::replace(&mut *self.state.lock(), closed);
+        let batches = proposed.iter().chain(fresh.iter().map(|(_, waiting)| waiting));
+        for (sequence, waiting) in (completed + 1..).zip(batches) {
+            waiting.slot.fill(match failed {
+                Some(command) if command.sequence == sequence => Completion::Failed {
+                    position: waiting.position_of_claim(command.position),
+                    index: command.index,
+                },
+                _ => Completion::Stopped,
+            });
         }
     }
 }
@@ -241,6 +259,11 @@ impl WaitingBatch {
             self.freeing.push(position);
         }
         self.slot.claim(position)
+    }
+
+    /// Returns the position that a command of the proposed batch had before any refusal removed others.
+    fn position_of_claim(&self, position: usize) -> usize {
+        if self.refusal.is_some() { self.freeing[position] } else { position }
     }
 
     /// Removes the refused commands from the batch. Returns the rest, if there is any.
@@ -347,6 +370,26 @@ mod tests {
         let state = commands.state.lock();
         assert_eq!(state.count, 0);
         assert_eq!(state.bytes, 0);
+    }
+
+    #[test]
+    fn only_the_claim_of_a_failed_command_learns_its_index() {
+        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
+        let submit = |space_use| commands.submit("".into(), space_use).unwrap();
+        let now = Instant::now();
+        submit(MayGrow);
+        commands.poll(now);
+        commands.complete(Arc::default(), now);
+        let second_batch = [submit(Frees), submit(Frees)];
+        commands.poll(now + MAX_HOLD);
+        // A refusal removes the first command of the third batch.
+        let third_batch = [submit(MayGrow), submit(Frees), submit(Frees)];
+        commands.change_gate(GateChange { refusal: Some(Refusal::NoSpace), withdrawn: Vec::new() });
+
+        commands.blame(FailedCommand { sequence: 3, position: 1, index: 93 });
+        commands.close();
+        assert_eq!(second_batch.map(|claim| claim.index()), [None, None]);
+        assert_eq!(third_batch.map(|claim| claim.index()), [None, None, Some(93)]);
     }
 
     #[test]

@@ -34,6 +34,11 @@ pub(super) enum Completion {
     Refused(Refusal),
     Readable,
     Stopped,
+    /// The server stopped, because `apply` failed at the command in this position, with this `Entry::index`.
+    Failed {
+        position: usize,
+        index: u64,
+    },
 }
 
 impl Slot {
@@ -95,16 +100,19 @@ impl Claim {
                 }
             }
             Completion::Readable => Some(Ok(UNIT)),
-            Completion::Refused(_) | Completion::Stopped => None,
+            Completion::Refused(_) | Completion::Stopped | Completion::Failed { .. } => None,
         }
     }
 
-    /// Returns the `Entry::index` of a command that has an outcome.
+    /// Returns the `Entry::index` of a command that reached the state machine.
     pub(crate) fn index(&self) -> Option<u64> {
         match self.slot.result.get()? {
             Completion::Applied(outcomes) => outcomes.index(self.position),
             Completion::PartlyApplied { outcomes, kept, .. } => {
                 outcomes.index(kept.binary_search(&self.position).ok()?)
+            }
+            Completion::Failed { position, index } => {
+                (*position == self.position).then_some(*index)
             }
             Completion::Readable | Completion::Refused(_) | Completion::Stopped => None,
         }

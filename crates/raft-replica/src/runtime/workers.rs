@@ -19,8 +19,8 @@ use crate::engine::{Engine, Settings, Setup};
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind};
 use crate::machine::{
-    Applied, Applier, Captured, CapturedSnapshot, DynMachine, MachineError, Outcomes,
-    SnapshotCheck, StoredSnapshot,
+    Applied, Applier, Captured, CapturedSnapshot, DynMachine, FailedCommand, MachineError,
+    Outcomes, Rehearsal, SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
     DiskSpace, Files, History, Incoming, LogMaintenance, Opened, Outgoing, SharedStore, Wal,
@@ -100,6 +100,14 @@ impl<F: Files> ProcessParts<F> {
             },
             engine,
         })
+    }
+
+    /// Makes the process part of a temporary copy. Its backup ends where the restored cluster begins.
+    ///
+    /// For a server that joins the copy, that index is 0. This is enough, because it receives the backup as a snapshot.
+    pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal) {
+        let backup_end = self.engine.raft().log().membership().origin.index;
+        self.apply.applier.rehearse(rehearsal, backup_end);
     }
 }
 
@@ -253,6 +261,11 @@ impl<F: Files> ApplyWorker<F> {
             }
         };
         Ok(ApplyResult { report: JobResult::Applied(self.applied()), outcomes })
+    }
+
+    /// Returns the command that made [`run`](Self::run) fail, if this process proposed it.
+    pub(crate) fn failed_command(&self) -> Option<FailedCommand> {
+        self.applier.failed_command()
     }
 
     /// Applies entries, and takes checkpoints in between. A backlog of small commands, or even one batch, could otherwise

@@ -30,6 +30,9 @@ pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
 /// Returns a store for a member with this kind of machine, without any I/O.
 pub(crate) type NewStore<F> = fn(&MemberFiles<F>, MachineKind) -> SharedStore<F>;
 
+/// Request ids as numbers, each with its encoded record.
+pub(crate) type RequestRows = Vec<(u128, Vec<u8>)>;
+
 /// The snapshots of a member. Any number of threads can use them.
 ///
 /// The methods from [`prepare`](Self::prepare) on do nothing by default. They serve a machine that changes its state in
@@ -94,6 +97,11 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Packs the state of a stopped server into as little space as possible. Returns `None` if there is no such state.
     fn compact(&self) -> io::Result<Option<Compacted>> {
         Ok(None)
+    }
+
+    /// Returns the request ids that the latest snapshot stores with the state, instead of in its header.
+    fn request_rows(&self) -> io::Result<RequestRows> {
+        Ok(Vec::new())
     }
 
     /// Removes obsolete files. Fails if the file of the state was deleted or has failed, so that the server stops even if

@@ -11,6 +11,7 @@ mod membership;
 mod metrics;
 mod options;
 mod programs;
+mod rehearsals;
 mod snapshots;
 mod state_machine;
 mod support;

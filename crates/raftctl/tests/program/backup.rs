@@ -48,7 +48,8 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
 
     let restore = "-d 1 restore file --config config.json --pid 1";
     site.expect(&format!("{restore} --before 1000 --yes"), 1, "has no entry 1000");
-    site.expect(&format!("{restore} --before {index}"), 1, "This drops 2 commands");
+    site.expect(&format!("{restore} --before {index}"), 1, "This drops 2 applied commands");
+    site.expect(&format!("{restore} --before {index}"), 1, "deadlines that fired from there on");
     assert!(!site.path("1").exists());
     site.expect(&format!("{restore} --before {index} --yes --json"), 0, r#""dropped_commands": 2"#);
     assert_eq!(site.start(1).propose(0).unwrap(), 1);

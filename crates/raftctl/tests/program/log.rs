@@ -37,6 +37,19 @@ fn a_running_server_a_stopped_one_and_a_backup_list_the_commands_after_the_snaps
 }
 
 #[test]
+fn each_line_says_whether_its_command_was_applied() {
+    let site = Site::of(&[1]);
+    let server = site.start(1);
+    let id = RequestId::new();
+    server.propose_once(id, 1).unwrap();
+    server.propose_once(id, 1).unwrap();
+    server.propose_once(id, 2).unwrap_err();
+
+    let outcomes: Vec<_> = lines(&site, "log 1").iter().map(|it| it["outcome"].clone()).collect();
+    assert_eq!(outcomes, ["applied", "retry", "refused"]);
+}
+
+#[test]
 fn corrupt_input_fails_with_its_cause() {
     let site = Site::of(&[1]);
     site.start(1).propose(7).unwrap();

@@ -14,7 +14,7 @@ use crate::disk::volume::View;
 use crate::id::SnapshotId;
 use crate::storage::files::File;
 use crate::storage::piece::Piece;
-use crate::storage::{Outgoing, Pieces, SnapshotContent};
+use crate::storage::{Outgoing, Pieces, RequestRows, SnapshotContent};
 
 /// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view
 /// ended for lack of space, which says nothing about the database.
@@ -50,6 +50,10 @@ impl FrozenCheckpoint {
     /// Returns the encoded header of the snapshot.
     pub(crate) fn header(&self) -> io::Result<Vec<u8>> {
         Ok(self.examine(adapter::read_checkpoint)?.header)
+    }
+
+    pub(super) fn request_rows(&self) -> io::Result<RequestRows> {
+        self.examine(adapter::read_request_rows)
     }
 
     /// Verifies about this many bytes of these pages. Returns the position of the next page, or `None` at the end.

@@ -101,7 +101,9 @@ impl<M: Machine> Cluster<M> {
         };
         let target = server.file.clone();
         let wall_clock = server.wall_clock(self.now());
-        NewCluster { id, first, target, wall_clock, time: options.time, extent: options.extent }
+        let RestoreOptions { time, extent } = options;
+        let request_limits = self.settings.requests;
+        NewCluster { id, first, target, wall_clock, time, extent, request_limits }
             .prepare(backup, server.disk.start_process())
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use redb::{ReadableTableMetadata, TableDefinition, WriteTransaction};
 
 use super::*;
-use crate::backup::{BackupError, verify};
+use crate::backup::{self, BackupError, CommandOutcome, RestoreOptions, verify};
 use crate::data_directory::inspect;
 use crate::disk::{DiskMachine, OnDisk};
 use crate::encoding::Slice;
@@ -147,6 +147,30 @@ fn a_checkpoint_keeps_the_request_ids() {
         cluster.kill(ONE);
         cluster.start(ONE);
     }
+}
+
+#[test]
+fn the_tools_recognize_a_retry_whose_first_attempt_is_in_the_checkpoint() {
+    let mut cluster = start(1, Settings { database_reserve_bytes: 1 << 30, ..Settings::default() });
+    let id = cluster.request_id();
+    let attempt = |cluster: &mut Databases| {
+        let ticket = cluster.propose_once(ONE, id, Command::Append(0, Bytes::new()));
+        cluster.wait(ticket).unwrap();
+    };
+    attempt(&mut cluster);
+    checkpoint(&mut cluster, ONE);
+    attempt(&mut cluster);
+    append(&mut cluster, ONE, [1]);
+    let backup = cluster.backup(ONE).unwrap();
+
+    let listed: Vec<_> = backup::commands(&backup[..]).unwrap().map(Result::unwrap).collect();
+    let outcomes: Vec<_> = listed.iter().map(|command| command.outcome).collect();
+    assert_eq!(outcomes, [CommandOutcome::Retry, CommandOutcome::Applied]);
+    let export = backup::export(&backup[..], &tempfile::tempfile().unwrap()).unwrap();
+    assert_eq!(export.missing_commands, 1);
+    cluster.wipe(ONE);
+    let options = RestoreOptions::new().before(listed[0].index);
+    assert_eq!(cluster.prepare_restore(ONE, &backup, options).unwrap().dropped_commands, 1);
 }
 
 #[test]

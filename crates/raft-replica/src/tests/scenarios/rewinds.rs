@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use super::*;
+use crate::backup::CommandOutcome::{Applied, Refused, Retry};
 use crate::backup::{self, BackupError, LoggedCommand, RestoreOptions, RestoreTime, verify};
 use crate::engine::tests::keyed;
 use crate::id::MachineKind;
@@ -122,6 +123,25 @@ fn a_dropped_request_expires_and_a_kept_one_keeps_its_response() {
     }
     write_once(&mut cluster, 1);
     cluster.assert_reads(THREE, 0..2);
+}
+
+#[test]
+fn retries_and_refused_commands_are_marked_and_do_not_count_as_dropped() {
+    let mut cluster = Scenario::new(3);
+    let (in_snapshot, _) = write_once(&mut cluster, 0);
+    take_snapshot(&mut cluster);
+    let (mistake, index) = write_once(&mut cluster, 1);
+    assert_eq!(attempt(&mut cluster, in_snapshot, 0), Ok(()));
+    assert_eq!(attempt(&mut cluster, mistake, 1), Ok(()));
+    assert_eq!(attempt(&mut cluster, in_snapshot, 9), Err(NoResponse::Reused));
+    let future = RequestId::at(SystemTime::UNIX_EPOCH + EPOCH + HOUR);
+    assert_eq!(attempt(&mut cluster, future, 9), Err(NoResponse::WrongClock));
+    cluster.write(ONE, [2]);
+
+    let listed = commands(&cluster.backup(ONE).unwrap());
+    let outcomes: Vec<_> = listed.iter().map(|command| command.outcome).collect();
+    assert_eq!(outcomes, [Applied, Retry, Retry, Refused, Refused, Applied]);
+    assert_eq!(replace(&mut cluster, before(index)), 2);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //! The restore may come after any wrong clocks, and may drop the end of the backup or its whole state.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 use redb::ReadableDatabase;
 use redb::backends::FileBackend;
@@ -11,13 +10,15 @@ use redb::backends::FileBackend;
 use super::bases::Bases;
 use super::durability::recover;
 use super::faults::wrong_clock;
-use super::model::Model;
+use super::model::{ListedCommand, Model};
 use super::*;
 use crate::backup::forgery::{entries, forge};
-use crate::backup::{self, BackupError, BackupInfo, RestoreOptions, RestoreTime, Source, verify};
+use crate::backup::{
+    self, BackupError, BackupInfo, LoggedCommands, RestoreOptions, RestoreTime, Source, verify,
+};
 use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
-use crate::machine::{Entry, is_from_the_future};
+use crate::machine::{CommandOutcome, Entry, RequestLimits, is_from_the_future};
 use crate::membership::Membership;
 use crate::storage::DiskFault;
 use crate::tests::journal::Content;
@@ -25,8 +26,8 @@ use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 pub(super) struct Backup {
     bytes: Vec<u8>,
-    /// The last entry of its snapshot.
-    snapshot: Index,
+    /// The commands after its snapshot.
+    listed: Vec<ListedCommand>,
     /// The state after its last entry.
     model: Model,
     /// The calls of the state machine that a restore must repeat exactly, as far as they have happened.
@@ -106,15 +107,15 @@ impl Archive {
         check_info(&info, &model);
         assert!(model.log().ends_with(&entries(&bytes)), "a backup contains other entries");
         let snapshot = Index(info.snapshot);
-        let listed = backup::commands(&bytes[..]).unwrap().map(Result::unwrap);
-        let listed: Vec<_> = listed.map(|command| (command.index, command.time)).collect();
-        assert_eq!(listed, model.commands_after(snapshot), "a backup lists other commands");
+        let limits = site.cluster.settings.requests;
+        let listed = list_commands(&bytes, limits);
+        check_list(&listed, &model, snapshot);
         if site.cluster.machine_kind() == MachineKind::OnDisk && snapshot > Index::ZERO {
-            check_export(&bytes, &model, &listed);
+            check_export(&bytes, limits, &model, &listed);
         }
         let calls = if is_committed { site.record.lock().clone() } else { BTreeMap::new() };
         self.bases.add(bytes.clone());
-        self.backups.push(Backup { bytes, snapshot, model, calls, has_base });
+        self.backups.push(Backup { bytes, listed, model, calls, has_base });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -170,24 +171,23 @@ struct Extent {
     options: RestoreOptions,
     kept: Model,
     version: u32,
-    /// How many commands after the snapshot are not kept.
+    /// How many applied commands a cut before an index drops.
     dropped_commands: usize,
 }
 
 impl Backup {
     fn choose_extent(&self, machine: MachineKind, random: &mut Rng) -> Extent {
-        let commands = self.model.commands_after(self.snapshot);
         let whole = RestoreOptions::new();
-        let (options, end) = match (random.u8(..8), random.choice(&commands)) {
+        let (options, end) = match (random.u8(..8), random.choice(&self.listed)) {
             (0, _) => (whole.without_state(machine), 0),
-            (1..4, Some(&(token, _))) => (whole.before(token), token),
-            (4..7, Some(&(token, _))) if self.has_base => (whole.before(token), token),
+            (1..4, Some(&(token, ..))) => (whole.before(token), token),
+            (4..7, Some(&(token, ..))) if self.has_base => (whole.before(token), token),
             _ => (whole, u64::MAX),
         };
         let kept = self.model.before(end);
         // The program that begins without a state succeeds the latest one.
         let version = if end == 0 { self.model.version } else { kept.version };
-        let dropped_commands = commands.iter().filter(|(token, _)| *token >= end).count();
+        let dropped_commands = if end == 0 { 0 } else { count_applied(&self.listed, end) };
         Extent { options, kept, version, dropped_commands }
     }
 
@@ -295,15 +295,34 @@ impl Backup {
     }
 }
 
+fn list_commands(backup: &[u8], limits: RequestLimits) -> Vec<ListedCommand> {
+    let commands = LoggedCommands::new(backup, limits).unwrap().map(Result::unwrap);
+    commands.map(|command| (command.index, command.time, command.outcome)).collect()
+}
+
+fn check_list(listed: &[ListedCommand], model: &Model, snapshot: Index) {
+    let expected = model.commands_after(snapshot);
+    let without_outcome = |&(index, time, _): &ListedCommand| (index, time);
+    let is_complete = listed.iter().map(without_outcome).eq(expected.iter().map(without_outcome));
+    assert!(is_complete, "a backup lists other commands");
+    let predictable = model.predictable_commands_after(snapshot);
+    assert_eq!(listed[..predictable], expected[..predictable], "a backup lists other outcomes");
+}
+
+/// Counts the applied commands from an `Entry::index` on.
+fn count_applied(listed: &[ListedCommand], from: u64) -> usize {
+    let later = listed.iter().filter(|(index, ..)| *index >= from);
+    later.filter(|(.., outcome)| *outcome == CommandOutcome::Applied).count()
+}
+
 /// An exported database contains the journal up to its checkpoint, and counts the commands after that.
-fn check_export(backup: &[u8], model: &Model, listed: &[(u64, SystemTime)]) {
+fn check_export(backup: &[u8], limits: RequestLimits, model: &Model, listed: &[ListedCommand]) {
     let file = tempfile::tempfile().unwrap();
-    let info = backup::export(backup, &file).unwrap();
-    let later_commands = listed.iter().filter(|(index, _)| *index > info.index).count();
-    assert_eq!(info.missing_commands, later_commands as u64);
+    let info = backup::export::export(backup, &file, limits).unwrap();
+    assert_eq!(info.missing_commands, count_applied(listed, info.index + 1) as u64);
     let database = redb::Builder::new().create_with_backend(FileBackend::new(file)).unwrap();
     let ids = Content::from_database(&database.begin_read().unwrap()).unwrap().ids;
-    let is_complete = ids.len() + later_commands >= model.journal.len();
+    let is_complete = ids.len() + listed.len() >= model.journal.len();
     assert!(model.journal.starts_with(&ids) && is_complete, "an export has another state");
 }
 

@@ -15,6 +15,7 @@ use self::request_ids::RequestIds;
 use super::Limits;
 use crate::entry::{self, LogEntry, OpenSession, Payload};
 use crate::id::{Index, LogId, MachineKind, MemberId, SessionId};
+use crate::machine::CommandOutcome;
 use crate::machine::codec::decode_command;
 use crate::machine::item::Item;
 use crate::membership::{Key, Membership};
@@ -28,8 +29,10 @@ pub(super) struct Model {
     limits: Limits,
     /// All entries so far, including those of earlier clusters.
     log: Vec<LogEntry>,
-    /// The batches in the log that required a later version.
-    premature_batches: BTreeSet<Index>,
+    /// All commands so far, with their indexes in the log.
+    commands: Vec<(Index, ListedCommand)>,
+    /// The commands that deleted the table of request ids.
+    deletions: Vec<Index>,
     pub index: Index,
     pub time: Timestamp,
     pub membership: Arc<Membership>,
@@ -61,6 +64,9 @@ pub(super) struct Session {
     batches: u64,
     acknowledged: u64,
 }
+
+/// The `Entry::index`, the time and the outcome of a command.
+pub(super) type ListedCommand = (u64, SystemTime, CommandOutcome);
 
 /// A call of `apply` or `on_deadline`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +109,8 @@ impl Model {
         Self {
             limits,
             log: Vec::new(),
-            premature_batches: BTreeSet::new(),
+            commands: Vec::new(),
+            deletions: Vec::new(),
             index: Index::ZERO,
             time: Timestamp(0),
             membership: Arc::default(),
@@ -140,22 +147,18 @@ impl Model {
         model
     }
 
-    /// Returns the `Entry::index` and the time of each command after an index of the log, unless it was premature.
-    pub(super) fn commands_after(&self, index: Index) -> Vec<(u64, SystemTime)> {
-        let mut commands = Vec::new();
-        for (entry, first) in self.entries_with_tokens() {
-            let is_batch = matches!(entry.payload, Payload::Command(_));
-            if is_batch
-                && entry.id.index > index
-                && !self.premature_batches.contains(&entry.id.index)
-            {
-                // A checkpoint can lie inside a batch.
-                let included = index.0.saturating_sub(entry.previous_index().0);
-                let tokens = first + included..first + entry.payload.width();
-                commands.extend(tokens.map(|token| (token, entry.time.to_system_time())));
-            }
-        }
-        commands
+    /// Returns the commands after an index of the log.
+    pub(super) fn commands_after(&self, index: Index) -> Vec<ListedCommand> {
+        let later = self.commands.iter().filter(|(other, _)| *other > index);
+        later.map(|(_, command)| *command).collect()
+    }
+
+    /// Returns for how many of these commands a tool can know the outcome. It cannot see that `apply` deletes the table.
+    pub(super) fn predictable_commands_after(&self, index: Index) -> usize {
+        let deletion = self.deletions.iter().find(|deletion| **deletion > index);
+        let is_predictable =
+            |other: &Index| *other > index && deletion.is_none_or(|it| other <= it);
+        self.commands.iter().filter(|(other, _)| is_predictable(other)).count()
     }
 
     /// Returns each entry with its first `Entry::index`.
@@ -305,9 +308,6 @@ impl Model {
         if self.older_than(batch.body.version).is_empty() {
             self.raise_version(batch.body.version, last);
         }
-        if batch.body.version > self.version {
-            self.premature_batches.insert(last);
-        }
 
         for item in batch.body.commands() {
             self.advance();
@@ -316,10 +316,19 @@ impl Model {
                 Item::Once(request, bytes) => (Some(request.id), bytes),
             };
             let command: Command = decode_command(bytes).unwrap();
+            let calls_before = self.calls.len();
             let outcome = match request {
                 Some(id) => self.apply_once(id, &command),
                 None => self.apply_command(&command),
             };
+            let listed = match outcome {
+                Outcome::Applied { .. } if self.calls.len() > calls_before => {
+                    CommandOutcome::Applied
+                }
+                Outcome::Applied { .. } => CommandOutcome::Retry,
+                _ => CommandOutcome::Refused,
+            };
+            self.commands.push((self.index, (self.token(), self.time.to_system_time(), listed)));
             if let Some(id) = command.id() {
                 let attempts = self.attempts.entry((batch.session, id)).or_default();
                 attempts.push_back(Attempt { outcome, commands_before });
@@ -344,6 +353,7 @@ impl Model {
         self.record_call();
         if self.limits.machine == MachineKind::OnDisk && self.token() % DELETION_INTERVAL == 0 {
             self.request_ids.forget_all();
+            self.deletions.push(self.index);
         }
         if let Command::SetAlarm(delay) = command {
             self.alarm = Some(self.time.to_system_time() + *delay);

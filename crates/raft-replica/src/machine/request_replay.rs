@@ -1,0 +1,98 @@
+//! Repeats the decisions of the table of request ids without a state machine, for tools that read a log.
+
+use uuid::Uuid;
+
+use super::error::MachineError;
+use super::item::Item;
+use super::outcomes::NoResponse;
+use super::requests::{Request, RequestLimits, Requests};
+use super::snapshot::SnapshotHeader;
+use crate::encoding::decode;
+use crate::entry::LogEntry;
+use crate::request_id::RequestId;
+use crate::storage::RequestRows;
+use crate::timestamp::Timestamp;
+
+/// What the servers do with a command in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum CommandOutcome {
+    /// They pass it to `apply`.
+    Applied,
+    /// They skip it, because they have applied an earlier attempt with the same request id.
+    Retry,
+    /// They skip it, and its client gets [`Reused`](crate::ProposeError::Reused), [`Expired`](crate::ProposeError::Expired),
+    /// [`WrongClock`](crate::ProposeError::WrongClock) or [`NotUpgraded`](crate::ProposeError::NotUpgraded).
+    Refused,
+}
+
+/// Takes the same steps on the table as the applier. It records empty responses, since no decision depends on them.
+#[derive(Debug)]
+pub(crate) struct RequestReplay {
+    requests: Requests,
+    limits: RequestLimits,
+    /// The time of the current entry.
+    now: Timestamp,
+}
+
+impl RequestReplay {
+    /// Begins with the table of a snapshot. A machine on disk keeps its rows outside the header.
+    ///
+    /// Returns `None` if a row is malformed.
+    pub(crate) fn new(
+        snapshot: &SnapshotHeader,
+        rows: RequestRows,
+        limits: RequestLimits,
+    ) -> Option<Self> {
+        let mut requests = snapshot.requests.clone();
+        for (id, record) in rows {
+            let id = RequestId::try_from(Uuid::from_u128(id)).ok()?;
+            requests.add_record(id, decode(&record.into()).ok()?);
+        }
+        Some(Self { requests, limits, now: snapshot.time })
+    }
+
+    /// Advances to the next entry, whether or not it contains commands.
+    pub(crate) fn begin_entry(&mut self, entry: &LogEntry) {
+        if let Some(origin) = entry.origin() {
+            self.requests.raise_floor(origin.request_floor);
+        }
+        if entry.time < self.now {
+            infallible(self.requests.table().reset_time(entry.time));
+        }
+        self.now = entry.time;
+    }
+
+    /// Decides about the next command of the entry. `if_new` is its outcome unless the table objects.
+    pub(crate) fn decide(&mut self, item: Item<'_>, if_new: CommandOutcome) -> CommandOutcome {
+        match item {
+            Item::Command(_) => if_new,
+            Item::Once(request, _) => infallible(self.decide_request(request, if_new)),
+        }
+    }
+
+    fn decide_request(
+        &mut self,
+        request: Request,
+        if_new: CommandOutcome,
+    ) -> Result<CommandOutcome, MachineError> {
+        let mut table = self.requests.table();
+        table.forget_old(self.now, self.limits)?;
+        match table.answer(request, self.now)? {
+            Some(Ok(_) | Err(NoResponse::Invalid(_) | NoResponse::AlreadyApplied)) => {
+                Ok(CommandOutcome::Retry)
+            }
+            Some(Err(_)) => Ok(CommandOutcome::Refused),
+            None => {
+                let not_upgraded = NoResponse::NotUpgraded(Vec::new());
+                let is_applied = if_new == CommandOutcome::Applied;
+                let outcome = if is_applied { Ok(&[][..]) } else { Err(&not_upgraded) };
+                table.record(request, outcome, self.now, self.limits)?;
+                Ok(if_new)
+            }
+        }
+    }
+}
+
+fn infallible<T>(result: Result<T, MachineError>) -> T {
+    result.unwrap_or_else(|error| unreachable!("a table in memory cannot fail: {error}"))
+}

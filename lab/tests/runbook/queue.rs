@@ -1,0 +1,46 @@
+//! A cluster of the program `jobs`, its later releases, and its clients.
+
+use std::path::Path;
+
+use lab::jobs::{Command, Jobs};
+
+use crate::site::Site;
+
+pub type Client = raft_client::Client<Command, u64, (), Jobs>;
+
+pub const SHOP: &str = "the-token-of-the-shop";
+pub const SCRIPT: &str = "the-token-of-a-faulty-script";
+
+pub const CORRECTED: &str = env!("CARGO_BIN_EXE_jobs-corrected");
+pub const WRONG_IDS: &str = env!("CARGO_BIN_EXE_jobs-wrong-ids");
+pub const ON_DISK: &str = env!("CARGO_BIN_EXE_jobs-on-disk");
+
+/// Runs a test with a new cluster of the first release.
+pub fn with_queue(test: impl FnOnce(&Site)) {
+    let prepare = format!(
+        r#""$GENERATE" jobs 8080 '--insecure --tokens clients/tokens --drain 0'
+        printf '%s\n' '{SHOP} name=shop' '{SCRIPT} name=script' >clients/tokens"#
+    );
+    Site::with_program(Path::new(env!("CARGO_BIN_EXE_jobs")), &prepare, |site| {
+        site.follow("First start");
+        test(site);
+    });
+}
+
+/// Puts the next release into the working directory, and keeps the running one as `$name.old`.
+pub fn stage_release(site: &Site, program: &str) {
+    site.run(&format!("mv $name $name.old; cp '{program}' $name"));
+}
+
+pub fn client(token: &str) -> Client {
+    Client::builder((1..=3).map(url)).token(token).build().unwrap()
+}
+
+/// Returns a client that calls only one server.
+pub fn client_of(pid: u32) -> Client {
+    Client::builder([url(pid)]).token(SHOP).build().unwrap()
+}
+
+fn url(pid: u32) -> String {
+    format!("http://10.0.0.{pid}:8080")
+}
