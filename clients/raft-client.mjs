@@ -16,6 +16,9 @@
 // All times are in milliseconds.
 // A working server responds within 5 s, if only with 503, unless it is working through a backlog.
 const RESPONSE_TIMEOUT = 6_000;
+const MAX_RESPONSE_TIMEOUT = 16_000;
+// The longest pause within a response. On a congested link, TCP may need seconds to replace a lost packet.
+const STALL_TIMEOUT = 10_000;
 const MIN_BYTES_PER_MILLISECOND = 16;
 // For how long a server holds a watch.
 const WAIT = 10_000;
@@ -24,14 +27,25 @@ const DISTRUST = 10_000;
 // For how long the client counts on from one reading of the cluster's time.
 const MAX_CLOCK_AGE = 10_000;
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
-// The errors with which Node reports that it sent nothing. Browsers do not tell.
-const CONNECT_ERRORS = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
-const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+// Node reports these only before it sends a request.
+const HANDSHAKE_ERRORS = [
+  "UND_ERR_CONNECT_TIMEOUT",
+  "CERT_HAS_EXPIRED",
+  "CERT_NOT_YET_VALID",
+  "DEPTH_ZERO_SELF_SIGNED_CERT",
+  "ERR_TLS_CERT_ALTNAME_INVALID",
+  "SELF_SIGNED_CERT_IN_CHAIN",
+  "UNABLE_TO_GET_ISSUER_CERT_LOCALLY",
+  "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
+];
+const VISIBLE_ASCII = /^[!-~]+$/;
+const UUID7 = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}$/i;
 
 /**
  * The call has no result. A command was not applied, unless a proxy or the browser repeated the request by itself.
  *
- * `status` and `code` are those of the last error, such as 400 and "refused". They are undefined if it had no response.
+ * `status` and `code` are those of the last error, such as 400 and "refused". The code is undefined unless the
+ * service itself responded.
  */
 export class Failed extends Error {
   name = "Failed";
@@ -61,6 +75,8 @@ export class Unknown extends Error {
 }
 
 /**
+ * Results contain a `BigInt` for each integer that is too large for a number. Commands and queries may contain them too.
+ *
  * @template [Command=any]
  * @template [Response=any]
  * @template [Query=any]
@@ -80,9 +96,13 @@ export class Client {
    */
   constructor(urls, { token, timeout = 30_000 } = {}) {
     if (urls.length === 0) throw new TypeError("a client needs at least one url");
+    if (token != null && !VISIBLE_ASCII.test(token)) {
+      throw new TypeError("a token must consist of visible ASCII characters, without spaces or line breaks");
+    }
+    if (typeof timeout !== "number" || !(timeout > 0)) throw new TypeError("the timeout must be a positive number");
     this.#servers = urls.map((url) => ({ url: normalize(url), lastFailure: -Infinity }));
     this.#headers = new Headers({ "Content-Type": "application/json" });
-    if (token) this.#headers.set("Authorization", `Bearer ${token}`);
+    if (token != null) this.#headers.set("Authorization", `Bearer ${token}`);
     this.#timeout = timeout;
   }
 
@@ -96,17 +116,12 @@ export class Client {
   async propose(command, id) {
     const body = encode(command);
     const deadline = this.#deadline();
-    // A refusal says nothing about an earlier attempt, so nothing resets this.
-    let mayBeApplied = id != null;
+    const isContinued = id != null;
     id ??= await this.#newId(deadline);
-    if (!UUID.test(id)) throw new TypeError(`"${id}" is not an id from newId() or Unknown`);
-    let error = new Failed("the time has ended before the first attempt");
-    for await (const reply of this.#attempts({ path: "/v1/command", body, id }, deadline)) {
-      if (!reply.error) return reply.value;
-      error = reply.error;
-      mayBeApplied ||= !reply.hadNoEffect;
-    }
-    throw mayBeApplied ? new Unknown(id, error) : error;
+    if (!UUID7.test(id)) throw new TypeError(`"${id}" is not an id from newId() or Unknown`);
+    const reply = await this.#retry({ path: "/v1/command", body, id }, deadline);
+    if (!reply.error) return reply.value;
+    throw reply.hadNoEffect && !isContinued ? reply.error : new Unknown(id, reply.error);
   }
 
   /**
@@ -133,10 +148,11 @@ export class Client {
     const request = { path: "/v1/query", body: encode(query), signal };
     try {
       let reply = await this.#read(request, this.#deadline());
-      for (;;) {
+      while (reply.digest) {
         yield reply.value;
         reply = await this.#awaitChange(request, reply.digest);
       }
+      throw new Failed("the answer has no valid ETag; a proxy may have removed it");
     } catch (error) {
       if (!signal?.aborted) throw error;
     }
@@ -158,50 +174,59 @@ export class Client {
   async #newId(deadline) {
     const now = this.#clock?.estimate();
     if (now !== undefined) return uuid7(now);
-    const reply = await this.#read({ path: "/v1/ids", body: "" }, deadline);
-    return reply.value;
+    const { value: id } = await this.#read({ path: "/v1/ids", body: new Uint8Array() }, deadline);
+    if (typeof id !== "string" || !UUID7.test(id)) throw new Failed("the server sent something other than an id");
+    this.#clock = new ClockReading(parseInt(id.replace("-", "").slice(0, 12), 16));
+    return id;
   }
 
   async #awaitChange(query, digest) {
-    if (!digest) throw new Failed("the answer has no ETag; a proxy may have removed it");
-    const longPoll = { ...query, path: `/v1/query?unless=${digest}&wait=${WAIT / 1000}` };
+    const longPoll = { ...query, path: `/v1/query?unless=${digest}&wait=${WAIT / 1000}`, isLongPoll: true };
+    const timeout = WAIT + RESPONSE_TIMEOUT;
     let backoff = pauses(5_000);
     for (;;) {
-      const timeout = WAIT + RESPONSE_TIMEOUT;
-      let reply = await this.#attempt(this.#rankedServers()[0], longPoll, timeout, this.#deadline() + timeout);
+      const deadline = this.#deadline() + timeout + uploadTime(query);
+      let reply = await this.#attempt(this.#rankedServers()[0], longPoll, timeout, deadline);
       if (reply.error) {
         // A plain query finds a working server, or reports why there is none.
-        await sleep(backoff.next().value);
+        await sleep(backoff.next().value, query.signal);
         reply = await this.#read(query, this.#deadline());
       } else {
         backoff = pauses(5_000);
       }
-      if (reply.status !== 204 && reply.digest !== digest) return reply;
+      if (!reply.isUnchanged && reply.digest !== digest) return reply;
     }
   }
 
   async #read(request, deadline) {
-    let error = new Failed("the time has ended before the first attempt");
-    for await (const reply of this.#attempts(request, deadline)) {
-      if (!reply.error) return reply;
-      error = reply.error;
-    }
-    throw error;
+    const reply = await this.#retry(request, deadline);
+    if (reply.error) throw reply.error;
+    return reply;
   }
 
-  /** Tries all servers in rounds, and yields their replies. Ends at the deadline, or after a final reply. */
-  async *#attempts(request, deadline) {
-    let timeout = RESPONSE_TIMEOUT + request.body.length / MIN_BYTES_PER_MILLISECOND;
+  /**
+   * Tries all servers in rounds, until a reply is final or the deadline passes.
+   *
+   * In the result, `hadNoEffect` covers all attempts, because a refusal says nothing about an earlier one.
+   */
+  async #retry(request, deadline) {
+    let timeout = RESPONSE_TIMEOUT;
+    let hadNoEffect = true;
+    let error;
+    // A timer may fire a millisecond early. An attempt in that time could only make the outcome unknown.
+    const hasTime = () => deadline - performance.now() > 2;
     for (const pause of pauses(250)) {
       for (const server of this.#rankedServers()) {
-        if (performance.now() >= deadline) return;
+        if (!hasTime()) return { error: error ?? new Failed("the time ended before the first attempt"), hadNoEffect };
         const reply = await this.#attempt(server, request, timeout, deadline);
-        yield reply;
-        if (!reply.isTransient) return;
+        hadNoEffect &&= reply.hadNoEffect;
+        if (!reply.isTransient) return { ...reply, hadNoEffect };
+        // If the deadline cut this attempt short, the error of an earlier one is more informative.
+        if (!error || hasTime()) error = reply.error;
         // Repeating a slow request as often as before would add to the load that made it slow.
-        if (reply.hasTimedOut) timeout *= 2;
+        if (reply.hasTimedOut) timeout = Math.min(2 * timeout, MAX_RESPONSE_TIMEOUT);
       }
-      await sleep(pause);
+      await sleep(Math.min(pause, deadline - performance.now()), request.signal);
     }
   }
 
@@ -215,9 +240,9 @@ export class Client {
   async #attempt(server, request, timeout, deadline) {
     const headers = new Headers(this.#headers);
     if (request.id) headers.set("Idempotency-Key", request.id);
-    const reply = await post(server.url, request, headers, timeout, deadline);
+    const reply = await post(server.url, request, headers, timeout + uploadTime(request), deadline);
     if (!reply.error) {
-      this.#clock = reply.clock;
+      this.#clock = reply.clock ?? this.#clock;
       this.#preferred = this.#trustedServer(reply.leader) ?? server;
     } else if (["expired", "wrong_clock"].includes(reply.error.code)) {
       this.#clock = undefined;
@@ -253,76 +278,176 @@ class ClockReading {
   }
 }
 
-/** Makes one attempt. The response must begin within the timeout, and end before the deadline. */
-async function post(url, { path, body, signal }, headers, timeout, deadline) {
+/** Makes one attempt. The response must begin within the timeout, keep arriving, and end before the deadline. */
+async function post(url, request, headers, timeout, deadline) {
+  const { path, body, signal } = request;
   signal?.throwIfAborted();
   const controller = new AbortController();
   const abort = () => controller.abort();
   // A longer delay would overflow, and fire at once.
   const abortAfter = (delay) => setTimeout(abort, Math.min(delay, 2 ** 31 - 1));
-  const responseTimer = abortAfter(timeout);
   const deadlineTimer = abortAfter(deadline - performance.now());
+  let progressTimer = abortAfter(timeout);
+  const noteProgress = () => {
+    clearTimeout(progressTimer);
+    progressTimer = abortAfter(Math.max(timeout, STALL_TIMEOUT));
+  };
   signal?.addEventListener("abort", abort);
   try {
     const options = { method: "POST", headers, body, redirect: "manual", signal: controller.signal };
     const response = await fetch(url + path, options);
-    clearTimeout(responseTimer);
-    return await parse(url, response);
+    const clock = readClock(response.headers.get("Raft-Time") ?? "");
+    const content = await download(response, noteProgress);
+    return { ...parse(url, request, response, content), clock };
   } catch (error) {
     signal?.throwIfAborted();
     const hasTimedOut = controller.signal.aborted;
     const reason = hasTimedOut ? "timed out" : error.cause?.message || error.cause?.code || error.message;
-    const hadNoEffect = CONNECT_ERRORS.includes(error.cause?.code);
+    const hadNoEffect = precedesSending(error.cause);
     return { error: new Failed(`${url}: ${reason}`), isTransient: true, hadNoEffect, hasTimedOut };
   } finally {
-    clearTimeout(responseTimer);
+    clearTimeout(progressTimer);
     clearTimeout(deadlineTimer);
     signal?.removeEventListener("abort", abort);
   }
 }
 
-async function parse(url, response) {
-  const { status, headers } = response;
-  const clock = headers.has("Raft-Time") ? new ClockReading(Number(headers.get("Raft-Time"))) : undefined;
-  const body = await response.text();
-  if (status !== 200 && status !== 204) return parseError(url, status, body);
-  return {
-    status,
-    value: status === 200 ? JSON.parse(body) : undefined,
+async function download(response, noteProgress) {
+  const chunks = [];
+  const reader = response.body?.getReader();
+  while (reader) {
+    noteProgress();
+    const { done, value } = await reader.read();
+    if (done) break;
+    chunks.push(value);
+  }
+  const content = new Uint8Array(chunks.reduce((length, chunk) => length + chunk.length, 0));
+  let offset = 0;
+  for (const chunk of chunks) {
+    content.set(chunk, offset);
+    offset += chunk.length;
+  }
+  return content;
+}
+
+/** Returns whether the cause of a failed `fetch` proves that nothing was sent. Browsers give no cause. */
+function precedesSending(cause) {
+  // Node tries each address of a name.
+  if (cause instanceof AggregateError) return cause.errors.every(precedesSending);
+  return ["getaddrinfo", "connect"].includes(cause?.syscall) || HANDSHAKE_ERRORS.includes(cause?.code);
+}
+
+/** Interprets a response. It counts as lost unless it looks like a response from the service. */
+function parse(url, request, { status, headers }, body) {
+  const mediaType = headers.get("Content-Type")?.split(";")[0].trim().toLowerCase();
+  const leader = headers.get("Raft-Leader") ?? "";
+  if (status === 204 && request.isLongPoll) return { isUnchanged: true, leader };
+  if (status === 200 && mediaType === "application/json" && body.length > 0) {
     // A proxy that compresses the answer adds `W/` or `-gzip` to the digits.
-    digest: headers.get("ETag")?.match(/[0-9a-f]+/)?.[0],
-    leader: headers.get("Raft-Leader") ?? "",
-    clock,
+    const digest = headers.get("ETag")?.match(/^(?:W\/)?"?([0-9a-f]{1,256})(?:-|"?$)/i)?.[1];
+    try {
+      return { value: decode(body), digest, leader };
+    } catch (error) {
+      return { error: new Failed(`${url}: cannot decode the result: ${error.message}`) };
+    }
+  }
+  const problem = mediaType === "application/problem+json" ? readProblem(body) : undefined;
+  if (!problem) {
+    const error = new Failed(`${url}: a response with the status ${status} is not from the service`, status);
+    return { error, isTransient: true };
+  }
+  return {
+    error: new Failed(`${url}: ${status} ${problem.detail}`, status, problem.code),
+    // An id that is ahead of the cluster becomes valid once the cluster catches up.
+    isTransient: TRANSIENT_STATUSES.includes(status) || problem.code === "wrong_clock",
+    hadNoEffect: problem.this_attempt_applied === "no",
   };
 }
 
-function parseError(url, status, body) {
-  let problem;
+/** Returns an error of the service, or undefined. A proxy may use RFC 9457 too, with other fields. */
+function readProblem(body) {
   try {
-    problem = JSON.parse(body);
+    const problem = decode(body);
+    return typeof problem.code === "string" && typeof problem.detail === "string" ? problem : undefined;
   } catch {
-    // This is the error page of a proxy.
+    return undefined;
   }
-  return {
-    status,
-    error: new Failed(`${url}: ${status} ${problem?.detail ?? ""}`.trimEnd(), status, problem?.code),
-    // An id that is ahead of the cluster becomes valid once the cluster catches up.
-    isTransient: TRANSIENT_STATUSES.includes(status) || problem?.code === "wrong_clock",
-    hadNoEffect: problem?.this_attempt_applied === "no",
-  };
+}
+
+/** Reads `Raft-Time`, unless no id can hold it. Without a reading, the client asks `/v1/ids` for the time. */
+function readClock(header) {
+  return /^\d+$/.test(header) && Number(header) < 2 ** 48 ? new ClockReading(Number(header)) : undefined;
+}
+
+function uploadTime(request) {
+  return request.body.length / MIN_BYTES_PER_MILLISECOND;
 }
 
 function normalize(url) {
-  if (!/^https?:\/\/./.test(url)) throw new TypeError(`${url} is not a url such as https://example.com:8080`);
+  const isValid = VISIBLE_ASCII.test(url) && /^https?:\/\/[^@?#/][^@?#]*$/.test(url);
+  if (!isValid) throw new TypeError(`${url} is not a url such as https://example.com:8080`);
+  // This throws a TypeError for an invalid host or port.
+  new URL(url);
   return url.replace(/\/+$/, "");
 }
 
-/** Encodes a command or a query. `JSON.stringify` alone would turn NaN into null, which is a valid `Option`. */
-function encode(value) {
-  return JSON.stringify(value ?? null, (key, field) => {
-    if (typeof field === "number" && !Number.isFinite(field)) throw new TypeError(`JSON cannot express ${field}`);
-    return field;
+/** Encodes a command or a query. An omitted one is `null`, which is the JSON for Rust's `()`. */
+function encode(value = null) {
+  return new TextEncoder().encode(stringify(value));
+}
+
+/** Works like `JSON.stringify`, but throws a TypeError where that would change a value, such as NaN or a `Map`. */
+function stringify(original) {
+  if (typeof original === "bigint") return String(original);
+  if (original instanceof Date && Number.isNaN(original.getTime())) throw new TypeError("the date is invalid");
+  const value = typeof original?.toJSON === "function" ? original.toJSON() : original;
+  if (value === null || typeof value === "boolean") return String(value);
+  if (typeof value === "number") return stringifyNumber(value);
+  if (typeof value === "string") {
+    if (/\p{Surrogate}/u.test(value)) throw new TypeError("a string contains a lone surrogate");
+    return JSON.stringify(value);
+  }
+  // Unlike `map`, `Array.from` also visits the holes of an array.
+  if (Array.isArray(value)) return `[${Array.from(value, stringify).join(",")}]`;
+  const type = Object.prototype.toString.call(value);
+  if (type !== "[object Object]") throw new TypeError(`JSON cannot express ${type}`);
+  if (Object.getOwnPropertySymbols({ ...value }).length > 0) throw new TypeError("JSON cannot express a symbol as a key");
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return `{${fields.map(([key, field]) => `${stringify(key)}:${stringify(field)}`).join(",")}}`;
+}
+
+function stringifyNumber(number) {
+  if (!Number.isFinite(number)) throw new TypeError(`JSON cannot express ${number}`);
+  if (Object.is(number, -0)) return "-0.0";
+  // Such a number may be a rounded integer. With an exponent, the service accepts it only where it expects a float.
+  if (Math.abs(number) > Number.MAX_SAFE_INTEGER) return number.toExponential();
+  return String(number);
+}
+
+/** Works like `JSON.parse`, but returns a `BigInt` where that would round an integer. */
+function decode(bytes) {
+  const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  const value = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return value;
+  // In Node 20, a reviver cannot see the digits of a number. A second parse reads them as strings.
+  return restoreIntegers(value, JSON.parse(quoteLargeIntegers(text)));
+}
+
+function quoteLargeIntegers(json) {
+  let isInString = false;
+  return json.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    const isLarge = !isInString && /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLarge ? `"${token}"` : token;
   });
+}
+
+function restoreIntegers(value, quoted) {
+  if (typeof value === "number" && typeof quoted === "string") return BigInt(quoted);
+  if (typeof value === "object" && value !== null) {
+    for (const key of Object.keys(value)) value[key] = restoreIntegers(value[key], quoted[key]);
+  }
+  return value;
 }
 
 /** Returns a UUID of version 7 (RFC 9562, section 5.7). */
@@ -331,7 +456,7 @@ function uuid7(milliseconds) {
   random[0] = 0x70 | (random[0] & 0x0f);
   random[2] = 0x80 | (random[2] & 0x3f);
   const hex = (number, digits) => number.toString(16).padStart(digits, "0");
-  const digits = hex(milliseconds, 12) + Array.from(random, (byte) => hex(byte, 2)).join("");
+  const digits = hex(milliseconds % 2 ** 48, 12) + Array.from(random, (byte) => hex(byte, 2)).join("");
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
@@ -342,6 +467,16 @@ function* pauses(longest) {
   }
 }
 
-function sleep(milliseconds) {
-  return new Promise((resolve) => setTimeout(resolve, milliseconds));
+/** Waits for this time, or until the signal aborts. */
+function sleep(milliseconds, signal) {
+  signal?.throwIfAborted();
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, Math.max(milliseconds, 0));
+    signal?.addEventListener("abort", wake);
+  });
 }

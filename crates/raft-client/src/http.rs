@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use ureq::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
+use ureq::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, EXPECT};
 use ureq::http::{HeaderValue, Response, StatusCode};
 use ureq::tls::Certificate;
 use ureq::{Body, SendBody, Timeout};
@@ -33,6 +33,10 @@ const PROBLEM: &str = "application/problem+json";
 const MAX_ID_MILLIS: u64 = (1 << 48) - 1;
 
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
+
+/// A larger body waits for `100 Continue`, but only for [`CONTINUE_TIMEOUT`], because a proxy may never send that.
+const MAX_UNANNOUNCED_BYTES: usize = 64 << 10;
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A digest becomes part of the next url, and `ureq` panics if that gets too long.
 const MAX_DIGEST_BYTES: usize = 256;
@@ -94,10 +98,15 @@ impl Http {
         if let Some(authorization) = &self.authorization {
             post = post.header(AUTHORIZATION, authorization);
         }
+        // A server that refuses a request by its head closes the connection. An upload would fail, and miss the reason.
+        if body.unread.len() > MAX_UNANNOUNCED_BYTES {
+            post = post.header(EXPECT, "100-continue");
+        }
         post.header(CONTENT_TYPE, media_type(request))
             .header(CONTENT_LENGTH, body.unread.len())
             .config()
             .timeout_connect(Some(timeouts.connect))
+            .timeout_await_100(Some(CONTINUE_TIMEOUT))
             .timeout_per_write(Some(timeouts.response))
             .timeout_recv_response(Some(timeouts.response))
             .timeout_per_read(Some(timeouts.response.max(STALL_TIMEOUT)))
@@ -211,8 +220,11 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
     response.headers().get(name)?.to_str().ok()
 }
 
-/// Returns the digest in an entity tag. A proxy may have marked the tag as weak (RFC 9110, §8.8.3).
+/// Returns the digits of an entity tag. A proxy that compresses the answer adds `W/` (RFC 9110, §8.8.3) or `-gzip`.
 fn digest_in(tag: &str) -> Option<String> {
-    let digest = tag.trim_start_matches("W/").trim_matches('"');
-    (digest.len() <= MAX_DIGEST_BYTES).then(|| digest.to_owned())
+    let tag = tag.trim_start_matches("W/").trim_matches('"');
+    let digits = tag.split_once('-').map_or(tag, |(digits, _encoding)| digits);
+    let is_hexadecimal = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_valid = is_hexadecimal && (1..=MAX_DIGEST_BYTES).contains(&digits.len());
+    is_valid.then(|| digits.to_owned())
 }

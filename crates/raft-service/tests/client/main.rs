@@ -1,6 +1,8 @@
-//! Tests `raft-client`, the example `bookings_client` and the files in `clients/` with real servers.
+//! Tests `raft-client`, the example `bookings_client` and the files in `clients/`, with real and scripted servers.
 
 mod calls;
 mod cluster;
+mod drivers;
 mod examples;
 mod languages;
+mod scripted;
