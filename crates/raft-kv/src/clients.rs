@@ -47,7 +47,7 @@ struct Client {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("some clients have not got their last replies")]
+#[error("some clients did not receive their last replies")]
 pub struct DrainTimedOut;
 
 impl Clients {

@@ -29,7 +29,7 @@ mod log_maintenance;
 pub(crate) mod names;
 mod open;
 pub(crate) mod record;
-pub(crate) mod recovery;
+mod recovery;
 pub(crate) mod salvage;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of this module use more of it"))]
@@ -38,7 +38,6 @@ pub(crate) mod snapshots;
 #[cfg(test)]
 mod tests;
 
-pub use compact::Compacted;
 pub(crate) use compact::compact;
 pub(crate) use directory::Directory;
 #[cfg(feature = "prometheus")]
@@ -53,6 +52,7 @@ pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
+pub use snapshots::Compacted;
 pub(crate) use snapshots::files::SnapshotFiles;
 pub(crate) use snapshots::{
     Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified, piece,

@@ -31,10 +31,9 @@ use crate::id::{Index, LogId, MachineKind, SnapshotId};
 use crate::storage::error::{error_code, is_shortage, other_kind_of_leader};
 use crate::storage::files::{DiskSpace, File, Files};
 use crate::storage::names::{MemberFiles, Name};
-use crate::storage::recovery::Depth;
 use crate::storage::salvage::Salvage;
 use crate::storage::snapshots::files::SnapshotWriter;
-use crate::storage::snapshots::{FoundSnapshot, SnapshotStore};
+use crate::storage::snapshots::{Depth, FoundSnapshot, SnapshotStore};
 use crate::storage::{
     Compacted, Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified,
 };

@@ -8,19 +8,7 @@ use super::identity::StoredMembers;
 use super::names::MemberFiles;
 use super::recovery::Found;
 use super::salvage::Salvage;
-use super::snapshots::NewStore;
-
-/// The result of [`compact_directory`](crate::backup::compact_directory).
-///
-/// The sizes leave out the holes of the file, as `du` does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Compacted {
-    /// The size of the database before the compaction, in bytes.
-    pub bytes_before: u64,
-    /// Its size afterwards.
-    pub bytes_after: u64,
-}
+use super::snapshots::{Compacted, NewStore};
 
 /// Compacts the state of the directory's current member, provided that its files are intact.
 pub(crate) fn compact<F: Files>(

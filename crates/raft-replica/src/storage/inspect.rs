@@ -16,9 +16,9 @@ use super::identity::StoredMembers;
 use super::log::history::ReplacedEntries;
 use super::names::{MemberFiles, Name};
 use super::open::Recovered;
-use super::recovery::{Depth, Found};
+use super::recovery::Found;
 use super::salvage::Salvage;
-use super::snapshots::{NewStore, SharedStore};
+use super::snapshots::{Depth, NewStore, SharedStore};
 use crate::id::{ClusterId, MachineKind, MemberId};
 
 /// A data directory that was only read.

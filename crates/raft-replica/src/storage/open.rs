@@ -24,9 +24,9 @@ use super::log::wal::Wal;
 use super::log_maintenance::LogMaintenance;
 use super::names::{MemberFiles, Name};
 use super::record;
-use super::recovery::{Depth, Found};
+use super::recovery::Found;
 use super::salvage::Salvage;
-use super::snapshots::{NewStore, SharedStore};
+use super::snapshots::{Depth, NewStore, SharedStore};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 

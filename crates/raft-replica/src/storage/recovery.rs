@@ -22,17 +22,9 @@ use super::log::notes::Note;
 use super::log::segment::{self, Needed, SegmentContent};
 use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
-use super::snapshots::SharedStore;
+use super::snapshots::{Depth, SharedStore};
 use crate::entry::LogEntry;
 use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
-
-/// How much recovery reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
-    /// Skips the state of a machine on disk, so that a start does not take longer with a larger state.
-    Header,
-    Everything,
-}
 
 /// The readable data of a member.
 #[derive(Debug, Default)]

@@ -16,11 +16,9 @@ use bytes::Bytes;
 
 use self::files::SnapshotWriter;
 use self::piece::Piece;
-use super::compact::Compacted;
 use super::error::{Corruption, is_shortage};
 use super::files::{DiskSpace, Files};
 use super::names::{MemberFiles, Name};
-use super::recovery::Depth;
 use super::salvage::Salvage;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
@@ -208,4 +206,24 @@ impl Verified {
             Err(error) => Self::Corrupt(error.to_string()),
         }
     }
+}
+
+/// How much recovery reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Skips the state of a machine on disk, so that a start does not take longer with a larger state.
+    Header,
+    Everything,
+}
+
+/// The result of [`compact_directory`](crate::backup::compact_directory).
+///
+/// The sizes leave out the holes of the file, as `du` does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compacted {
+    /// The size of the database before the compaction, in bytes.
+    pub bytes_before: u64,
+    /// Its size afterwards.
+    pub bytes_after: u64,
 }

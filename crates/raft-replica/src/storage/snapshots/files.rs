@@ -13,12 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::format::{Appender, BLOCK, ChecksumChain, SnapshotReader};
-use super::{FoundSnapshot, Incoming, Outgoing, SnapshotContent, SnapshotStore, Verified};
+use super::{Depth, FoundSnapshot, Incoming, Outgoing, SnapshotContent, SnapshotStore, Verified};
 use crate::id::{LogId, MachineKind, SnapshotId};
 use crate::storage::error::{if_found, needs_redb, other_kind_of_leader};
 use crate::storage::files::{File, Files};
 use crate::storage::names::{MemberFiles, Name};
-use crate::storage::recovery::Depth;
 use crate::storage::salvage::Salvage;
 
 /// The snapshot files of a member.
