@@ -622,7 +622,7 @@ impl<M: Machine> Replica<M> {
 
 impl<M: Machine> fmt::Debug for Replica<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replica").finish_non_exhaustive()
+        f.debug_struct("Replica").field("pid", &self.running().pid).finish_non_exhaustive()
     }
 }
 

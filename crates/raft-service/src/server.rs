@@ -140,12 +140,14 @@ impl<S: AnyService> Server<S> {
     ///
     /// Panics if a route uses a path of the [API](Api::router).
     pub fn run_with(self, routes: Router) -> Result<(), Error> {
-        self.http.serve(&*self.replica, &Workers::default(), vec![routes])
+        let router = self.http.router(vec![routes]);
+        self.http.serve(&*self.replica, &Workers::default(), router)
     }
 
     /// Starts the workers of a program, and serves its routes.
     pub(crate) fn serve(self, extensions: &Extensions<S>) -> Result<(), Error> {
         let routes = extensions.routes.iter().map(|routes| routes(&self)).collect();
+        let router = self.http.router(routes);
         let workers = Workers::default();
         for spec in &extensions.workers {
             let replica = Arc::clone(&self.replica);
@@ -157,22 +159,21 @@ impl<S: AnyService> Server<S> {
                 return Err(error);
             }
         }
-        self.http.serve(&*self.replica, &workers, routes)
+        self.http.serve(&*self.replica, &workers, router)
     }
 }
 
 impl HttpServer {
-    /// Serves the API beside the application's own routes, and then stops the replica.
-    fn serve(
-        self,
-        replica: &dyn Backend,
-        workers: &Workers,
-        own_routes: Vec<Router>,
-    ) -> Result<(), Error> {
-        let pid = self.pid;
+    /// Merges the application's own routes with those of the API.
+    fn router(&self, own_routes: Vec<Router>) -> Router {
         let own_routes = own_routes.into_iter().reduce(Router::merge);
         let routes = own_routes.unwrap_or_else(|| self.api.remaining_routes());
-        let router = self.api.router().merge(routes);
+        self.api.router().merge(routes)
+    }
+
+    /// Serves clients, and then stops the replica.
+    fn serve(self, replica: &dyn Backend, workers: &Workers, router: Router) -> Result<(), Error> {
+        let pid = self.pid;
         tracing::info!("server {pid} waits for clients at {}", self.frontend.url());
         self.frontend.serve(&self.api, router, workers, self.drain);
         if let Some(failure) = replica.shutdown().failure {

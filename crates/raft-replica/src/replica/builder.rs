@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_cluster::{Config, Idle, Pid, SecretKey};
@@ -156,13 +156,16 @@ impl<M: Machine> Builder<M> {
     ///
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
-        let mut opened = None;
+        // If the start fails, the state must be dropped while the directory is still locked.
+        let mut opened = Weak::new();
         let running = self.options.start(Box::new(|snapshots| {
             let host = Arc::new(M::Host::open(machine, snapshots)?);
-            opened = Some(Arc::clone(&host));
+            opened = Arc::downgrade(&host);
             Ok(host)
         }))?;
-        let Some(machine) = opened else { unreachable!("a server starts with its machine") };
+        let Some(machine) = opened.upgrade() else {
+            unreachable!("a running server holds its machine")
+        };
         Ok(Replica { machine, running })
     }
 }

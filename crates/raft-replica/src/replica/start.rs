@@ -51,6 +51,7 @@ type OpenMachine<'a> = dyn FnOnce(&SharedStore<Directory>) -> io::Result<Arc<dyn
 
 /// All of a running [`Replica`](super::Replica) that is independent of the application's types.
 pub(crate) struct Running {
+    pub pid: Pid,
     pub shared: Arc<Shared>,
     pub threads: Mutex<Option<Threads>>,
     /// The configuration with which the server started.
@@ -148,6 +149,7 @@ impl StartOptions {
             threads.shared().report(JobResult::Conditions(kind, vec![warning]));
         }
         Ok(Box::new(Running {
+            pid,
             shared: Arc::clone(threads.shared()),
             threads: Mutex::new(Some(threads)),
             config: self.config,

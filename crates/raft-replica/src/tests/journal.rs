@@ -132,7 +132,7 @@ impl<const VERSION: u32> Journal<VERSION> {
         self.content.calls += 1;
         let mut record = self.record.lock();
         let first = record.entry(self.content.calls).or_insert_with(|| entry.clone());
-        assert_eq!(first, entry, "two copies have got different calls");
+        assert_eq!(first, entry, "two copies received different calls");
     }
 }
 
