@@ -64,7 +64,7 @@ use crate::storage::Directory;
 /// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
 /// unchanged.
 ///
-/// The backup has all readable commands, even those that were never answered. It lacks answered commands that this
+/// The backup contains all readable commands, even those that were never answered. It lacks answered commands that this
 /// server had not received. Of several directories, take the one with the greatest [`term`](BackupInfo::term), and then
 /// with the greatest [`index`](BackupInfo::index).
 ///
@@ -73,8 +73,8 @@ use crate::storage::Directory;
 ///
 /// # Errors
 ///
-/// If the directory is in use, has nothing readable or is [no longer a member](BackupError::Stale), or if a write fails.
-/// Discard the output then.
+/// If the directory is in use, contains nothing readable or is [no longer a member](BackupError::Stale), or if a write
+/// fails. Discard the output then.
 pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     let source = Source::stopped(locked.clone())?;
@@ -83,12 +83,12 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 
 /// Like [`from_directory`], but also accepts a directory that is no longer a member.
 ///
-/// A directory is stale if its server was removed or evicted, or if the server has begun to rejoin
-/// after corruption and still has its old files. Use this only if no better copy is left.
+/// A directory is stale if its server was removed or evicted, or if the server began to rejoin after corruption and
+/// still keeps its old files. Use this only if no better copy is left.
 ///
 /// # Errors
 ///
-/// If the directory is in use or has nothing readable, or if a write fails. Discard the output then.
+/// If the directory is in use or contains nothing readable, or if a write fails. Discard the output then.
 pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     let source = Source::stopped(locked.clone())?;
@@ -130,12 +130,12 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 
 /// Shrinks the database of a machine on disk while its server is stopped.
 ///
-/// A running server frees the pages that deletions have emptied. This function also packs the rows of partly filled
+/// A running server frees the pages that deletions leave empty. This function also packs the rows of partly filled
 /// pages, and shortens the file. It sees only the deletions before the last checkpoint, so take a
 /// [snapshot](crate::Replica::snapshot) before you stop the server.
 ///
-/// The compaction works in place, but it may need as much free space as the remaining rows take. If the disk fills up, it
-/// keeps the steps that it has completed and frees their old pages, so another call may get further.
+/// The compaction works in place, but it may need as much free space as the remaining rows take. If the disk fills up,
+/// it keeps the completed steps and frees their old pages, so another call may get further.
 ///
 /// ```no_run
 /// use std::path::Path;
@@ -147,8 +147,8 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 ///
 /// # Errors
 ///
-/// If the directory is in use, is corrupt or has no database, or if the disk is full. Neither an error nor a crash loses
-/// data. But until a compaction or a checkpoint succeeds, a start may then have to read the whole database.
+/// If the directory is in use, is corrupt or contains no database, or if the disk is full. Neither an error nor a crash
+/// loses data. But until a compaction or a checkpoint succeeds, a start may then need to read the whole database.
 pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
     Ok(data_directory::compact(&Directory::open_existing(directory)?)?)
 }
@@ -195,8 +195,8 @@ pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
 /// Exports the database in a backup as a plain [`redb`] file, overwriting the given file. That file
 /// must be open for reading and writing.
 ///
-/// The file has the state at the last checkpoint. Applying later commands would need your types, so
-/// this function only counts them.
+/// The file contains the state at the last checkpoint. Applying later commands would need your types, so this function
+/// only counts them.
 ///
 /// ```no_run
 /// use std::fs::File;
@@ -225,16 +225,15 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 /// directories, and they join. The new cluster keeps the version and the revoked keys of the old
 /// one.
 ///
-/// # Until the others have joined
+/// # Until the others join
 ///
-/// Commands, deadlines and linearizable reads wait until a majority of the listed voters have
-/// joined and been promoted. `reconfigure` and `backup` work, so you can shrink the list.
+/// Commands, deadlines and linearizable reads wait until a majority of the listed voters join and are promoted.
+/// `reconfigure` and `backup` work, so you can shrink the list.
 ///
-/// During that time, the new cluster admits no server while a listed one has the data of another
-/// cluster. Its [status](crate::ConditionKind::ForeignCluster) names these servers. This keeps a
-/// wiped server from joining a backup that was restored by mistake next to a working cluster. The
-/// new cluster waits four election timeouts for servers that do not respond, so it cannot detect a
-/// cluster that is unreachable for longer.
+/// During that time, the new cluster admits no server while a listed one stores the data of another cluster. Its
+/// [status](crate::ConditionKind::ForeignCluster) names these servers. This keeps a wiped server from joining a backup
+/// that was restored by mistake next to a working cluster. The new cluster waits four election timeouts for servers
+/// that do not respond, so it cannot detect a cluster that is unreachable for longer.
 ///
 /// Give the new cluster another [name](Config::cluster) if a pid moves to another machine.
 /// Otherwise the old machine may return as a second process with that pid. The other servers then
@@ -248,8 +247,8 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 /// clock of the restoring machine is right at this restore, and was not ahead at any earlier one. Other clocks and the
 /// time of the log do not matter.
 ///
-/// Check the clock of the restoring machine first. If it is ahead, later restores can repeat
-/// indexes until the true time has caught up.
+/// Check the clock of the restoring machine first. If it is ahead, later restores can repeat indexes until the true
+/// time catches up.
 ///
 /// # Errors
 ///

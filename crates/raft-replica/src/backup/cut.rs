@@ -2,9 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **The new cluster applies no dropped command that has a request id.** Clients repeat such commands, and one of them
-//! may be the reason for the cut. The new cluster therefore raises the floor of its request ids to the greatest dropped
-//! id. Kept commands are not affected, because the table still has their ids. The one exception is an id from the
+//! **The new cluster applies no dropped command with a request id.** Clients repeat such commands, and one of them may
+//! be the reason for the cut. The new cluster therefore raises the floor of its request ids to the greatest dropped id.
+//! Kept commands are not affected, because the table still contains their ids. The one exception is an id from the
 //! future: see [`Cutter::refuse`].
 
 use std::ops::RangeInclusive;
@@ -24,7 +24,7 @@ pub(crate) enum Extent {
     Everything,
     /// The entries before this `Entry::index`.
     Before(u64),
-    /// Neither the snapshot nor any entry. The new cluster has this kind of machine.
+    /// Neither the snapshot nor any entry. The new cluster runs this kind of machine.
     NoState(MachineKind),
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Cutter {
 }
 
 impl Cutter {
-    /// Begins after the snapshot, which has this header.
+    /// Begins after the snapshot that this header describes.
     pub(super) fn new(extent: Extent, snapshot: &SnapshotHeader, now: Timestamp) -> Self {
         let index = snapshot.entry_index(snapshot.last_applied());
         let cut = Cut {
@@ -82,8 +82,8 @@ impl Cutter {
         };
         let kept = if kept_width < width {
             self.drop_rest(&next, kept_width);
-            // The kept commands may have been answered. No other log will ever have this shortened entry, because the
-            // restored server replaces it by a snapshot before it adds a member.
+            // The kept commands may have been answered. No other log will ever contain this shortened entry, because
+            // the restored server replaces it by a snapshot before it adds a member.
             next.entry.beginning(kept_width)
         } else {
             Some(next.entry)

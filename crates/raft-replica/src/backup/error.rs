@@ -80,7 +80,7 @@ pub enum BackupError {
     /// The base contains entries that the server has not received, and that may be committed.
     #[error("this server is behind the base; back up a server that is up to date")]
     BehindBase,
-    /// The backup has no database to export, for this reason.
+    /// The backup contains no database to export, for this reason.
     #[error("the backup has no database: {0}")]
     NoDatabase(&'static str),
     /// The file of an export cannot be written.
@@ -102,10 +102,10 @@ pub enum BackupError {
     /// The data directory cannot be read or written, for example because its disk is full.
     #[error("cannot use the data directory: {0}")]
     Directory(io::Error),
-    /// The data directory has no readable snapshot or entry, for this reason.
+    /// The data directory contains no readable snapshot or entry, for this reason.
     #[error("there is nothing to back up: {0}; try another server")]
     NoData(String),
-    /// The data directory is no longer a member, for this reason. Its cluster may have much later data.
+    /// The data directory is no longer a member, for this reason. Its cluster may be far ahead of it.
     /// [`from_stale_directory`](super::from_stale_directory) accepts that.
     #[error(
         "the data may be stale: {0}; back up another server, or use `raftctl backup --allow-stale` if none is left"
@@ -114,13 +114,13 @@ pub enum BackupError {
     /// The first server of a new cluster must be a voter.
     #[error("the configuration does not list server {0} as a voter; restore on a voter")]
     NotAVoter(Pid),
-    /// The old cluster has revoked a key of this server.
+    /// The old cluster revoked a key of this server.
     #[error("the old cluster has revoked a key of server {0}; generate a new one")]
     KeyRevoked(Pid),
     /// The operating system failed to provide a random number.
     #[error("cannot choose the id of the new cluster: {0}")]
     Random(io::Error),
-    /// No leader has confirmed in time that this server has every answered command.
+    /// No leader confirmed in time that this server stores every answered command.
     #[error(
         "no leader has confirmed that this server is up to date; if the majority is lost, stop the server and back up \
          its data directory"

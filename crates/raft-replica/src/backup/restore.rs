@@ -116,7 +116,7 @@ impl RestoreOptions {
         Ok(PreparedRestore { prepared, created })
     }
 
-    /// Returns the kind of machine that the new cluster has.
+    /// Returns the kind of machine that the new cluster runs.
     pub(crate) fn machine(self, backup: &Reader<impl Read>) -> MachineKind {
         match self.extent {
             Extent::Everything | Extent::Before(_) => backup.machine(),
@@ -125,7 +125,7 @@ impl RestoreOptions {
     }
 }
 
-/// A restore that lacks only its last step. Dropping it removes all that it has written.
+/// A restore that lacks only its last step. Dropping it removes everything that it wrote.
 #[derive(Debug)]
 #[must_use = "the directory counts as empty until `commit`"]
 pub struct PreparedRestore {

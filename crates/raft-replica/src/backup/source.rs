@@ -24,7 +24,7 @@ const MAX_EXCERPT: usize = 16_384;
 #[derive(Debug)]
 pub(crate) struct LogExcerpt {
     member: MemberId,
-    /// The disk has a snapshot that reaches at least this index.
+    /// The disk stores a snapshot that reaches at least this index.
     snapshot: Index,
     entries: Vec<LogEntry>,
 }
@@ -54,13 +54,13 @@ pub(crate) struct Source {
     standing: Standing,
 }
 
-/// Entries that may still have to be read from the disk.
+/// Entries that may still need to be read from the disk.
 pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
 
 impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 
 impl Source {
-    /// Collects all that a server has committed. `excerpt` asks it for the entries after an index.
+    /// Collects the committed data of a running server. `excerpt` asks it for the entries after an index.
     ///
     /// The snapshot is opened last, so that it includes any entries that the server compacts in the
     /// meantime.
@@ -119,7 +119,7 @@ impl Source {
         Ok(Self { pid, member, machine, snapshot, entries, end, corruption, standing })
     }
 
-    /// Refuses the data of a member that has left its cluster, which may have gone on without it.
+    /// Refuses the data of a member that left its cluster, which may have gone on without it.
     pub(crate) fn require_member(self) -> Result<Self, BackupError> {
         let is_listed = self.end.membership.members.contains_key(&self.member);
         let reason = match self.standing {
@@ -194,8 +194,8 @@ fn replay(
         snapshot.map_or_else(SnapshotHeader::default, |snapshot| snapshot.header.clone());
     if let Some(batch) = state.unfinished_entry().cloned() {
         let first = entries.clone().next().transpose().map_err(BackupError::Directory)?;
-        // The batch is committed. A log without it ends before it, or has only uncommitted entries from there on.
-        // The term identifies it. Its last index does not, because the checkpoint has only its beginning.
+        // The batch is committed. A log without it ends before it, or contains only uncommitted entries from there on.
+        // The term identifies it. Its last index does not, because the checkpoint includes only its beginning.
         if first.is_none_or(|first| first.id.term != batch.id.term) {
             state.apply(&batch);
             return Ok((Box::new([Ok(batch)].into_iter()), state));
@@ -210,7 +210,7 @@ fn replay(
 fn open_latest(snapshots: &SharedStore<impl Files>) -> io::Result<Option<StoredSnapshot>> {
     let open = || snapshots.latest()?.map(|id| StoredSnapshot::open(snapshots, id)).transpose();
     match open() {
-        // A newer snapshot has just replaced the file.
+        // A newer snapshot just replaced the file.
         Err(error) if error.kind() == ErrorKind::NotFound => open(),
         result => result,
     }

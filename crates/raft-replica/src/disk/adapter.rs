@@ -2,9 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **Each durable commit is a checkpoint.** It has the position of the last applied entry, and the library's state at
-//! that entry, in a table of its own. All other commits are not durable, so a crash takes the database back to a
-//! checkpoint. The log has the entries after that.
+//! **Each durable commit is a checkpoint.** It stores the position of the last applied entry, and the library's state
+//! at that entry, in a table of its own. All other commits are not durable, so a crash takes the database back to a
+//! checkpoint. The log contains the entries after that.
 //!
 //! A checkpoint uses redb's *quick repair*, so an open reads only a few pages.
 
@@ -29,7 +29,7 @@ use crate::id::{LogId, SnapshotId};
 use crate::storage::RequestRows;
 use crate::storage::error::is_shortage;
 
-/// Row 0 has the position of the checkpoint. The further rows have the parts of its header.
+/// Row 0 stores the position of the checkpoint. The further rows store the parts of its header.
 const CHECKPOINT: TableDefinition<u64, &[u8]> = TableDefinition::new("raft_replica::checkpoint");
 
 /// The table in which the applier records the request ids.
@@ -89,12 +89,13 @@ impl Database {
         })
     }
 
-    /// Returns whether a read has lasted from before the previous checkpoint. It keeps pages from being reused.
+    /// Returns whether a read that began before the previous checkpoint is still open. It keeps pages from being
+    /// reused.
     pub(crate) fn has_old_reader(&self) -> bool {
         self.readers.has_old_one()
     }
 
-    /// Fails if the file or its disk has failed.
+    /// Returns an error if the file or its disk failed.
     pub(crate) fn check_failure(&self) -> io::Result<()> {
         self.file.volume().check_fence()
     }
@@ -131,7 +132,7 @@ pub(crate) fn create(volume: &Arc<Volume>) -> io::Result<()> {
 
 /// Packs the rows into fewer pages, and moves these to the beginning of the database. Raises the fence of the volume.
 ///
-/// The rows do not change, so each commit has the same checkpoint. Only the last one allows a quick repair.
+/// The rows do not change, so each commit contains the same checkpoint. Only the last one allows a quick repair.
 pub(crate) fn compact(volume: &Arc<Volume>) -> io::Result<()> {
     let backend = Backend::of_volume(Arc::clone(volume));
     let mut redb = open(backend, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
@@ -187,7 +188,7 @@ pub(crate) fn request_rows(redb: &redb::Database) -> Result<RequestRows, redb::E
     Ok(rows)
 }
 
-/// Opens a view with redb, and runs a closure on it. Any failure is corruption, unless the view itself has failed.
+/// Opens a view with redb, and runs a closure on it. Any failure is corruption, unless the view itself failed.
 fn examine<R>(
     view: &View,
     run: impl FnOnce(&redb::Database) -> Result<R, redb::Error>,

@@ -1,13 +1,13 @@
 //! The databases of a member with a machine on disk. Their checkpoints take the place of snapshots.
 //!
-//! A member usually has one database. A second one arrives from the leader, and both exist until the state machine has
-//! switched to it. That may never happen if the member's log catches up meanwhile.
+//! A member usually has one database. A second one arrives from the leader, and both exist until the state machine
+//! switches to the new one. That may never happen if the member's log catches up meanwhile.
 //!
 //! # Invariants
 //!
-//! - **A file with the name of a database has a checkpoint.** It is created or received under another name.
-//! - **The latest checkpoint is never removed.** A file is deleted only once the one in use has a checkpoint that is at
-//!   least as recent.
+//! - **A file with the name of a database contains a checkpoint.** It is created or received under another name.
+//! - **The latest checkpoint is never removed.** A file is deleted only once the one in use contains a checkpoint that
+//!   is at least as recent.
 
 mod frozen;
 mod incoming;
@@ -80,7 +80,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         MachineKind::OnDisk
     }
 
-    /// Continues with the database that has the latest intact checkpoint.
+    /// Continues with the database that contains the latest intact checkpoint.
     fn recover(
         &self,
         names: &[Name],
@@ -116,7 +116,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         let Some(recovered) = self.latest_database() else { return Ok(None) };
         let name = Name::Database(recovered.origin());
         let volume = open_volume(&self.files, name)?;
-        // If that sync has failed, Linux may have evicted the checkpoint since recovery has read it.
+        // If that sync failed, Linux may have evicted the checkpoint since recovery read it.
         if volume.fingerprint() != recovered.volume().fingerprint() {
             let path = self.files.path(name);
             let text = format!("{} has changed during the start; start again", path.display());
@@ -169,7 +169,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     /// Syncs the database in use.
     fn prepare(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
-        // The second sync has only the pages that have changed during the first one.
+        // The second sync writes only the pages that changed during the first one.
         database.volume().prepare_commit()?;
         database.volume().prepare_commit()?;
         let last = database.checkpoint().last;
@@ -182,7 +182,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     /// range.
     ///
     /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
-    /// the trim has to give up its own view for lack of space.
+    /// the trim must give up its own view for lack of space.
     fn trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
         let result = self.side_file().and_then(|side| database.trim(side));
@@ -212,7 +212,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         self.freeze(latest)?.request_rows()
     }
 
-    /// Removes the databases that the one in use has overtaken.
+    /// Removes the databases that the one in use supersedes.
     fn maintain(&self) -> io::Result<()> {
         let Some(in_use) = self.in_use() else { return Ok(()) };
         in_use.volume().check_failure()?;
@@ -277,7 +277,7 @@ impl<F: Files> Checkpoints<F> {
         (id.last.index > Index::ZERO).then_some(id)
     }
 
-    /// Opens a checkpoint. Fails with `NotFound` if a later one has replaced it.
+    /// Opens a checkpoint. Fails with `NotFound` if a later one replaced it.
     pub(crate) fn freeze(&self, id: SnapshotId) -> io::Result<FrozenCheckpoint> {
         if let Some(database) = self.databases().into_iter().find(|it| it.checkpoint() == id) {
             let frozen = FrozenCheckpoint::new(database, self.access(), self.side_file()?);
@@ -308,7 +308,7 @@ impl<F: Files> Checkpoints<F> {
         FrozenCheckpoint::new(database, self.access(), self.side_file()?).check()
     }
 
-    /// Checks a database that has arrived, and makes its checkpoint count.
+    /// Checks a received database, and makes its checkpoint count.
     fn finish(&self, incoming: IncomingDatabase) -> io::Result<()> {
         let id = incoming.id();
         let name = incoming.name();
@@ -350,7 +350,7 @@ impl<F: Files> Checkpoints<F> {
         self.register(&volume);
         let database = Arc::new(DatabaseFile::new(origin, volume, id, self.seed()));
         let mut state = self.state.lock();
-        // A repeated transfer has replaced the file of the same name.
+        // A repeated transfer replaced the file of the same name.
         state.databases.retain(|other| other.origin() != origin);
         state.databases.push(Arc::clone(&database));
         Ok(database)
@@ -395,10 +395,10 @@ impl<F: Files> Checkpoints<F> {
     }
 }
 
-/// A database that recovery has read.
+/// A database that recovery read.
 struct FoundDatabase {
     file: DatabaseFile,
-    /// A server has found corruption in the file, although its checkpoint is intact.
+    /// A server found corruption in the file, although its checkpoint is intact.
     is_marked: bool,
 }
 

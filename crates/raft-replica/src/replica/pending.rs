@@ -1,4 +1,4 @@
-//! A result that has not arrived yet, and the errors that can arrive instead.
+//! A result that is still pending, and the errors that can arrive instead.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -49,8 +49,8 @@ impl<R: DeserializeOwned> Pending<R> {
     /// Returns the [`Entry::index`](crate::Entry::index) of the command, for example to log it.
     /// Call this after `(&mut pending).await`.
     ///
-    /// Each attempt with a request id has its own index. The result is `None` while the command is under way, if it was
-    /// never proposed, or if this server has taken the response from a snapshot.
+    /// Each attempt with a request id gets its own index. The result is `None` while the command is under way, if it
+    /// was never proposed, or if this server took the response from a snapshot.
     ///
     /// After [`Stopped`](ProposeError::Stopped), only the command at which `apply` panicked or failed has an index.
     pub fn index(&self) -> Option<u64> {
@@ -149,22 +149,21 @@ pub enum ProposeError<R> {
         "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
     )]
     Expired,
-    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time).
-    /// This attempt did nothing. However, another attempt with this id may be applied once the
-    /// cluster's time has caught up, so the outcome is unknown.
+    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time). This attempt did
+    /// nothing. However, another attempt with this id may be applied once the cluster's time catches up, so the outcome
+    /// is unknown.
     #[error(
         "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
     )]
     WrongClock,
-    /// The response has not arrived in time. The command is still under way, and is never applied twice.
+    /// The response did not arrive in time. The command is still under way, and is never applied twice.
     /// [`wait`](Pending::wait) again, or drop it.
     #[error(
         "there is no response yet, but the command may still be applied; check that enough servers run, or see `Replica::status`"
     )]
     TimedOut(Pending<R>),
-    /// The command was committed, but its response is gone. This server has caught up from a
-    /// snapshot, which keeps only 16 MiB of its responses. The lost outcome may also have been an
-    /// error such as `NotUpgraded`.
+    /// The command was committed, but its response is gone. This server caught up from a snapshot, which keeps only 16
+    /// MiB of its responses. The lost outcome may also have been an error such as `NotUpgraded`.
     #[error(
         "the command was committed, but its response is gone, since this server was far behind"
     )]

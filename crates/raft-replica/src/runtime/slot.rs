@@ -89,7 +89,7 @@ impl Claim {
         self.slot.result.get().is_some()
     }
 
-    /// Returns the outcome. A claim that is ready lacks one if it was refused, or if the server has stopped.
+    /// Returns the outcome. A claim that is ready lacks one if it was refused, or if the server stopped.
     pub(crate) fn outcome(&self) -> Option<Outcome<'_>> {
         match self.slot.result.get()? {
             Completion::Applied(outcomes) => Some(outcomes.get(self.position)),
@@ -118,7 +118,7 @@ impl Claim {
         }
     }
 
-    /// Returns why the command has never left this process.
+    /// Returns why the command never left this process.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self.slot.result.get()? {
             Completion::Refused(refusal) => Some(*refusal),

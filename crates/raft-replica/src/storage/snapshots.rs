@@ -48,7 +48,7 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         salvage: &mut Salvage,
     ) -> io::Result<FoundSnapshot>;
 
-    /// Hands the store to a server, and returns the id that the recovered snapshot has in its process. `seed` is random.
+    /// Hands the store to a server, and returns the id of the recovered snapshot in that process. `seed` is random.
     fn resume(&self, recovered: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>>;
 
     /// Returns the latest snapshot that the directory contains now.
@@ -57,10 +57,10 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Begins the snapshot of a machine in memory. Write its content, then call [`finish`](SnapshotWriter::finish).
     fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>>;
 
-    /// Opens the content of a snapshot. Fails with `NotFound` if a later one has replaced it.
+    /// Opens the content of a snapshot. Fails with `NotFound` if a later one replaced it.
     fn open(&self, id: SnapshotId) -> io::Result<SnapshotContent>;
 
-    /// Opens a snapshot for a transfer. Fails with `NotFound` only if a later one has replaced it.
+    /// Opens a snapshot for a transfer. Fails with `NotFound` only if a later one replaced it.
     fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>>;
 
     /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
@@ -69,7 +69,7 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Verifies a part of a snapshot. `offset` is 0, or the end of the previous part.
     fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified;
 
-    /// Verifies a part of a snapshot that a reader has failed on.
+    /// Verifies a part of a snapshot on which a reader failed.
     fn verify_suspect(&self, id: SnapshotId, offset: u64) -> Verified {
         self.verify_part(id, offset)
     }
@@ -81,7 +81,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
 
     /// Frees the space that the latest snapshot no longer needs.
     ///
-    /// Fails with `ResourceBusy` if it has to wait for a read, and with `Unsupported` if the file system has no holes.
+    /// Fails with `ResourceBusy` if it must wait for a read, and with `Unsupported` if the file system does not support
+    /// holes.
     fn trim(&self) -> io::Result<()> {
         Ok(())
     }
@@ -102,8 +103,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Removes obsolete files. Fails if the file of the state was deleted or has failed, so that the server stops even if
-    /// no command arrives.
+    /// Removes obsolete files. Returns an error if the file of the state failed or was deleted, so that the server
+    /// stops even if no command arrives.
     fn maintain(&self) -> io::Result<()> {
         Ok(())
     }
@@ -191,7 +192,7 @@ pub(crate) enum Verified {
     ToEnd,
     /// The file is missing, corrupt or unreadable.
     Corrupt(String),
-    /// The process has no file descriptor left, or the disk has no space for a frozen view.
+    /// The process ran out of file descriptors, or the disk lacks the space for a frozen view.
     Postponed,
 }
 
