@@ -83,7 +83,7 @@ fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
     let index = lines[2]["index"].as_str().unwrap();
     let restore =
         format!("-d 1 restore offline --config config.json --pid 1 --before {index} --yes");
-    site.expect(&restore, 0, "This drops 2 commands");
+    site.expect(&restore, 0, "This drops 2 applied commands");
     let server = site.start(1);
     assert_eq!(server.propose(0).unwrap(), 7);
 
