@@ -143,24 +143,25 @@ impl Table {
             hold_upload: None,
             _keep_open: keep_open,
         };
-        self.link(id, connection);
+        self.connections.insert(id, connection);
+        self.queues[Phase::Receiving as usize].insert((now, id));
         self.metrics.connections.inc();
         id
     }
 
     pub(super) fn remove(&mut self, id: ConnectionId, now: Instant) {
-        if self.unlink(id).is_some() {
-            self.metrics.connections.dec();
-            self.start_uploads(now);
-        }
+        let Some(connection) = self.connections.remove(&id) else {
+            return;
+        };
+        self.queues[connection.phase as usize].remove(&(connection.since, id));
+        self.receiving_bytes -= connection.receiving_bytes();
+        self.uploading_bytes -= connection.uploading_bytes();
+        self.metrics.connections.dec();
+        self.start_uploads(now);
     }
 
     pub(super) fn record(&mut self, id: ConnectionId, activity: Activity, now: Instant) {
-        let Some(mut connection) = self.unlink(id) else {
-            return;
-        };
-        connection.record(activity, now);
-        self.link(id, connection);
+        self.update(id, |connection| connection.record(activity, now));
         self.free_memory(now);
         self.start_uploads(now);
     }
@@ -173,13 +174,11 @@ impl Table {
         hold: oneshot::Sender<()>,
         now: Instant,
     ) {
-        let Some(mut connection) = self.unlink(id) else {
-            return;
-        };
-        connection.enter(Phase::Queued, now);
-        connection.reserved_bytes = bytes.min(MAX_RESERVATION_BYTES);
-        connection.hold_upload = Some(hold);
-        self.link(id, connection);
+        self.update(id, |connection| {
+            connection.enter(Phase::Queued, now);
+            connection.reserved_bytes = bytes.min(MAX_RESERVATION_BYTES);
+            connection.hold_upload = Some(hold);
+        });
         self.start_uploads(now);
     }
 
@@ -236,10 +235,7 @@ impl Table {
             let Some((_, id)) = newest else {
                 return;
             };
-            if let Some(mut connection) = self.unlink(id) {
-                connection.enter(Phase::Uploading, now);
-                self.link(id, connection);
-            }
+            self.update(id, |connection| connection.enter(Phase::Uploading, now));
         }
     }
 
@@ -265,31 +261,35 @@ impl Table {
         self.metrics.count_disconnect(reason);
     }
 
-    /// Adds a connection to the map, its queue and the sums. A connection changes only while it is unlinked, so these
-    /// always agree.
-    fn link(&mut self, id: ConnectionId, connection: Connection) {
-        self.queues[connection.phase as usize].insert((connection.since, id));
-        match connection.phase {
-            Phase::Receiving => self.receiving_bytes += connection.received_bytes,
-            Phase::Uploading => self.uploading_bytes += connection.reserved_bytes,
-            _ => {}
+    /// Changes a connection, and keeps the queues and the sums in step with it. Each request comes here several times,
+    /// under a lock that all connections share.
+    fn update(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        let old_phase = connection.phase;
+        let old_since = connection.since;
+        self.receiving_bytes -= connection.receiving_bytes();
+        self.uploading_bytes -= connection.uploading_bytes();
+        change(connection);
+        self.receiving_bytes += connection.receiving_bytes();
+        self.uploading_bytes += connection.uploading_bytes();
+        if connection.phase != old_phase || connection.since != old_since {
+            self.queues[old_phase as usize].remove(&(old_since, id));
+            self.queues[connection.phase as usize].insert((connection.since, id));
         }
-        self.connections.insert(id, connection);
-    }
-
-    fn unlink(&mut self, id: ConnectionId) -> Option<Connection> {
-        let connection = self.connections.remove(&id)?;
-        self.queues[connection.phase as usize].remove(&(connection.since, id));
-        match connection.phase {
-            Phase::Receiving => self.receiving_bytes -= connection.received_bytes,
-            Phase::Uploading => self.uploading_bytes -= connection.reserved_bytes,
-            _ => {}
-        }
-        Some(connection)
     }
 }
 
 impl Connection {
+    fn receiving_bytes(&self) -> usize {
+        if self.phase == Phase::Receiving { self.received_bytes } else { 0 }
+    }
+
+    fn uploading_bytes(&self) -> usize {
+        if self.phase == Phase::Uploading { self.reserved_bytes } else { 0 }
+    }
+
     fn record(&mut self, activity: Activity, now: Instant) {
         match (self.phase, activity) {
             (_, Activity::RequestComplete) => self.enter(Phase::Working, now),
