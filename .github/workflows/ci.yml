@@ -70,7 +70,7 @@ jobs:
           python-version: "3.x"
       # The way that docs/reference/building.md describes. The package includes Zig.
       - run: pip install cargo-zigbuild
-      - run: cargo zigbuild --locked --workspace --exclude harness --all-features --target ${{ matrix.target }}
+      - run: cargo zigbuild --locked --workspace --exclude harness --exclude value-tests --all-features --target ${{ matrix.target }}
 
   package:
     name: Package (Linux)
@@ -80,7 +80,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       # Builds each package from its archive, against the archives of the others.
-      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv
+      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv --exclude value-tests
 
   dependencies:
     name: Advisories and licences

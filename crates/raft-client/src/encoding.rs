@@ -9,13 +9,17 @@ use crate::error::Error;
 const MAX_DEPTH: usize = 128;
 
 /// Encodes a value in MessagePack. Fields are encoded by name, so a later version of the service can add some.
+/// Like the service, this uses serde's human-readable form, in which a UUID is text.
 pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    rmp_serde::to_vec_named(value).map_err(|error| Error::Encode(error.into()))
+    let mut to = rmp_serde::Serializer::new(Vec::new()).with_struct_map().with_human_readable();
+    value.serialize(&mut to).map_err(|error| Error::Encode(error.into()))?;
+    Ok(to.into_inner())
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     check_depth(body).map_err(|error| Error::Decode(error.into()))?;
-    rmp_serde::from_slice(body).map_err(|error| Error::Decode(error.into()))
+    let mut from = rmp_serde::Deserializer::from_read_ref(body).with_human_readable();
+    T::deserialize(&mut from).map_err(|error| Error::Decode(error.into()))
 }
 
 /// Walks the value without its type, because the decoder does not count the depth of enums.

@@ -99,6 +99,8 @@ pub use bytes::Bytes;
 #[cfg(feature = "redb")]
 pub use disk::{AnyTransaction, DiskFeed, DiskMachine, Encoded, OnDisk};
 pub use event::Event;
+#[doc(hidden)]
+pub use machine::codec::strict;
 pub use machine::{
     Entry, EventId, Feed, Gone, InvalidEventId, Machine, Snapshot, State, StateMachine,
 };

@@ -75,11 +75,15 @@ use crate::request_id::RequestId;
 /// # Encoding
 ///
 /// Commands, responses and snapshots are MessagePack with the names of fields and variants, so you can reorder and add
-/// them, but not rename them. Use [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
+/// them, but not rename them. Types with a text form, such as a UUID, use that, as in JSON. Use
+/// [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
 ///
 /// As in JSON, `Some(None)` and `Some(())` are encoded like `None`. A command or response with such a value gets an
 /// error. In the state, it causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next snapshot.
 /// [`State`] lists the other limits of a state.
+///
+/// A command is also refused if an attribute of serde makes it decode as another value. Only `Simulation` finds the
+/// changes that `Serialize` hides: a field with `skip` or `skip_serializing`, and `untagged` variants that look alike.
 pub trait StateMachine: State + Send + Sync + 'static {
     /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;
@@ -305,9 +309,7 @@ impl SpaceUse {
 
 /// Returns a batch of one command.
 pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBatch, CodecError> {
-    OpenBatch::new(M::Host::required_version(command), |bytes| {
-        codec::encode_command(command, bytes)
-    })
+    encode_item::<M>(None, None, command, |_| {})
 }
 
 /// Returns a batch of one command with a request id, and optionally the owner of that id.
@@ -316,7 +318,22 @@ pub(crate) fn encode_once<M: Machine>(
     id: RequestId,
     command: &M::Command,
 ) -> Result<OpenBatch, CodecError> {
-    OpenBatch::new(M::Host::required_version(command), |bytes| {
-        item::encode_once(owner, id, bytes, |bytes| codec::encode_command(command, bytes))
+    encode_item::<M>(owner, Some(id), command, |_| {})
+}
+
+/// Returns a batch of one command. `inspect` sees the command as `apply` will get it.
+pub(crate) fn encode_item<M: Machine>(
+    owner: Option<&str>,
+    id: Option<RequestId>,
+    command: &M::Command,
+    inspect: impl FnOnce(&M::Command),
+) -> Result<OpenBatch, CodecError> {
+    let encode = |bytes: &mut Vec<u8>| {
+        inspect(&codec::encode_command(command, bytes)?);
+        Ok(())
+    };
+    OpenBatch::new(M::Host::required_version(command), |bytes| match id {
+        Some(id) => item::encode_once(owner, id, bytes, encode),
+        None => encode(bytes),
     })
 }

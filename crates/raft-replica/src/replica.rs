@@ -32,7 +32,9 @@ use crate::engine::Question;
 use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
-use crate::machine::{Host, Machine, SpaceUse, assert_outside, encode_command, encode_once};
+use crate::machine::{
+    Host, Machine, SpaceUse, assert_outside, encode_command, encode_item, encode_once,
+};
 use crate::request_id::RequestId;
 use crate::runtime::{Rejection, SnapshotError};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
@@ -107,8 +109,7 @@ impl<M: Machine> Replica<M> {
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
         let space_use = SpaceUse::of::<M>(&command);
-        let command = encode_command::<M>(&command)
-            .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
+        let command = encode_command::<M>(&command).map_err(ProposeError::invalid)?;
         self.enqueue(command, space_use)
     }
 
@@ -175,10 +176,16 @@ impl<M: Machine> Replica<M> {
         id: RequestId,
         command: M::Command,
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
-        self.enqueue_once(None, id, &command)
+        assert_outside();
+        let space_use = SpaceUse::of::<M>(&command);
+        let command = encode_once::<M>(None, id, &command).map_err(ProposeError::invalid)?;
+        self.enqueue(command, space_use)
     }
 
-    /// Works like [`submit_once`](Self::submit_once), for a server whose clients must not see each other's responses.
+    /// Submits the command of a client. This works like [`submit_once`](Self::submit_once), or without an id like
+    /// [`submit`](Self::submit).
+    ///
+    /// `check` gets the command as `apply` will, which is after its [encoding](crate::StateMachine#encoding).
     ///
     /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt of
     /// another owner, or one without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same.
@@ -187,32 +194,25 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// As for `submit_once`.
+    /// As for `submit_once`, or the error of `check`, in which case nothing was proposed.
     ///
     /// # Panics
     ///
     /// Panics if the state machine calls this.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
-    pub fn submit_once_as(
+    pub fn submit_as<E: From<ProposeError<M::Response>>>(
         &self,
         owner: &str,
-        id: RequestId,
+        id: Option<RequestId>,
         command: M::Command,
-    ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
-        self.enqueue_once(Some(owner), id, &command)
-    }
-
-    fn enqueue_once(
-        &self,
-        owner: Option<&str>,
-        id: RequestId,
-        command: &M::Command,
-    ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
+        check: impl FnOnce(&M::Command) -> Result<(), E>,
+    ) -> Result<Pending<M::Response>, E> {
         assert_outside();
-        let space_use = SpaceUse::of::<M>(command);
-        let command = encode_once::<M>(owner, id, command)
-            .map_err(|error| ProposeError::InvalidCommand(error.to_string()))?;
-        self.enqueue(command, space_use)
+        let mut verdict = Ok(());
+        let batch = encode_item::<M>(Some(owner), id, &command, |decoded| verdict = check(decoded));
+        let batch = batch.map_err(ProposeError::invalid)?;
+        verdict?;
+        Ok(self.enqueue(batch, SpaceUse::of::<M>(&command))?)
     }
 
     /// Returns the [time of the log](crate::Entry::time), after a linearizable read. It writes nothing to disk.

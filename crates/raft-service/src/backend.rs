@@ -21,8 +21,8 @@ use crate::format::{Format, Payload, unencodable};
 
 /// A replica whose commands, queries and results are bytes. No method panics.
 ///
-/// [`submit`](Self::submit), its future, [`authorize`](Self::authorize) and [`evaluate`](Self::evaluate) run the user's
-/// code. They and [`ready`](Self::ready) must not run on a worker of the async runtime.
+/// [`submit`](Self::submit), its future, and the methods that take a query run the user's code.
+/// They and [`ready`](Self::ready) must not run on a worker of the async runtime.
 pub(crate) trait Backend: Send + Sync {
     /// Decodes, checks and proposes a command.
     fn submit(
@@ -37,6 +37,9 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Answers a query from this server's copy.
     fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure>;
+
+    /// Authorizes and evaluates a plain query, and decodes it only once.
+    fn answer(&self, caller: &Caller, query: &Payload) -> Result<Evaluation, Failure>;
 
     fn ready(&self) -> Result<(), CheckError>;
 
@@ -101,40 +104,23 @@ impl<S: AnyService> Backend for Replica<S> {
         command: &Payload,
     ) -> Result<Submitted, Failure> {
         let pending = catch_panic(|| {
-            let command = command.decode()?;
-            if !S::may_propose(caller, &command) {
-                return Err(Failure::new(Code::Forbidden, "this token may not send this command"));
-            }
-            S::check(&command).map_err(|reason| Failure::new(Code::Refused, reason))?;
-            let pending = match id {
-                Some(id) => self.submit_once_as(caller.name().unwrap_or_default(), id, command)?,
-                None => self.submit(command)?,
-            };
-            Ok(pending)
+            let owner = caller.name().unwrap_or_default();
+            self.submit_as(owner, id, command.decode()?, |command| judge::<S>(caller, command))
         })?;
         let origin = Origin { caller: caller.clone(), id };
         Ok(Box::pin(encode_response(pending, command.format, origin)))
     }
 
     fn authorize(&self, caller: &Caller, query: &Payload) -> Result<(), Failure> {
-        catch_panic(|| {
-            if !S::may_query(caller, &query.decode()?) {
-                return Err(Failure::new(Code::Forbidden, "this token may not ask this query"));
-            }
-            Ok(())
-        })
+        catch_panic(|| decode_permitted::<S>(caller, query).map(drop))
     }
 
     fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure> {
-        catch_panic(|| {
-            let decoded = query.decode()?;
-            let read = || self.read_local(|view| catch_panic(|| S::query(view, &decoded)));
-            // `read_local` itself panics after a panic in `apply`. This query is not to blame in that case.
-            let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
-                return Err(Failure::stopping());
-            };
-            encode_answer(&answer?, query.format)
-        })
+        catch_panic(|| run_query(self, &query.decode()?, query.format))
+    }
+
+    fn answer(&self, caller: &Caller, query: &Payload) -> Result<Evaluation, Failure> {
+        catch_panic(|| run_query(self, &decode_permitted::<S>(caller, query)?, query.format))
     }
 
     fn ready(&self) -> Result<(), CheckError> {
@@ -168,6 +154,34 @@ impl<S: AnyService> Backend for Replica<S> {
     fn shutdown(&self) -> ExitReport {
         self.shutdown()
     }
+}
+
+fn judge<S: AnyService>(caller: &Caller, command: &S::Command) -> Result<(), Failure> {
+    if !S::may_propose(caller, command) {
+        return Err(Failure::new(Code::Forbidden, "this token may not send this command"));
+    }
+    S::check(command).map_err(|reason| Failure::new(Code::Refused, reason))
+}
+
+fn decode_permitted<S: AnyService>(caller: &Caller, query: &Payload) -> Result<S::Query, Failure> {
+    let query = query.decode()?;
+    if !S::may_query(caller, &query) {
+        return Err(Failure::new(Code::Forbidden, "this token may not ask this query"));
+    }
+    Ok(query)
+}
+
+fn run_query<S: AnyService>(
+    replica: &Replica<S>,
+    query: &S::Query,
+    format: Format,
+) -> Result<Evaluation, Failure> {
+    let read = || replica.read_local(|view| catch_panic(|| S::query(view, query)));
+    // `read_local` itself panics after a panic in `apply`. This query is not to blame in that case.
+    let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
+        return Err(Failure::stopping());
+    };
+    encode_answer(&answer?, format)
 }
 
 fn encode_response<R: Serialize + DeserializeOwned>(

@@ -1,4 +1,6 @@
 //! The encodings of bodies: JSON, and MessagePack with the names of fields and variants.
+//!
+//! Both use serde's human-readable form, so a UUID or an address is text.
 
 mod finite;
 
@@ -6,6 +8,7 @@ use std::fmt::Display;
 use std::io::Cursor;
 
 use bytes::Bytes;
+use raft_replica::strict::{self, UnknownFields};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -40,8 +43,17 @@ impl Format {
     /// Encodes a response or an answer.
     pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, Failure> {
         match self {
+            Self::Json if !finite::has_only_finite_numbers(value) => {
+                Err(unencodable("JSON cannot express NaN or an infinity"))
+            }
             Self::Json => serde_json::to_vec(value).map_err(unencodable),
-            Self::MessagePack => rmp_serde::to_vec_named(value).map_err(unencodable),
+            Self::MessagePack => {
+                let bytes = Vec::with_capacity(128);
+                let mut to =
+                    rmp_serde::Serializer::new(bytes).with_struct_map().with_human_readable();
+                value.serialize(&mut to).map_err(unencodable)?;
+                Ok(to.into_inner())
+            }
         }
     }
 }
@@ -67,7 +79,8 @@ impl Payload {
             }
             Format::MessagePack => {
                 check_message_pack(&self.bytes)?;
-                decode_known_fields(&mut rmp_serde::Deserializer::from_read_ref(&self.bytes))
+                let from = rmp_serde::Deserializer::from_read_ref(&self.bytes);
+                decode_known_fields(&mut from.with_human_readable())
             }
         }
     }
@@ -76,14 +89,7 @@ impl Payload {
 fn decode_known_fields<'de, T: Deserialize<'de>>(
     from: impl Deserializer<'de>,
 ) -> Result<T, Failure> {
-    let mut unknown = None;
-    let value = serde_ignored::deserialize(from, |path| {
-        unknown.get_or_insert_with(|| path.to_string());
-    });
-    match unknown {
-        Some(field) => Err(malformed(format_args!("unknown field `{field}`"))),
-        None => value.map_err(malformed),
-    }
+    strict::deserialize(from, UnknownFields::Refuse).map_err(malformed)
 }
 
 /// Counts the brackets outside of strings. The decoder finds all other mistakes.
@@ -186,6 +192,15 @@ mod tests {
             let bytes = Format::Json.encode(&double).unwrap().into();
             let decoded: f64 = Payload { format: Format::Json, bytes }.decode().unwrap();
             assert_eq!(decoded.to_bits(), double.to_bits(), "{double}");
+        }
+    }
+
+    #[test]
+    fn json_refuses_a_result_that_it_would_turn_into_null() {
+        for number in [f32::NAN, f32::INFINITY] {
+            let result = Ok::<_, ()>(vec![(1, Some(number))]);
+            assert_eq!(Format::Json.encode(&result).unwrap_err().code, Code::InvalidResponse);
+            Format::MessagePack.encode(&result).unwrap();
         }
     }
 

@@ -25,6 +25,7 @@ pub trait Service: StateMachine {
     fn query(&self, query: &Self::Query) -> Self::Answer;
 
     /// Checks a client's command before it is proposed. Use it to refuse bad values, such as a name that is too long.
+    /// Like [`may_propose`](Self::may_propose), it gets exactly the value that `apply` will get.
     ///
     /// Only the server that received the request calls this, so the rules may change between versions. Commands
     /// that your program proposes through its replica are not checked.

@@ -8,6 +8,8 @@ use redb::{TypeName, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::machine::codec;
+
 /// The value of a row, which holds any serde type as MessagePack with the names of its fields.
 ///
 /// A [`DiskFeed`](crate::DiskFeed) stores its events in the same way. A later release can rename `T` or add an optional
@@ -47,7 +49,8 @@ impl<T: Serialize + DeserializeOwned> Encoded<T> {
     ///
     /// Fails if the value cannot be encoded, such as a `SystemTime` before 1970.
     pub fn new(value: &T) -> Result<Self, redb::Error> {
-        let bytes = rmp_serde::to_vec_named(value)
+        let mut bytes = Vec::new();
+        codec::append(value, &mut bytes)
             .map_err(|cause| invalid_data("encode", type_name::<T>(), &cause))?;
         Ok(Self { bytes, value: PhantomData })
     }
@@ -58,8 +61,8 @@ impl<T: Serialize + DeserializeOwned> Encoded<T> {
     ///
     /// Fails if the row was written with an incompatible type.
     pub fn decode(&self) -> Result<T, redb::Error> {
-        rmp_serde::from_slice(&self.bytes)
-            .map_err(|cause| invalid_data("decode", type_name::<T>(), &cause))
+        let mut from = rmp_serde::Deserializer::from_read_ref(&self.bytes).with_human_readable();
+        T::deserialize(&mut from).map_err(|cause| invalid_data("decode", type_name::<T>(), &cause))
     }
 }
 

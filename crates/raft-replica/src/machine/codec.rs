@@ -1,17 +1,22 @@
 //! The encoding of the user's types: MessagePack with field names, so that the types can grow.
+//!
+//! It is serde's *human-readable* form, so a UUID or an address is the same text as in JSON. Tools can then show a command
+//! without its type. It is also the only form that works under `tag`, `untagged` and `flatten`.
 
+mod fingerprint;
 mod guard;
-mod strict;
+pub mod strict;
 
 use std::io::{self, BufWriter, Read, Write};
 
-use postcard::ser_flavors::Flavor;
+use rmp_serde::config::{DefaultConfig, HumanReadableConfig, StructMapConfig};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use self::fingerprint::Fingerprint;
 pub(crate) use self::guard::ChangedValue;
 use self::guard::MAX_STATE_DEPTH;
-use self::strict::Strict;
+use self::strict::UnknownFields;
 
 /// The encoding of `()` and `None`.
 const NIL: u8 = 0xc0;
@@ -20,31 +25,37 @@ pub(crate) const UNIT: &[u8] = &[NIL];
 /// How deeply commands and responses may nest. Without a limit, one command could overflow the stack of all servers.
 const MAX_DEPTH: usize = 128;
 
+type Config = HumanReadableConfig<StructMapConfig<DefaultConfig>>;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error(transparent)]
     Encode(#[from] rmp_serde::encode::Error),
     #[error(transparent)]
     Decode(#[from] rmp_serde::decode::Error),
-    #[error("it has a value in the unknown field `{0}`")]
-    UnknownField(String),
     #[error(
-        "it decodes as another value; `Some(None)` and `Some(())` become `None`, so use an enum of your own"
+        "it decodes as another value; look for a `Some` around `None`, `()` or null, and for attributes of serde that \
+         act in one direction only"
     )]
     Changed,
 }
 
-/// Appends a command to a buffer. It is decoded once here, since a command that cannot be decoded stops all servers.
+/// Appends a command to a buffer, and returns it as `apply` will get it.
+///
+/// A command that cannot be decoded would stop all servers, so it is refused here, like one that decodes as another
+/// value. Only a change that `Serialize` hides goes unnoticed, such as the loss of a field with `skip_serializing`.
 pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
-) -> Result<(), CodecError> {
+) -> Result<T, CodecError> {
     let bytes = append(command, to)?;
     // The decoder counts the depth of nested enums only if it does not know their type. Each level takes a byte.
     if bytes.len() >= MAX_DEPTH {
         decode_response::<IgnoredAny>(bytes)?;
     }
-    compare(command, &decode_command(bytes)?)
+    let decoded = decode_command(bytes)?;
+    compare(command, &decoded)?;
+    Ok(decoded)
 }
 
 /// Decodes a command.
@@ -53,30 +64,9 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
 /// field with any other value is an error, because the servers that know it would apply a different command. That
 /// includes zero and `false`, since `Some(0)` is encoded like `0`.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
+    let mut from = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
     from.set_max_depth(MAX_DEPTH);
-    let mut has_unknown_fields = false;
-    let command = serde_ignored::deserialize(&mut from, |_| has_unknown_fields = true)?;
-    if has_unknown_fields {
-        check_unknown_fields::<T>(bytes)?;
-    }
-    Ok(command)
-}
-
-/// Fails unless each unknown field of a command is nil.
-///
-/// The command was decoded once already, so this can only fail at the unknown field that was reported last.
-#[cold]
-fn check_unknown_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<(), CodecError> {
-    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
-    from.set_max_depth(MAX_DEPTH);
-    let mut field = String::new();
-    let result: Result<T, _> =
-        serde_ignored::deserialize(Strict(&mut from), |path| field = path.to_string());
-    match result {
-        Ok(_) => Ok(()),
-        Err(_) => Err(CodecError::UnknownField(field)),
-    }
+    Ok(strict::deserialize(&mut from, UnknownFields::IgnoreNil)?)
 }
 
 /// Appends a response to a buffer.
@@ -93,7 +83,7 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
 }
 
 pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
+    let mut from = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
     from.set_max_depth(MAX_DEPTH);
     Ok(T::deserialize(&mut from)?)
 }
@@ -105,7 +95,7 @@ pub(super) fn write_state(
 ) -> io::Result<Option<ChangedValue>> {
     // The many tiny writes are faster without dynamic dispatch.
     let mut file = BufWriter::new(file);
-    let mut to = rmp_serde::Serializer::new(&mut file).with_struct_map();
+    let mut to = serializer(&mut file);
     let changed = guard::serialize(state, &mut to).map_err(|error| match error {
         rmp_serde::encode::Error::InvalidValueWrite(error) => error.into(),
         error => io::Error::other(format!("the state cannot be encoded: {error}")),
@@ -116,51 +106,39 @@ pub(super) fn write_state(
 
 /// Reads a state. The limit of depth admits all that [`write_state`] writes.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
-    let mut from = rmp_serde::Deserializer::new(file);
+    let mut from = rmp_serde::Deserializer::new(file).with_human_readable();
     // A variant with fields is two levels in MessagePack, and the decoder's limit is exclusive.
     from.set_max_depth(2 * MAX_STATE_DEPTH + 2);
     T::deserialize(&mut from).map_err(io::Error::other)
 }
 
-fn append<'a>(value: &impl Serialize, to: &'a mut Vec<u8>) -> Result<&'a [u8], CodecError> {
+/// Appends a value to a buffer without checking that it can be decoded, and returns its bytes.
+pub(crate) fn append<'a>(
+    value: &impl Serialize,
+    to: &'a mut Vec<u8>,
+) -> Result<&'a [u8], CodecError> {
     let start = to.len();
-    rmp_serde::encode::write_named(to, value)?;
+    // An attribute can make `Some(None)` survive, so only a comparison tells whether this value changes.
+    let _suspect = guard::serialize(value, &mut serializer(&mut *to))?;
     Ok(&to[start..])
 }
 
-/// Compares two values by their weights in an encoding that marks each `Some`.
-fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
-    let weight = |value| postcard::serialize_with_flavor::<T, _, _>(value, Weight(0));
-    if weight(original) == weight(decoded) { Ok(()) } else { Err(CodecError::Changed) }
+fn serializer<W: Write>(to: W) -> rmp_serde::Serializer<W, Config> {
+    rmp_serde::Serializer::new(to).with_struct_map().with_human_readable()
 }
 
-/// The size of an encoding, plus the values of its single bytes, such as the mark of a `Some`. Unlike the bytes, this
-/// does not depend on the order of a `HashMap`.
-struct Weight(u64);
-
-impl Flavor for Weight {
-    type Output = u64;
-
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0 += 1 + u64::from(byte);
-        Ok(())
+fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
+    if Fingerprint::of(original)? != Fingerprint::of(decoded)? {
+        return Err(CodecError::Changed);
     }
-
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0 += bytes.len() as u64;
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<u64> {
-        Ok(self.0)
-    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
+    use std::collections::{HashMap, HashSet};
 
-    use serde::Deserialize;
+    use serde::{Deserialize, Deserializer};
     use serde_json::{Value, json};
 
     use super::*;
@@ -173,7 +151,7 @@ mod tests {
 
     fn encode_command<T: Serialize + DeserializeOwned>(command: &T) -> Result<Vec<u8>, CodecError> {
         let mut bytes = Vec::new();
-        super::encode_command(command, &mut bytes).map(|()| bytes)
+        super::encode_command(command, &mut bytes).map(|_| bytes)
     }
 
     #[test]
@@ -182,6 +160,7 @@ mod tests {
         assert!(matches!(encode_response(&Some(()), &mut Vec::new()), Err(CodecError::Changed)));
         let map: HashMap<u8, Option<u128>> = (0..50).map(|key| (key, None)).collect();
         assert!(encode_command(&map).is_ok() && encode_response(&map, &mut Vec::new()).is_ok());
+        assert!(encode_command(&(0..50).collect::<HashSet<u8>>()).is_ok());
     }
 
     #[derive(Debug, PartialEq, Deserialize)]
@@ -211,15 +190,15 @@ mod tests {
     fn an_unknown_field_with_any_other_value_is_an_error() {
         for value in [json!(0), json!(false), json!(""), json!([]), json!({}), json!([null])] {
             let first = decode_with_unknown_fields(&value, &Value::Null).unwrap_err();
-            assert!(first.to_string().ends_with(".color`"), "{value}: {first}");
+            assert!(first.to_string().ends_with("`color`"), "{value}: {first}");
             let last = decode_with_unknown_fields(&Value::Null, &value).unwrap_err();
-            assert!(last.to_string().ends_with(".size`"), "{value}: {last}");
+            assert!(last.to_string().ends_with("`size`"), "{value}: {last}");
         }
     }
 
     #[test]
     fn a_nil_field_is_ignored_next_to_a_field_that_borrows_its_text() {
-        fn parse<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
+        fn parse<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
             let text = <&str>::deserialize(from)?;
             text.parse().map_err(serde::de::Error::custom)
         }
@@ -247,11 +226,11 @@ mod tests {
 
         let decode = |size: Value| {
             let items = json!({"first": {"name": "cap", "size": size}});
-            let command = json!({"Newtype": {"Tuple": [{"V4": [127, 0, 0, 1]}, items]}});
+            let command = json!({"Newtype": {"Tuple": ["127.0.0.1", items]}});
             decode_command::<Outer>(&rmp_serde::to_vec_named(&command).unwrap())
         };
         decode(Value::Null).unwrap();
-        assert!(matches!(decode(json!(0)), Err(CodecError::UnknownField(_))));
+        assert_eq!(decode(json!(0)).unwrap_err().to_string(), "unknown field `size`");
     }
 
     #[test]
@@ -262,8 +241,54 @@ mod tests {
     }
 
     #[test]
-    fn types_with_a_compact_form_survive() {
-        encode_command(&std::net::IpAddr::from([127, 0, 0, 1])).unwrap();
+    fn any_type_can_be_a_key() {
+        encode_command(&HashMap::from([(std::net::IpAddr::from([127, 0, 0, 1]), 1)])).unwrap();
+        encode_command(&HashMap::from([(uuid::Uuid::max(), 1)])).unwrap();
+        encode_command(&HashMap::from([((1, 'a'), 1)])).unwrap();
+    }
+
+    #[test]
+    fn a_wide_integer_is_an_ordinary_one_while_it_fits() {
+        let encoded = encode_command(&(5_u128, -5_i128, i128::from(u64::MAX))).unwrap();
+        assert_eq!(encoded, encode_command(&(5, -5, u64::MAX)).unwrap());
+        encode_command(&(u128::MAX, i128::MIN, i128::from(i64::MIN) - 1)).unwrap();
+    }
+
+    #[test]
+    fn a_patch_that_would_clear_a_field_it_does_not_name_is_refused() {
+        #[derive(Serialize, Deserialize)]
+        struct Edit {
+            #[serde(flatten)]
+            patch: Patch,
+        }
+
+        #[derive(Serialize, Deserialize)]
+        struct Patch {
+            #[serde(default, deserialize_with = "present")]
+            city: Option<Option<u8>>,
+        }
+
+        fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<u8>>, D::Error> {
+            Option::deserialize(from).map(Some)
+        }
+
+        let encode = |city| encode_command(&Edit { patch: Patch { city } });
+        assert!(matches!(encode(None), Err(CodecError::Changed)));
+        encode(Some(None)).unwrap();
+        encode(Some(Some(1))).unwrap();
+    }
+
+    #[test]
+    fn a_conversion_that_acts_in_one_direction_is_refused() {
+        #[derive(Serialize, Deserialize)]
+        struct Name(#[serde(deserialize_with = "lowercase")] String);
+
+        fn lowercase<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+            Ok(String::deserialize(from)?.to_lowercase())
+        }
+
+        assert!(matches!(encode_command(&Name("Ada".into())), Err(CodecError::Changed)));
+        encode_command(&Name("ada".into())).unwrap();
     }
 
     #[test]

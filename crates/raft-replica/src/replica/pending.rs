@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::ReadError;
 use crate::engine::Refusal;
-use crate::machine::{NoResponse, Outcome, assert_outside, decode_response};
+use crate::machine::{CodecError, NoResponse, Outcome, assert_outside, decode_response};
 use crate::runtime::Claim;
 use crate::status::list;
 
@@ -132,7 +132,7 @@ pub enum ProposeError<R> {
     /// [encoding and decoding](crate::StateMachine#encoding).
     #[error("the command was applied, but its response does not survive encoding: {0}")]
     InvalidResponse(String),
-    /// The request id belongs to another command, or to another [owner](crate::Replica::submit_once_as). This attempt was
+    /// The request id belongs to another command, or to another [owner](crate::Replica::submit_as). This attempt was
     /// not applied, and no attempt with the same command and owner ever will be.
     #[error(
         "the request id belongs to another command or another caller, so this attempt was not applied; each command needs its own id"
@@ -172,6 +172,13 @@ pub enum ProposeError<R> {
     /// [`Replica::status`](crate::Replica::status) says why.
     #[error("the server has stopped; the command may have been applied")]
     Stopped,
+}
+
+impl<R> ProposeError<R> {
+    #[expect(clippy::needless_pass_by_value, reason = "this is an argument of `map_err`")]
+    pub(super) fn invalid(error: CodecError) -> Self {
+        Self::InvalidCommand(error.to_string())
+    }
 }
 
 impl ProposeError<()> {

@@ -60,7 +60,8 @@ use crate::machine::StateMachine;
 /// - a snapshot restores the whole state, into a new machine and into a used one;
 /// - `on_deadline` handles everything that is due;
 /// - the wall clock has no effect;
-/// - commands and responses survive encoding, and nothing panics.
+/// - commands and responses survive encoding, and each command then looks the same in `Debug`;
+/// - nothing panics.
 ///
 /// It compares states with `PartialEq`, so the order of a `HashMap` matters only if your code depends on it. Between
 /// two entries, up to an hour passes, or the time until the next deadline. A [`Failure`] is shrunk to a few commands.

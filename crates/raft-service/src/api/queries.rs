@@ -74,8 +74,7 @@ impl Queries {
         if queued.elapsed() > MAX_QUEUE_TIME {
             return Err(Failure::overloaded());
         }
-        self.backend.authorize(caller, &query.payload)?;
-        let evaluation = self.backend.evaluate(&query.payload)?;
+        let evaluation = self.backend.answer(caller, &query.payload)?;
         self.store(evaluation)
     }
 }

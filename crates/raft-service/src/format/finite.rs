@@ -2,78 +2,132 @@
 //!
 //! Each comparison with NaN is false, so NaN passes a check such as `seconds < 1.0 || seconds > 60.0`, and may then
 //! make `apply` panic on all servers. It is not enough to look at the body of a request, because a large finite number
-//! becomes infinite in an `f32`.
+//! becomes infinite in an `f32`. In a result, JSON would silently replace such a number by `null`.
 
-use std::fmt;
+use std::fmt::Display;
 
-use serde::de::{Error, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::ser::{
+    self, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
+    SerializeTupleStruct, SerializeTupleVariant,
+};
+use serde::{Serialize, Serializer};
 
 pub(super) fn has_only_finite_numbers(value: &impl Serialize) -> bool {
-    // A value that cannot be encoded is the user's mistake, not the client's. The replica refuses such a command.
-    let Ok(bytes) = rmp_serde::to_vec(value) else {
-        return true;
-    };
-    // Only the visitor below reports errors of this kind.
-    !matches!(rmp_serde::from_slice::<Finite>(&bytes), Err(rmp_serde::decode::Error::Syntax(_)))
+    !matches!(value.serialize(Search), Err(Error::NotFinite))
 }
 
-/// Any value whose numbers are all finite.
-struct Finite;
+/// A serializer that looks at floats, and writes nothing.
+struct Search;
 
-impl<'de> Deserialize<'de> for Finite {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Self)
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("a number is not finite")]
+    NotFinite,
+    /// The real encoder meets this error too, and reports it.
+    #[error("the value cannot be encoded")]
+    Unencodable,
+}
+
+impl ser::Error for Error {
+    fn custom<T: Display>(_: T) -> Self {
+        Self::Unencodable
     }
 }
 
-impl<'de> Visitor<'de> for Finite {
-    type Value = Self;
+/// Implements the methods for values that contain no float.
+macro_rules! ignore {
+    ($($method:ident($($type:ty),*))*) => {$(
+        fn $method(self, $(_: $type),*) -> Result<(), Error> {
+            Ok(())
+        }
+    )*};
+}
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
+/// Implements the methods for values that wrap another one.
+macro_rules! descend {
+    ($($method:ident($($type:ty),*))*) => {$(
+        fn $method<T: Serialize + ?Sized>(self, $(_: $type,)* value: &T) -> Result<(), Error> {
+            value.serialize(self)
+        }
+    )*};
+}
+
+/// Implements the methods that begin a compound value.
+macro_rules! begin {
+    ($($method:ident($($type:ty),*) -> $compound:ident;)*) => {$(
+        type $compound = Self;
+
+        fn $method(self, $(_: $type),*) -> Result<Self, Error> {
+            Ok(self)
+        }
+    )*};
+}
+
+type Name = &'static str;
+
+impl Serializer for Search {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_f32(self, number: f32) -> Result<(), Error> {
+        self.serialize_f64(number.into())
     }
 
-    fn visit_f64<E: Error>(self, number: f64) -> Result<Self, E> {
-        if number.is_finite() { Ok(self) } else { Err(E::custom("a number is not finite")) }
+    fn serialize_f64(self, number: f64) -> Result<(), Error> {
+        if number.is_finite() { Ok(()) } else { Err(Error::NotFinite) }
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self, A::Error> {
-        while elements.next_element::<Self>()?.is_some() {}
-        Ok(self)
+    /// The default would format each time or amount.
+    fn collect_str<T: Display + ?Sized>(self, _: &T) -> Result<(), Error> {
+        Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self, A::Error> {
-        while entries.next_entry::<Self, Self>()?.is_some() {}
-        Ok(self)
+    ignore! {
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        serialize_none() serialize_unit() serialize_unit_struct(Name) serialize_unit_variant(Name, u32, Name)
     }
 
-    /// Visits an extension type of MessagePack.
-    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Self, D::Error> {
-        Self::deserialize(from)
+    descend! {
+        serialize_some() serialize_newtype_struct(Name) serialize_newtype_variant(Name, u32, Name)
     }
 
-    fn visit_unit<E>(self) -> Result<Self, E> {
-        Ok(self)
+    begin! {
+        serialize_seq(Option<usize>) -> SerializeSeq;
+        serialize_tuple(usize) -> SerializeTuple;
+        serialize_tuple_struct(Name, usize) -> SerializeTupleStruct;
+        serialize_tuple_variant(Name, u32, Name, usize) -> SerializeTupleVariant;
+        serialize_map(Option<usize>) -> SerializeMap;
+        serialize_struct(Name, usize) -> SerializeStruct;
+        serialize_struct_variant(Name, u32, Name, usize) -> SerializeStructVariant;
     }
+}
 
-    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
-        Ok(self)
-    }
+/// Implements the traits for compound values.
+macro_rules! parts {
+    ($($compound:ident: $($method:ident($($type:ty)?))*;)*) => {$(
+        impl $compound for Search {
+            type Ok = ();
+            type Error = Error;
 
-    fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
-        Ok(self)
-    }
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $type,)? part: &T) -> Result<(), Error> {
+                part.serialize(Self)
+            })*
 
-    fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
-        Ok(self)
-    }
+            fn end(self) -> Result<(), Error> {
+                Ok(())
+            }
+        }
+    )*};
+}
 
-    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_bytes<E>(self, _: &[u8]) -> Result<Self, E> {
-        Ok(self)
-    }
+parts! {
+    SerializeSeq: serialize_element();
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeMap: serialize_key() serialize_value();
+    SerializeStruct: serialize_field(Name);
+    SerializeStructVariant: serialize_field(Name);
 }

@@ -1,4 +1,5 @@
-//! Watches a state while it is encoded. `rmp-serde` does not limit the depth when it writes, and drops `Some` silently.
+//! Watches a value while it is encoded. `rmp-serde` does not limit the depth when it writes, drops `Some` silently, and
+//! turns even a small `u128` into bytes.
 
 use std::cell::Cell;
 
@@ -18,15 +19,15 @@ pub(crate) struct ChangedValue {
     pub within: &'static str,
 }
 
-/// Serializes a state. Returns a value that the encoding changes, if there is one.
+/// Serializes a value. Returns a part of it that the encoding changes, if there is one.
 pub(super) fn serialize<T: Serialize, S: Serializer>(
-    state: &T,
+    value: &T,
     serializer: S,
 ) -> Result<Option<ChangedValue>, S::Error> {
     let changed = Cell::new(None);
     let within = std::any::type_name::<T>();
     let root = Place { depth: 0, within, is_in_some: false, changed: &changed };
-    root.guard(state).serialize(serializer)?;
+    root.guard(value).serialize(serializer)?;
     Ok(changed.get())
 }
 
@@ -110,12 +111,10 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         serialize_i16(value: i16);
         serialize_i32(value: i32);
         serialize_i64(value: i64);
-        serialize_i128(value: i128);
         serialize_u8(value: u8);
         serialize_u16(value: u16);
         serialize_u32(value: u32);
         serialize_u64(value: u64);
-        serialize_u128(value: u128);
         serialize_f32(value: f32);
         serialize_f64(value: f64);
         serialize_char(value: char);
@@ -133,6 +132,21 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         serialize_map(len: Option<usize>) -> SerializeMap;
         serialize_struct(name: Name, len: usize) -> SerializeStruct;
         serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeStructVariant;
+    }
+
+    fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
+        match (u128::try_from(value), i64::try_from(value)) {
+            (Ok(positive), _) => self.serialize_u128(positive),
+            (_, Ok(narrow)) => self.inner.serialize_i64(narrow),
+            _ => self.inner.serialize_i128(value),
+        }
+    }
+
+    fn serialize_u128(self, value: u128) -> Result<S::Ok, S::Error> {
+        match u64::try_from(value) {
+            Ok(narrow) => self.inner.serialize_u64(narrow),
+            Err(_) => self.inner.serialize_u128(value),
+        }
     }
 
     fn serialize_none(self) -> Result<S::Ok, S::Error> {

@@ -1,8 +1,10 @@
-//! A decoder that refuses to skip any value except nil.
+//! A decoder that refuses unknown fields. `raft-service` shares it, but it is not part of the API.
 //!
-//! Serde asks a decoder to skip the value of an unknown field by calling `deserialize_ignored_any`. Everything else in
-//! this file only carries the wrapper to the nested values, so that a type sees the same calls as without it.
+//! Serde asks a decoder to skip the value of an unknown field by calling `deserialize_ignored_any`. Almost everything else
+//! in this file only carries the wrapper to the nested values, so that a type sees the same calls as without it. The crate
+//! `serde_ignored` works alike, but copies each key, and fails at keys such as tuples.
 
+use std::cell::Cell;
 use std::fmt;
 
 use serde::de::{
@@ -10,8 +12,48 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
+/// What happens to a field that the type lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownFields {
+    /// The field is an error.
+    Refuse,
+    /// The field is an error unless it is nil.
+    IgnoreNil,
+}
+
+/// Decodes a value.
+///
+/// # Errors
+///
+/// Fails if the decoder does, or at an unknown field.
+pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+    unknown_fields: UnknownFields,
+) -> Result<T, D::Error> {
+    let context = Context { unknown_fields, last_text: Cell::new(UNNAMED) };
+    T::deserialize(context.wrap(from))
+}
+
+/// Stands for a key that is not a plain string in the input, such as a number or a text with escapes.
+const UNNAMED: &str = "?";
+
+struct Context<'de> {
+    unknown_fields: UnknownFields,
+    /// At the value of a field, this is its name.
+    last_text: Cell<&'de str>,
+}
+
+impl<'de> Context<'de> {
+    fn wrap<T>(&self, inner: T) -> Strict<'_, 'de, T> {
+        Strict { inner, context: self }
+    }
+}
+
 /// Wraps a deserializer, or one of the visitors, seeds and accessors through which serde reaches nested values.
-pub(super) struct Strict<T>(pub T);
+struct Strict<'a, 'de, T> {
+    inner: T,
+    context: &'a Context<'de>,
+}
 
 macro_rules! forward_deserialize {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
@@ -20,21 +62,24 @@ macro_rules! forward_deserialize {
             $($argument: $type,)*
             visitor: V,
         ) -> Result<V::Value, D::Error> {
-            self.0.$method($($argument,)* Strict(visitor))
+            self.inner.$method($($argument,)* self.context.wrap(visitor))
         }
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, 'de, D> {
     type Error = D::Error;
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        <()>::deserialize(self.0)?;
-        visitor.visit_unit()
+        let may_be_nil = self.context.unknown_fields == UnknownFields::IgnoreNil;
+        if may_be_nil && <()>::deserialize(self.inner).is_ok() {
+            return visitor.visit_unit();
+        }
+        Err(Error::custom(format_args!("unknown field `{}`", self.context.last_text.get())))
     }
 
     fn is_human_readable(&self) -> bool {
-        self.0.is_human_readable()
+        self.inner.is_human_readable()
     }
 
     forward_deserialize! {
@@ -56,16 +101,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<D> {
 macro_rules! forward_visit {
     ($($method:ident($($value:ident: $type:ty)?))*) => {$(
         fn $method<E: Error>(self, $($value: $type)?) -> Result<V::Value, E> {
-            self.0.$method($($value)?)
+            self.inner.$method($($value)?)
         }
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<'_, 'de, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.expecting(f)
+        self.inner.expecting(f)
     }
 
     forward_visit! {
@@ -73,96 +118,102 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<V> {
         visit_i8(value: i8) visit_i16(value: i16) visit_i32(value: i32) visit_i64(value: i64)
         visit_u8(value: u8) visit_u16(value: u16) visit_u32(value: u32) visit_u64(value: u64)
         visit_i128(value: i128) visit_u128(value: u128) visit_f32(value: f32) visit_f64(value: f64)
-        visit_str(value: &str) visit_borrowed_str(value: &'de str) visit_string(value: String)
+        visit_str(value: &str) visit_string(value: String)
         visit_bytes(value: &[u8]) visit_borrowed_bytes(value: &'de [u8])
         visit_byte_buf(value: Vec<u8>)
     }
 
+    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<V::Value, E> {
+        self.context.last_text.set(text);
+        self.inner.visit_borrowed_str(text)
+    }
+
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        self.0.visit_some(Strict(from))
+        self.inner.visit_some(self.context.wrap(from))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        self.0.visit_newtype_struct(Strict(from))
+        self.inner.visit_newtype_struct(self.context.wrap(from))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<V::Value, A::Error> {
-        self.0.visit_seq(Strict(elements))
+        self.inner.visit_seq(self.context.wrap(elements))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(Strict(entries))
+        self.inner.visit_map(self.context.wrap(entries))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<V::Value, A::Error> {
-        self.0.visit_enum(Strict(variant))
+        self.inner.visit_enum(self.context.wrap(variant))
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Strict<S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Strict<'_, 'de, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
-        self.0.deserialize(Strict(from))
+        self.inner.deserialize(self.context.wrap(from))
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Strict<A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Strict<'_, 'de, A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_element_seed(Strict(seed))
+        self.inner.next_element_seed(self.context.wrap(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.0.size_hint()
+        self.inner.size_hint()
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Strict<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Strict<'_, 'de, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_key_seed(Strict(seed))
+        self.context.last_text.set(UNNAMED);
+        self.inner.next_key_seed(self.context.wrap(seed))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.next_value_seed(Strict(seed))
+        self.inner.next_value_seed(self.context.wrap(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.0.size_hint()
+        self.inner.size_hint()
     }
 }
 
-impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Strict<A> {
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Strict<'a, 'de, A> {
     type Error = A::Error;
-    type Variant = Strict<A::Variant>;
+    type Variant = Strict<'a, 'de, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
-        let (name, content) = self.0.variant_seed(seed)?;
-        Ok((name, Strict(content)))
+        let (name, content) = self.inner.variant_seed(seed)?;
+        Ok((name, self.context.wrap(content)))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Strict<A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Strict<'_, 'de, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
-        self.0.unit_variant()
+        self.inner.unit_variant()
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.newtype_variant_seed(Strict(seed))
+        self.inner.newtype_variant_seed(self.context.wrap(seed))
     }
 
     fn tuple_variant<V: Visitor<'de>>(
@@ -170,7 +221,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Strict<A> {
         length: usize,
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.0.tuple_variant(length, Strict(visitor))
+        self.inner.tuple_variant(length, self.context.wrap(visitor))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -178,6 +229,6 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Strict<A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.0.struct_variant(fields, Strict(visitor))
+        self.inner.struct_variant(fields, self.context.wrap(visitor))
     }
 }

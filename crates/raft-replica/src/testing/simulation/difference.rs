@@ -22,6 +22,15 @@ pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
     removed.chain(added).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns whether two values show the same parts, in any order.
+pub(super) fn is_alike(left: &dyn Debug, right: &dyn Debug) -> bool {
+    let mut left = leaves(left);
+    let mut right = leaves(right);
+    left.sort_unstable();
+    right.sort_unstable();
+    left == right
+}
+
 /// Returns the innermost lines of `{:#?}`, each with the path that leads to it.
 fn leaves(value: &dyn Debug) -> Vec<String> {
     let text = format!("{value:#?}");

@@ -4,6 +4,9 @@ use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use serde::de::DeserializeOwned;
+
+use super::difference::{difference, is_alike};
 use super::failure::{Check, Finding};
 use super::log::Request;
 use super::upgrade;
@@ -31,6 +34,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
     /// Encodes a command of the user's generator. `id` is its position in the log.
     pub(super) fn request(&self, id: usize, command: &M::Command) -> Result<Rc<Request>, Finding> {
         let request = self.encode(id, command, format!("{command:?}"))?;
+        check_unchanged(command, &request)?;
         self.check_versions(&request)?;
         Ok(Rc::new(request))
     }
@@ -63,4 +67,18 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         }
         (self.check_upgrade)(request)
     }
+}
+
+/// Finds the changes that a server cannot notice, because they show in `Debug` but not in `Serialize`.
+fn check_unchanged<C: DeserializeOwned + Debug>(
+    command: &C,
+    request: &Request,
+) -> Result<(), Finding> {
+    let decoded: C =
+        codec::decode_command(request.bytes()).map_err(|error| Check::Encoding.failed(error))?;
+    if format!("{decoded:?}") == request.text || is_alike(command, &decoded) {
+        return Ok(());
+    }
+    let difference = difference(command, &decoded);
+    Err(Check::Encoding.failed(format_args!("- proposed\n+ applied\n{difference}")))
 }

@@ -1,6 +1,7 @@
 //! The simulation finds and shrinks the typical mistakes, and passes correct state machines.
 
 mod changes;
+mod encoding;
 mod poison;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

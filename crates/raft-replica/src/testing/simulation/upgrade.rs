@@ -38,7 +38,9 @@ pub(super) fn check_command<New: Machine, Old: Machine>(request: &Request) -> Re
 
 fn encode_again<M: Machine>(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let command: M::Command = codec::decode_command(bytes)?;
-    Ok(rmp_serde::to_vec_named(&command)?)
+    let mut encoded = Vec::new();
+    codec::append(&command, &mut encoded)?;
+    Ok(encoded)
 }
 
 /// Hides the type of the version before `M`.

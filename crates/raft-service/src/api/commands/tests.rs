@@ -193,6 +193,10 @@ impl Backend for Cluster {
         unreachable!()
     }
 
+    fn answer(&self, _: &Caller, _: &Payload) -> Result<Evaluation, Failure> {
+        unreachable!()
+    }
+
     fn ready(&self) -> Result<(), CheckError> {
         unreachable!()
     }

@@ -95,6 +95,10 @@ fn extreme(value: &Value, random: &mut Rng) -> Value {
         Value::Nil => any_value(random),
         _ if random.u8(..8) == 0 => Value::Nil,
         Value::Boolean(value) => Value::Boolean(!value),
+        // This may be a `u128` or an `i128`, whose largest values are bytes.
+        Value::Integer(_) if random.u8(..8) == 0 => {
+            Value::Binary(binary(size_of::<u128>(), random))
+        }
         Value::Integer(_) => integer(random),
         Value::F32(_) => Value::F32(choose(&SINGLES, random)),
         Value::F64(_) => Value::F64(choose(&DOUBLES, random)),
@@ -144,7 +148,7 @@ fn text(random: &mut Rng) -> String {
 }
 
 fn binary(length: usize, random: &mut Rng) -> Vec<u8> {
-    // A `u128`, an `i128` and a UUID are bytes of a fixed length.
+    // Many types, such as hashes, accept only one length.
     let length = if random.u8(..16) == 0 { LONG_BYTES } else { choose(&[0, length], random) };
     vec![choose(&[0x00, 0x7f, 0x80, 0xff], random); length]
 }

@@ -100,6 +100,6 @@ fn a_field_can_be_neither_renamed_nor_removed() {
     }
     #[derive(Clone, Debug, Serialize, Deserialize)]
     struct Removed {}
-    assert_old_version_refuses::<Plain, _>(&Renamed { task: 1 }, "missing field `job`");
+    assert_old_version_refuses::<Plain, _>(&Renamed { task: 1 }, "unknown field `task`");
     assert_old_version_refuses::<Plain, _>(&Removed {}, "missing field `job`");
 }
