@@ -296,6 +296,7 @@ impl<F: Files> Checkpoints<F> {
         // No block of a checkpoint is overwritten before the next one, so such a brief view needs no side file.
         let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.access(), None);
         let bytes = MIN_SCRUB_BYTES.max(frozen.id().size / MAX_SCRUB_STEPS);
+        database.drop_next_cached_slice(bytes)?;
         let next = frozen.verify_part(&database.scrub_position(), bytes)?;
         let continues = next.is_some();
         database.set_scrub_position(next.unwrap_or_default());

@@ -39,6 +39,8 @@ pub(crate) struct DatabaseFile {
     is_in_use: AtomicBool,
     /// Where the scrub continues, or `None` until this process reads the bookmark.
     scrub: Mutex<Option<Position>>,
+    /// The slice of the file that leaves the page cache next. It starts at random, so that restarts neglect no slice.
+    next_slice: AtomicU64,
 }
 
 impl DatabaseFile {
@@ -52,6 +54,7 @@ impl DatabaseFile {
             seed,
             is_in_use: AtomicBool::new(false),
             scrub: Mutex::default(),
+            next_slice: AtomicU64::new(seed),
         }
     }
 
@@ -102,6 +105,15 @@ impl DatabaseFile {
     pub(crate) fn freeze(&self, side: Option<Box<dyn File>>) -> (SnapshotId, View) {
         let id = self.checkpoint.lock();
         (*id, self.volume.freeze(side))
+    }
+
+    /// Drops the next slice of the file from the page cache, which would hide corruption on the device from the scrub.
+    ///
+    /// Dropping the whole file would slow down commands and queries. Dropping only the pages that a step verifies would
+    /// not work, because the kernel may cache them together with their neighbours.
+    pub(super) fn drop_next_cached_slice(&self, bytes: u64) -> io::Result<()> {
+        let number = self.next_slice.fetch_add(1, Ordering::Relaxed);
+        self.volume.drop_cached_slice(number, bytes)
     }
 
     /// Returns where the scrub continues. It starts over if the bookmark is unusable.

@@ -39,6 +39,9 @@ use crate::storage::error::{
 };
 use crate::storage::files::File;
 
+/// The size of the largest unit in Linux's page cache. The kernel drops a unit only if a request covers all of it.
+const FOLIO_BYTES: u64 = 2 << 20;
+
 /// The open views of a volume.
 type Views = Vec<Weak<Mutex<Saved>>>;
 
@@ -271,6 +274,16 @@ impl Volume {
         }
     }
 
+    /// Divides the file into slices of at least this size, and drops one of them from the page cache. Consecutive numbers
+    /// cycle through all slices.
+    pub(crate) fn drop_cached_slice(&self, number: u64, bytes: u64) -> io::Result<()> {
+        let bytes = bytes.next_multiple_of(FOLIO_BYTES);
+        let slices = self.file.size()?.div_ceil(bytes).max(1);
+        let start = number % slices * bytes;
+        self.file.drop_cache(start..start + bytes);
+        Ok(())
+    }
+
     /// Returns the block that stores the scrub's position. It belongs to no commit, and is not verified.
     pub(crate) fn read_bookmark(&self) -> io::Result<Vec<u8>> {
         self.file.read_range(layout::BOOKMARK, BLOCK_BYTES)
@@ -436,7 +449,7 @@ impl Volume {
     fn probe(&self) -> io::Result<()> {
         self.write_file(&mut self.views.lock(), &[0; BLOCK], layout::MARK)?;
         self.sync()?;
-        self.file.drop_cache(self.file.size()?);
+        self.file.drop_cache(0..self.file.size()?);
         self.file.read_range(layout::MARK, BLOCK_BYTES).map(drop)
     }
 

@@ -248,10 +248,11 @@ impl File for DirectoryFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn drop_cache(&self, end: u64) {
+    fn drop_cache(&self, bytes: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
+        let length = std::num::NonZero::new(bytes.end - bytes.start);
         // If this fails, the kernel frees the pages when it needs them.
-        let _ = fadvise(&self.file, 0, std::num::NonZero::new(end), Advice::DontNeed);
+        let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
     }
 
     fn sync(&self) -> io::Result<()> {

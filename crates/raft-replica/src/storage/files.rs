@@ -5,6 +5,7 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 
 /// The unit that a disk writes atomically, in bytes. Larger sectors consist of whole ones of this size.
@@ -88,8 +89,8 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     #[cfg(feature = "redb")]
     fn discard(&self, offset: u64, length: u64) -> io::Result<()>;
 
-    /// Frees the page cache of the synced bytes before an offset, if the system can.
-    fn drop_cache(&self, _end: u64) {}
+    /// Frees the page cache of the synced bytes in a range, if the system can.
+    fn drop_cache(&self, _bytes: Range<u64>) {}
 
     /// Makes everything durable that was written to the file. After an error, write the bytes again:
     /// the page cache may still show them, and a later call can succeed, although the disk never gets them.

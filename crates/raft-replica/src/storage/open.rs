@@ -150,7 +150,7 @@ fn probe(files: &MemberFiles<impl Files>) -> io::Result<()> {
     let name = Name::NewSnapshot(0);
     let file = files.create(name)?;
     let result = file.write_and_sync(&CONTENT, 0).and_then(|()| {
-        file.drop_cache(CONTENT.len() as u64);
+        file.drop_cache(0..CONTENT.len() as u64);
         file.read_all()
     });
     files.remove(name)?;

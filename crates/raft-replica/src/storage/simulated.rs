@@ -10,6 +10,8 @@ mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::mem;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -301,6 +303,11 @@ impl SimulatedDisk {
         state.synced.remove(name);
     }
 
+    /// Changes the content of a file on the disk. The page cache keeps the correct bytes until it drops them.
+    pub(crate) fn corrupt_behind_cache(&self, name: &str, change: impl FnOnce(&mut [u8])) {
+        change(&mut self.state.lock().directory[name].lock().synced);
+    }
+
     /// Changes the content of a file, in the page cache and on the disk.
     pub(crate) fn corrupt(&self, name: &str, mut change: impl FnMut(&mut Vec<u8>)) {
         if let Some(content) = self.state.lock().directory.get(name) {
@@ -345,7 +352,7 @@ impl FileContent {
     }
 
     fn cut_power(&mut self, survives: &mut impl FnMut(Unsynced) -> bool) {
-        for (offset, bytes) in std::mem::take(&mut self.unsynced) {
+        for (offset, bytes) in mem::take(&mut self.unsynced) {
             let end = offset + bytes.len();
             if end > self.synced.len() && survives(Unsynced::Size) {
                 self.synced.resize(end, 0);
@@ -387,6 +394,18 @@ impl FileContent {
             write(&mut self.cached, *offset, bytes);
         }
         self.holes.split_off(&(self.cached.len() / PAGE));
+    }
+
+    /// Does the same for a part of the file.
+    fn drop_cache_within(&mut self, bytes: Range<usize>) {
+        let mut before = mem::take(&mut self.cached);
+        self.drop_cache();
+        if bytes.start > 0 || bytes.end < before.len() {
+            let end = bytes.end.min(before.len()).min(self.cached.len());
+            let start = bytes.start.min(end);
+            before[start..end].copy_from_slice(&self.cached[start..end]);
+            self.cached = before;
+        }
     }
 }
 

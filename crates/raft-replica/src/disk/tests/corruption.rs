@@ -250,6 +250,34 @@ fn the_scrub_continues_after_checkpoints_and_restarts() {
 }
 
 #[test]
+fn the_scrub_finds_a_flipped_bit_that_the_page_cache_hides() {
+    let original = new_disk();
+    let process = Process::filled(&original);
+    process.change(|tx| {
+        for key in KEYS..KEYS + 40 {
+            tx.open_table(ROWS).unwrap().insert(key, &[1; 60_000][..]).unwrap();
+        }
+    });
+    process.checkpoint().unwrap();
+    let name = database_name(&original);
+    let content = original.content(&name).unwrap();
+    let is_in_row = |block: &[u8]| block == [1; BLOCK];
+    let first = content.chunks(BLOCK).position(is_in_row).unwrap();
+    let last = content.chunks(BLOCK).rposition(is_in_row).unwrap();
+    assert!((last - first) * BLOCK > 2 << 20, "the blocks must lie in different slices");
+
+    for number in [first, last] {
+        let disk = original.copy();
+        let process = Process::start(&disk).unwrap();
+        disk.corrupt_behind_cache(&name, |file| file[number * BLOCK] ^= 1);
+        process.checkpoints.check().unwrap();
+        let error = (0..4).try_for_each(|_| process.scrub()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        assert!(is_refused_as_corrupt(&disk));
+    }
+}
+
+#[test]
 fn the_scrub_finds_a_page_that_was_wrong_before_it_was_written() {
     let disk = new_disk();
     let process = Process::filled(&disk);

@@ -68,7 +68,7 @@ impl<F: Files> Wal<F> {
         let size = file.size()?;
         if let Err(error) = settle_end(&file, found) {
             // The page cache may show zeros that the disk never gets. The next start must see the torn batch.
-            file.drop_cache(size);
+            file.drop_cache(0..size);
             return Err(error);
         }
         let segment = Arc::new(Segment { number, file, size });
@@ -189,7 +189,7 @@ impl<F: Files> Wal<F> {
         result?;
         let step = end - end % CACHE_STEP;
         if step > self.end {
-            file.drop_cache(step);
+            file.drop_cache(0..step);
         }
         Ok(())
     }

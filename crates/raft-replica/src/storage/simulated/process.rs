@@ -1,6 +1,7 @@
 //! The access of one process to a simulated disk.
 
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -238,9 +239,11 @@ impl File for SimulatedFile {
         self.write_at(&vec![0; usize::try_from(size).map_err(io::Error::other)?], 0)
     }
 
-    fn drop_cache(&self, _end: u64) {
+    fn drop_cache(&self, bytes: Range<u64>) {
         if let Ok(_alive) = self.files.state() {
-            self.content.lock().drop_cache();
+            let start = usize::try_from(bytes.start).unwrap_or(usize::MAX);
+            let end = usize::try_from(bytes.end).unwrap_or(usize::MAX);
+            self.content.lock().drop_cache_within(start..end);
         }
     }
 

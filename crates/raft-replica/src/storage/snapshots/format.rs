@@ -142,7 +142,7 @@ impl<F: Files> SnapshotReader<F> {
     /// Verifies some blocks from the one at `offset` on. Returns where the next one begins, or `None` at the end.
     pub(crate) fn verify_part(mut self, offset: u64) -> io::Result<Option<u64>> {
         // The page cache would hide corruption on the disk.
-        self.file.drop_cache(self.size);
+        self.file.drop_cache(0..self.size);
         if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
             let mut checksum = [0; CHECKSUM];
             self.file.read_at(&mut checksum, before)?;
