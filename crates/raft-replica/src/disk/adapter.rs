@@ -188,7 +188,7 @@ pub(crate) fn request_rows(redb: &redb::Database) -> Result<RequestRows, redb::E
     Ok(rows)
 }
 
-/// Opens a view with redb, and runs a closure on it. Any failure is corruption, unless the view itself failed.
+/// Opens a view with redb, and runs a closure on it. Any failure counts as an invalid page, unless the view itself failed.
 fn examine<R>(
     view: &View,
     run: impl FnOnce(&redb::Database) -> Result<R, redb::Error>,

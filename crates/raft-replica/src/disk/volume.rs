@@ -73,6 +73,20 @@ struct State {
     may_have_stray_blocks: bool,
 }
 
+/// A block that matches our checksum, but that redb or our parser of its pages rejects.
+///
+/// This is not [`Corruption`], because the disk returned what was written. A bug could cause it on all servers at once,
+/// so the server stops, but keeps its data.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{path} has an invalid page at byte {offset}, although the disk returned what was written. The cause is a bug or \
+     faulty memory. If the other servers work, start this one with an empty data directory"
+)]
+struct InvalidPage {
+    path: PathBuf,
+    offset: u64,
+}
+
 /// Why all operations fail.
 #[derive(Debug)]
 enum Fence {
@@ -423,12 +437,17 @@ impl Volume {
     /// A marked server gives up its data, so a fault that hits all servers at once must not mark them. Two such faults look
     /// like corruption. After a failed writeback, Linux may evict the new block, and return the old one. During an outage
     /// of the device, each read fails, as it does for a flipped bit on btrfs. Both faults also fail the
-    /// [probe](Self::probe), which raises only the fence. The next process then continues from the last commit.
+    /// [probe](Self::probe), which raises only the fence. The next process then continues from the last commit. The
+    /// same goes for an [`InvalidPage`].
     pub(crate) fn confirm<T>(&self, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut failures = Vec::new();
         loop {
             let error = match read() {
                 Err(error) if may_be_corruption(&error) => error,
+                Err(error) if is_invalid_page(&error) => {
+                    self.fence(&error);
+                    return Err(error);
+                }
                 result => return result,
             };
             self.probe().inspect_err(|error| self.fence(error))?;
@@ -526,4 +545,8 @@ impl BlockSource for Stored<'_> {
 pub(super) fn may_be_corruption(error: &io::Error) -> bool {
     let is_corruption = matches!(error.get_ref(), Some(cause) if cause.is::<Corruption>());
     is_corruption || is_disk_error(error)
+}
+
+fn is_invalid_page(error: &io::Error) -> bool {
+    matches!(error.get_ref(), Some(cause) if cause.is::<InvalidPage>())
 }

@@ -277,20 +277,24 @@ fn the_scrub_finds_a_flipped_bit_that_the_page_cache_hides() {
     }
 }
 
-#[test]
-fn the_scrub_finds_a_page_that_was_wrong_before_it_was_written() {
-    let disk = new_disk();
-    let process = Process::filled(&disk);
-    let content = disk.content(&database_name(&disk)).unwrap();
-    for offset in find_value(&disk, &process) {
+/// Flips a bit above the volume, as a bug or faulty memory would. Only redb's own checksums reveal it.
+pub(super) fn write_a_wrong_page(disk: &SimulatedDisk, process: &Process) {
+    let content = disk.content(&database_name(disk)).unwrap();
+    for offset in find_value(disk, process) {
         let mut page = block(&content, offset / BLOCK).unwrap().to_vec();
         page[offset % BLOCK] ^= 1;
         let in_database = (offset / BLOCK - METADATA_BLOCKS) * BLOCK;
         process.database.file().volume().write(in_database as u64, &page).unwrap();
     }
     process.checkpoint().unwrap();
+}
 
-    // The volume's checksums are right, so only the tree shows the corruption.
+#[test]
+fn a_page_that_was_wrong_before_it_was_written_stops_the_server_which_keeps_its_data() {
+    let disk = new_disk();
+    let process = Process::filled(&disk);
+    write_a_wrong_page(&disk, &process);
+
     let frozen = process.freeze();
     let follower_disk = new_disk();
     let follower = Process::start(&follower_disk).unwrap();
@@ -300,5 +304,24 @@ fn the_scrub_finds_a_page_that_was_wrong_before_it_was_written() {
     assert_eq!(follower_disk.names(), names);
 
     assert_eq!(process.scrub().unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert!(is_refused_as_corrupt(&disk));
+    let error = process.checkpoints.maintain().unwrap_err();
+    assert!(error.to_string().contains("invalid page"), "{error}");
+    assert_eq!(Process::start(&disk).unwrap().applied, process.applied);
+}
+
+#[test]
+fn a_server_whose_database_redb_rejects_does_not_start_and_does_not_rejoin() {
+    let disk = new_disk();
+    let process = Process::filled(&disk);
+    let volume = process.database.file().volume();
+    let mut header = volume.header();
+    header[0] ^= 1;
+    volume.commit(&header, volume.length()).unwrap();
+    drop(process);
+
+    let names = disk.names();
+    let one_of_three = Owner { machine: MachineKind::OnDisk, ..owner(2) };
+    let error = open(disk.start_process(), &one_of_three).unwrap_err();
+    assert!(error.to_string().contains("invalid page"), "{error}");
+    assert_eq!(disk.names(), names);
 }

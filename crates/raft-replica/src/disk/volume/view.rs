@@ -1,16 +1,16 @@
 //! A commit of a volume that stays readable while the volume changes.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::Volume;
 use super::blocks::{BLOCK_BYTES, BlockSet};
 use super::checksums::{BlockChecksum, BlockSource, ChecksumTable, Commit};
 use super::layout;
 use super::saved::Saved;
+use super::{InvalidPage, Volume};
 
 /// The state that a crash would have left at one moment. Only the blocks that its database reaches are readable.
 #[derive(Clone, Debug)]
@@ -56,7 +56,8 @@ impl View {
 
     /// Returns the error for a block that matches its checksum, but that the database cannot use.
     pub(crate) fn invalid_block(&self, block: u64) -> io::Error {
-        self.volume.stored().mismatch(layout::block(block))
+        let page = InvalidPage { path: self.volume.path.clone(), offset: layout::block(block) };
+        io::Error::new(ErrorKind::InvalidData, page)
     }
 
     /// Returns whether the view has lost a block that it needs, for example because the disk is full.
