@@ -17,7 +17,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
-      # A backup that hangs must not keep the next one from starting.
+      # A pod that cannot start must not block the next backup. Raise this if a backup takes longer.
       activeDeadlineSeconds: 3000
       # Kubernetes may not delete a claim while a pod refers to it.
       ttlSecondsAfterFinished: 300

@@ -46,7 +46,7 @@ pub(super) fn write(
         writer.records.write_blocks(content)?;
     }
     if let Some(database) = database {
-        writer.records.write_database(database, writer.manifest.database_bytes)?;
+        writer.records.write_database(database)?;
     }
     for entry in entries {
         writer.write_entry(&entry.map_err(BackupError::Directory)?)?;
@@ -233,17 +233,13 @@ impl<W: Write> Records<W> {
         self.stream.write_all(&self.buffer).map_err(BackupError::Write)
     }
 
-    fn write_database(&mut self, database: &dyn Pieces, size: u64) -> Result<(), BackupError> {
+    fn write_database(&mut self, database: &dyn Pieces) -> Result<(), BackupError> {
         // A client of the admin socket waits longer once it receives some data, and the first piece can take a while.
         self.stream.flush().map_err(BackupError::Write)?;
-        let mut offset = 0;
-        while offset < size {
-            let length = Piece::MAX_BYTES.min(size - offset);
-            self.write(&database.read(offset, length).map_err(BackupError::Directory)?)?;
-            offset += length;
+        for piece in database.read_all() {
+            self.write(&piece.map_err(BackupError::Directory)?)?;
         }
-        // The pieces are what the server wrote. A restore also demands that the pages fit together.
-        database.check().map_err(BackupError::Directory)
+        Ok(())
     }
 
     fn write_blocks(&mut self, mut content: impl Read) -> Result<(), BackupError> {

@@ -35,7 +35,7 @@ use crate::storage::salvage::Salvage;
 use crate::storage::snapshots::files::SnapshotWriter;
 use crate::storage::snapshots::{Depth, FoundSnapshot, SnapshotStore};
 use crate::storage::{
-    Compacted, Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified,
+    Compacted, Incoming, Outgoing, RequestRows, SharedStore, SnapshotContent, Verified,
 };
 
 /// The minimum number of bytes that a step of the scrub verifies.

@@ -15,8 +15,7 @@ use crate::data_directory::{inspect, open};
 use crate::id::{Index, LogId, MachineKind, MemberId, SnapshotId, Term};
 use crate::storage::snapshots::{NewStore, SnapshotStore};
 use crate::storage::{
-    self, DiskFault, OpenError, Outgoing, Owner, Pieces, SimulatedDisk, SimulatedFiles,
-    SnapshotFiles,
+    self, DiskFault, OpenError, Outgoing, Owner, SimulatedDisk, SimulatedFiles, SnapshotFiles,
 };
 
 mod compaction;

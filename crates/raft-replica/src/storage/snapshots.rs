@@ -149,11 +149,9 @@ pub(crate) struct SnapshotContent {
 
 /// The state of a machine on disk, as a file with the [size](SnapshotId::size) of its snapshot.
 pub(crate) trait Pieces: Any + Send {
-    /// Returns a part of the file. All readers of a snapshot get the same pieces.
-    fn read(&self, offset: u64, length: u64) -> io::Result<Piece>;
-
-    /// Verifies that the pieces fit together.
-    fn check(&self) -> io::Result<()>;
+    /// Returns the pieces of the whole file in order. One of them is an error unless the pages fit together, which a restore
+    /// demands.
+    fn read_all(&self) -> Box<dyn Iterator<Item = io::Result<Piece>> + '_>;
 }
 
 /// A snapshot that is being sent. It stays readable when another one replaces it.

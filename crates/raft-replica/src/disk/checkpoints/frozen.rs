@@ -56,6 +56,23 @@ impl FrozenCheckpoint {
         self.examine(adapter::read_request_rows)
     }
 
+    /// Returns a part of the file. All readers of a checkpoint get the same pieces.
+    pub(crate) fn read(&self, offset: u64, length: u64) -> io::Result<Piece> {
+        let pages = match self.pages.get() {
+            Some(pages) => pages,
+            None => {
+                let pages = self.examine(PageMap::new)?;
+                self.pages.get_or_init(|| pages)
+            }
+        };
+        self.examine(|view| piece::read(view, pages, offset, length))
+    }
+
+    /// Verifies each page that the checkpoint reaches, against the checksum in its parent.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        self.examine(tree::check)
+    }
+
     /// Verifies about this many bytes of these pages. Returns the position of the next page, or `None` at the end.
     pub(super) fn verify_part(&self, from: &Position, bytes: u64) -> io::Result<Option<Position>> {
         self.examine(|view| tree::verify_part(view, from, bytes))
@@ -76,20 +93,12 @@ impl FrozenCheckpoint {
 }
 
 impl Pieces for FrozenCheckpoint {
-    fn read(&self, offset: u64, length: u64) -> io::Result<Piece> {
-        let pages = match self.pages.get() {
-            Some(pages) => pages,
-            None => {
-                let pages = self.examine(PageMap::new)?;
-                self.pages.get_or_init(|| pages)
-            }
-        };
-        self.examine(|view| piece::read(view, pages, offset, length))
-    }
-
-    /// Verifies each page that the checkpoint reaches, against the checksum in its parent.
-    fn check(&self) -> io::Result<()> {
-        self.examine(tree::check)
+    fn read_all(&self) -> Box<dyn Iterator<Item = io::Result<Piece>> + '_> {
+        Box::new(CheckedPieces {
+            checkpoint: self,
+            offset: 0,
+            unchecked: Some(Position::default()),
+        })
     }
 }
 
@@ -100,5 +109,39 @@ impl Outgoing for FrozenCheckpoint {
 
     fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
         Ok(self.read(offset, length)?.to_chunk())
+    }
+}
+
+/// Reads the pieces of a checkpoint, and verifies as many bytes of its trees with each piece.
+///
+/// A check at the end would send nothing for hours if the database is large, and the client of a backup would time out.
+/// This one is complete after the last piece, because the [`PageMap`] proves that the pages do not overlap.
+struct CheckedPieces<'a> {
+    checkpoint: &'a FrozenCheckpoint,
+    offset: u64,
+    /// The next page to verify, or `None` after the last one.
+    unchecked: Option<Position>,
+}
+
+impl CheckedPieces<'_> {
+    fn read(&mut self, length: u64) -> io::Result<Piece> {
+        let piece = self.checkpoint.read(self.offset, length)?;
+        if let Some(position) = &self.unchecked {
+            self.unchecked = self.checkpoint.verify_part(position, length)?;
+        }
+        self.offset += length;
+        Ok(piece)
+    }
+}
+
+impl Iterator for CheckedPieces<'_> {
+    type Item = io::Result<Piece>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let length = Piece::MAX_BYTES.min(self.checkpoint.id.size - self.offset);
+        if length == 0 {
+            return None;
+        }
+        Some(self.read(length))
     }
 }

@@ -2,8 +2,10 @@
 
 use redb::{MultimapTableDefinition, ReadableMultimapTable};
 
+use super::corruption::write_a_wrong_page;
 use super::*;
 use crate::encoding::encode;
+use crate::storage::Pieces;
 use crate::storage::piece::Piece;
 
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
@@ -157,4 +159,21 @@ fn a_transfer_cannot_write_outside_of_its_piece() {
     incoming.write_chunk(0, &first.to_chunk()).unwrap();
     let error = incoming.write_chunk(100_000, &second.to_chunk()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn the_pieces_for_a_backup_fail_if_a_restore_would_reject_them() {
+    let disk = new_disk();
+    let process = Process::filled(&disk);
+    // The check reaches the wrong page only after these, whose table comes first.
+    process.change(|tx| {
+        let earlier = TableDefinition::<u8, &[u8]>::new("earlier");
+        for key in 0..10 {
+            tx.open_table(earlier).unwrap().insert(key, &[1; 60_000][..]).unwrap();
+        }
+    });
+    write_a_wrong_page(&disk, &process);
+    let frozen = process.freeze();
+    let error = frozen.read_all().find_map(Result::err).unwrap();
+    assert!(error.to_string().contains("invalid page"), "{error}");
 }

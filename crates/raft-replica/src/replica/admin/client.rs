@@ -18,7 +18,7 @@ use crate::status::{ClusterStatus, Plan, Status};
 /// error.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// How long the client waits within a backup. The server checks a whole database before it sends the last part.
+/// How long the client waits for the next data of a backup. The server maps the pages of a database before it sends any.
 const DATA_TIMEOUT: Duration = Duration::from_secs(3_600);
 const BUFFER_BYTES: usize = 256 << 10;
 

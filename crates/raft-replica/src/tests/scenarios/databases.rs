@@ -3,12 +3,13 @@
 mod space;
 
 use std::cell::Cell;
+use std::io;
 
 use bytes::Bytes;
 use redb::{ReadableTableMetadata, TableDefinition, WriteTransaction};
 
 use super::*;
-use crate::backup::{self, BackupError, CommandOutcome, RestoreOptions, verify};
+use crate::backup::{self, BackupError, CommandOutcome, RestoreOptions, Source, verify};
 use crate::data_directory::inspect;
 use crate::disk::{DiskMachine, OnDisk};
 use crate::encoding::Slice;
@@ -561,6 +562,44 @@ fn backups_of_a_running_and_of_a_crashed_server_restore_all_commands() {
         }
         assert_has(&mut cluster, THREE, 100);
     }
+}
+
+/// Records how many reads a disk had served at each write.
+struct ReadCounts {
+    disk: SimulatedDisk,
+    counts: Vec<u64>,
+}
+
+impl io::Write for ReadCounts {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.counts.push(self.disk.reads());
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_backup_keeps_sending_while_it_checks_the_database() {
+    let mut cluster = start(1, Settings { database_reserve_bytes: 1 << 30, ..Settings::default() });
+    for row in 0..=u8::MAX {
+        cluster.propose(ONE, Command::RewriteBallast(row));
+    }
+    append(&mut cluster, ONE, [0]);
+    checkpoint(&mut cluster, ONE);
+    cluster.kill(ONE);
+
+    let disk = cluster.disk(ONE).clone();
+    let source = Source::stopped(disk.start_process()).unwrap();
+    let mut output = ReadCounts { disk, counts: Vec::new() };
+    source.write(&mut output).unwrap();
+    let ReadCounts { disk, mut counts } = output;
+    counts.push(disk.reads());
+    let all_reads = disk.reads() - counts[0];
+    let longest_silence = counts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+    assert!(longest_silence < all_reads / 8, "{longest_silence} of {all_reads} reads");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use crate::disk::Checkpoints;
 use crate::machine::StoredSnapshot;
 use crate::status::ConditionKind;
 use crate::storage::DiskFault;
-use crate::storage::Pieces;
 
 /// The commands for this many rows change 1 MiB, which is five times the reserve.
 const ROWS: u8 = 64;
