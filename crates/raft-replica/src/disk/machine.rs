@@ -31,8 +31,9 @@ use crate::machine::{
 };
 use crate::storage::{Files, SharedStore, SnapshotContent};
 
-/// The default size of redb's cache, in bytes.
-const CACHE_BYTES: usize = 32 << 20;
+/// The reserve on the disk is this many times as large as redb's cache. Changed pages wait in that cache, where no
+/// measurement of the free space sees them, and the next checkpoint writes them all at once.
+const RESERVE_PER_CACHE: u64 = 8;
 
 /// How commands change a state that is in a database. The state may be larger than memory.
 ///
@@ -144,28 +145,21 @@ pub trait DiskMachine: 'static {
     }
 }
 
-/// A [`DiskMachine`], with the options of its database. Pass it to [`Replica::start`](crate::Replica::start).
+/// A [`DiskMachine`], with the tables of its database. Pass it to [`Replica::start`](crate::Replica::start).
 ///
 /// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a
 /// [`ReadTransaction`], and run beside `apply`. Keep none of its tables after the closure: the file grows for as long as
 /// a transaction is open.
 #[must_use = "pass it to `Replica::start`"]
 pub struct OnDisk<D> {
-    options: Options,
+    tables: Vec<Arc<dyn Table>>,
     machine: PhantomData<fn() -> D>,
 }
 
-#[derive(Clone)]
-struct Options {
-    cache_bytes: usize,
-    tables: Vec<Arc<dyn Table>>,
-}
-
 impl<D: DiskMachine> OnDisk<D> {
-    /// Returns the default options. The database of a new server is empty.
+    /// Declares no table yet. The database of a new server is empty.
     pub fn new() -> Self {
-        let options = Options { cache_bytes: CACHE_BYTES, tables: Vec::new() };
-        Self { options, machine: PhantomData }
+        Self { tables: Vec::new(), machine: PhantomData }
     }
 
     /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command opens it.
@@ -177,7 +171,7 @@ impl<D: DiskMachine> OnDisk<D> {
         K: Key + Send + Sync + 'static,
         V: Value + Send + Sync + 'static,
     {
-        self.options.tables.push(Arc::new(table));
+        self.tables.push(Arc::new(table));
         self
     }
 
@@ -187,45 +181,39 @@ impl<D: DiskMachine> OnDisk<D> {
         K: Key + Send + Sync + 'static,
         V: Key + Send + Sync + 'static,
     {
-        self.options.tables.push(Arc::new(table));
-        self
-    }
-
-    /// Sets the size of redb's cache in bytes. The default is 32 MiB. The operating system's page cache is used in addition.
-    ///
-    /// Up to half of it holds changed pages, which a checkpoint must write, so a larger cache lengthens that pause.
-    /// The reserve on the disk does not cover a much larger cache: keep half of its size free in addition.
-    pub fn cache_size(mut self, bytes: usize) -> Self {
-        self.options.cache_bytes = bytes;
+        self.tables.push(Arc::new(table));
         self
     }
 
     #[cfg(feature = "testing")]
-    pub(super) fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
-        self.options.open(file)
+    pub(super) fn open(&self, file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Database> {
+        open(file, &self.tables, cache_bytes)
     }
 
     /// Returns a line for each row of the declared tables.
     #[cfg(feature = "testing")]
     pub(super) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
         let mut rows = Vec::new();
-        for table in &self.options.tables {
+        for table in &self.tables {
             table.describe(tx, &mut rows)?;
         }
         Ok(rows)
     }
 }
 
-impl Options {
-    fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
-        let database = Database::open(file, self.cache_bytes)?;
-        let transaction = database.begin()?;
-        for table in &self.tables {
-            table.create(&transaction).map_err(|error| database.explain(error))?;
-        }
-        transaction.commit().map_err(|error| database.explain(error))?;
-        Ok(database)
+/// Opens a database, and creates the declared tables.
+fn open(
+    file: Arc<DatabaseFile>,
+    tables: &[Arc<dyn Table>],
+    cache_bytes: usize,
+) -> io::Result<Database> {
+    let database = Database::open(file, cache_bytes)?;
+    let transaction = database.begin()?;
+    for table in tables {
+        table.create(&transaction).map_err(|error| database.explain(error))?;
     }
+    transaction.commit().map_err(|error| database.explain(error))?;
+    Ok(database)
 }
 
 impl<D: DiskMachine> Default for OnDisk<D> {
@@ -236,15 +224,13 @@ impl<D: DiskMachine> Default for OnDisk<D> {
 
 impl<D> Clone for OnDisk<D> {
     fn clone(&self) -> Self {
-        Self { options: self.options.clone(), machine: PhantomData }
+        Self { tables: self.tables.clone(), machine: PhantomData }
     }
 }
 
 impl<D> fmt::Debug for OnDisk<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OnDisk")
-            .field("cache_bytes", &self.options.cache_bytes)
-            .finish_non_exhaustive()
+        f.debug_struct("OnDisk").finish_non_exhaustive()
     }
 }
 
@@ -257,7 +243,8 @@ impl<D: DiskMachine> Machine for OnDisk<D> {
 
 /// The database of a running server.
 pub struct SharedDatabase {
-    options: Options,
+    tables: Vec<Arc<dyn Table>>,
+    cache_bytes: usize,
     methods: Methods,
     /// A checkpoint from the leader replaces it. A read in progress keeps the old one.
     current: RwLock<Arc<Database>>,
@@ -306,11 +293,14 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
     }
 
     fn open(
-        OnDisk { options, .. }: OnDisk<D>,
+        OnDisk { tables, .. }: OnDisk<D>,
         snapshots: &SharedStore<impl Files>,
+        reserve_bytes: u64,
     ) -> io::Result<Self> {
         let checkpoints = Checkpoints::of(snapshots).ok_or(io::ErrorKind::Unsupported)?;
-        let database = options.open(checkpoints.open_or_create()?)?;
+        let cache_bytes =
+            usize::try_from(reserve_bytes / RESERVE_PER_CACHE).map_err(io::Error::other)?;
+        let database = open(checkpoints.open_or_create()?, &tables, cache_bytes)?;
         let methods = Methods {
             version: D::VERSION,
             apply: |writer, command, entry, buffer| {
@@ -322,7 +312,7 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
             deadline: D::deadline,
             on_deadline: D::on_deadline,
         };
-        Ok(Self { options, methods, current: RwLock::new(Arc::new(database)) })
+        Ok(Self { tables, cache_bytes, methods, current: RwLock::new(Arc::new(database)) })
     }
 
     fn read<R>(
@@ -365,7 +355,8 @@ impl DynMachine for SharedDatabase {
         };
         // The first checkpoint of a process is that of the database that it just opened.
         if !Arc::ptr_eq(self.database().file(), &file) {
-            let database = self.options.open(file).map_err(MachineError::Database)?;
+            let database =
+                open(file, &self.tables, self.cache_bytes).map_err(MachineError::Database)?;
             let old = std::mem::replace(&mut *self.current.write(), Arc::new(database));
             // This can take a while, so it must not hold the lock.
             drop(old);

@@ -49,8 +49,12 @@ pub(crate) trait Host<M: Machine>: DynMachine + Sized {
 
     fn frees_space(command: &M::Command) -> bool;
 
-    /// Takes the machine that the application passed to a start.
-    fn open(machine: M, snapshots: &SharedStore<impl Files>) -> io::Result<Self>;
+    /// Takes the machine that the application passed to a start. The reserve on the disk limits the cache of a database.
+    fn open(
+        machine: M,
+        snapshots: &SharedStore<impl Files>,
+        database_reserve_bytes: u64,
+    ) -> io::Result<Self>;
 
     fn read<R>(&self, timeout: Duration, read: impl FnOnce(&M::View) -> R)
     -> Result<R, Unreadable>;
@@ -145,7 +149,7 @@ impl<M: StateMachine> Host<M> for SharedMachine<M> {
         M::frees_space(command)
     }
 
-    fn open(machine: M, _: &SharedStore<impl Files>) -> io::Result<Self> {
+    fn open(machine: M, _: &SharedStore<impl Files>, _: u64) -> io::Result<Self> {
         Ok(Self::new(machine))
     }
 

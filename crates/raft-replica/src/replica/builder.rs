@@ -158,8 +158,9 @@ impl<M: Machine> Builder<M> {
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
         // If the start fails, the state must be dropped while the directory is still locked.
         let mut opened = Weak::new();
+        let database_reserve_bytes = self.options.settings.database_reserve_bytes;
         let running = self.options.start(Box::new(|snapshots| {
-            let host = Arc::new(M::Host::open(machine, snapshots)?);
+            let host = Arc::new(M::Host::open(machine, snapshots, database_reserve_bytes)?);
             opened = Arc::downgrade(&host);
             Ok(host)
         }))?;

@@ -15,7 +15,7 @@ use raft_cluster::Pid;
 use crate::data_directory;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
-use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
+use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Settings, Setup, Stop};
 use crate::entry::Terms;
 use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{DynMachine, Host, Machine, MachineError, Outcomes};
@@ -118,7 +118,7 @@ pub(crate) struct Program {
     open: Box<Open>,
 }
 
-type Open = dyn FnMut(&SharedStore<SimulatedFiles>) -> io::Result<OpenMachine>;
+type Open = dyn FnMut(&SharedStore<SimulatedFiles>, &Settings) -> io::Result<OpenMachine>;
 
 /// Two references to the [`Host`] of a state machine.
 struct OpenMachine {
@@ -128,8 +128,9 @@ struct OpenMachine {
 
 impl Program {
     pub(crate) fn new<M: Machine>(mut machine: impl FnMut() -> M + 'static) -> Self {
-        let open = move |snapshots: &SharedStore<SimulatedFiles>| {
-            let host = Arc::new(M::Host::open(machine(), snapshots)?);
+        let open = move |snapshots: &SharedStore<SimulatedFiles>, settings: &Settings| {
+            let host =
+                Arc::new(M::Host::open(machine(), snapshots, settings.database_reserve_bytes)?);
             Ok(OpenMachine { applied: Arc::clone(&host) as _, readable: host })
         };
         Self { version: M::Host::VERSION, machine: M::Host::KIND, open: Box::new(open) }
@@ -155,7 +156,7 @@ impl Process {
         let key = setup.key.clone();
         let file = setup.listed.clone();
         let opened = data_directory::open(files, &owner)?;
-        let OpenMachine { applied, readable } = (program.open)(&opened.snapshots)?;
+        let OpenMachine { applied, readable } = (program.open)(&opened.snapshots, &setup.settings)?;
         let parts = ProcessParts::new(setup, opened, applied, check)?;
         Ok(Self {
             url: file.get(&pid).expect("the file lists its server").url.clone(),

@@ -19,7 +19,7 @@ pub(super) use self::flaw::Flaw;
 use self::flaw::FlawedValue;
 pub(super) use self::labelled::Labelled;
 use self::on_disk::FEED;
-pub(super) use self::on_disk::{CACHE_BYTES, DELETION_INTERVAL, DiskJournal};
+pub(super) use self::on_disk::{DELETION_INTERVAL, DiskJournal};
 use crate::disk::OnDisk;
 use crate::id::MachineKind;
 use crate::machine::{Entry, EventId, Feed, Gone, Snapshot, State, StateMachine};

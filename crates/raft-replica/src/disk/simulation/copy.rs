@@ -19,6 +19,8 @@ use crate::testing::simulation::effect::{Effect, Response};
 use crate::testing::simulation::failure::{Check, Finding};
 use crate::testing::simulation::log::{self, Step};
 
+const CACHE_BYTES: usize = 32 << 20;
+
 pub(super) struct DiskCopy<'a> {
     program: &'a dyn Program,
     disk: SimulatedDisk,
@@ -110,7 +112,7 @@ impl<D: DiskMachine<Response: Debug>> Program for OnDisk<D> {
     }
 
     fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database> {
-        Self::open(self, file)
+        Self::open(self, file, CACHE_BYTES)
     }
 
     fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {

@@ -29,9 +29,6 @@ const REWRITTEN_BYTES: usize = 16_000;
 /// A command deletes the tables of the request ids if its index is a multiple of this.
 pub(in crate::tests) const DELETION_INTERVAL: u64 = 64;
 
-/// With this cache, pages reach the file between two checkpoints.
-pub(in crate::tests) const CACHE_BYTES: usize = 64 << 10;
-
 thread_local! {
     /// A machine on disk has no fields, and a simulation runs on one thread.
     static RECORD: RefCell<Record> = RefCell::default();
@@ -44,7 +41,7 @@ impl<const VERSION: u32> DiskJournal<VERSION> {
         record: &Record,
     ) -> impl FnMut() -> OnDisk<Self> + use<VERSION> {
         RECORD.set(Arc::clone(record));
-        || OnDisk::new().table(IDS).table(REST).cache_size(CACHE_BYTES)
+        || OnDisk::new().table(IDS).table(REST)
     }
 
     /// Lets the journal in memory do the work, with all its checks.

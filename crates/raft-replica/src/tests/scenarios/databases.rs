@@ -280,8 +280,7 @@ impl DiskMachine for NoticesTransactions {
 
 #[test]
 fn a_backlog_is_split_into_several_transactions() {
-    let mut cluster =
-        Cluster::with_settings(1, 1, Settings::default(), OnDisk::<NoticesTransactions>::new);
+    let mut cluster = Cluster::new(1, 1, OnDisk::<NoticesTransactions>::new);
     cluster.run(seconds(1));
     // Almost all entries are committed at once.
     cluster.server(ONE).disk_delay = millis(400);
@@ -430,7 +429,7 @@ fn a_fault_of_all_disks_costs_no_member() {
         disk.evict();
     }];
     for fail in faults {
-        let mut cluster = start(3, Settings { database_reserve_bytes: 1 << 30, ..settings() });
+        let mut cluster = start(3, Settings { database_reserve_bytes: 1 << 20, ..settings() });
         cluster.expects_machine_failures = true;
         append(&mut cluster, ONE, 0..100);
         // These pages exceed the cache, and so reach the file before their checkpoint.

@@ -200,7 +200,8 @@ fn check_restart<M: Machine>(
     let Opened { snapshots, recovered, .. } =
         opened.unwrap_or_else(|error| panic!("server {pid} would not start: {error}"));
 
-    let machine = Arc::new(M::Host::open(machine, &snapshots).unwrap());
+    let reserve_bytes = cluster.settings.database_reserve_bytes;
+    let machine = Arc::new(M::Host::open(machine, &snapshots, reserve_bytes).unwrap());
     let session = SessionId { member, nonce: 0 };
     let mut applier =
         Applier::new(Arc::clone(&machine) as _, session, 0, cluster.settings.requests);

@@ -1,25 +1,12 @@
 //! Lets the state grow until all servers lack space, because their disks are full or their snapshots fail.
 
-use std::io::ErrorKind;
-
 use super::faults::change_machine;
 use super::*;
 use crate::testing::cluster::Ticket;
-use crate::tests::journal::{CACHE_BYTES, Command, Flaw};
+use crate::tests::journal::{Command, Flaw};
 
 /// How many commands of ballast fit into the reserve of one member.
 const COMMANDS_PER_RESERVE: usize = 4;
-
-/// In production, the reserve of a database is eight times its cache. A smaller one may not hold the cached pages, the last
-/// command and a checkpoint, so it cannot prevent that a full disk stops the server.
-const SUFFICIENT_DATABASE_RESERVE: u64 = 8 * CACHE_BYTES as u64;
-
-/// How often in a row a full disk stops a server before the operator enlarges it. A restart alone often helps.
-const MAX_STOPS: usize = 2;
-
-/// How often the operator looks after the servers while a command waits. One visit can cause the need for another: a
-/// server may stop again after its restart, or find only then that it needs a second database.
-const MAX_VISITS: usize = 4;
 
 /// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
 pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
@@ -54,12 +41,11 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let ballast = (settings.reserve_bytes_per_member
         + settings.database_reserve_bytes as usize / 16)
         / COMMANDS_PER_RESERVE;
-    let is_done = (0..1_000).any(|_| {
+    let is_refused = (0..1_000).any(|_| {
         let ticket = add_ballast(site, &members, ballast, random);
-        let is_refused = site.cluster.refusal(ticket).is_some();
-        is_refused || !fails_snapshots && has_enlarged_quorum(site)
+        site.cluster.refusal(ticket).is_some()
     });
-    assert!(is_done, "the cluster refuses nothing");
+    assert!(is_refused, "the cluster refuses nothing");
     for &pid in &members {
         if random.u8(..3) == 0 {
             site.cluster.cut_power(pid);
@@ -80,17 +66,10 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     }
 }
 
-/// Returns whether the operator enlarged so many disks that the cluster has no reason to refuse a command.
-fn has_enlarged_quorum(site: &Site) -> bool {
-    let Some(membership) = site.membership() else { return false };
-    membership.has_quorum(|id| !site.cluster.disk(membership.members[&id].pid).has_space_limit())
-}
-
 /// Helps the followers that a deletion cannot reach. They used up the reserve of their logs while a quorum had space,
 /// or fell behind and lack the space for a second database.
 pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
-        relieve_if_stuck(cluster, pid);
         let Some(status) = cluster.status(pid) else { continue };
         let drops_entries = cluster.problem_kind(pid) == Some(ConditionKind::LogFull);
         let drops_database = status.has(ConditionKind::NoSpaceForTransfer)
@@ -98,31 +77,6 @@ pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
         if drops_entries || drops_database {
             relieve(cluster, pid);
         }
-    }
-}
-
-/// Enlarges a disk that keeps stopping its server, unless the reserve should have prevented that.
-fn relieve_if_stuck(cluster: &mut Journals, pid: Pid) {
-    if cluster.settings.database_reserve_bytes >= SUFFICIENT_DATABASE_RESERVE {
-        return;
-    }
-    let exits = cluster.servers[&pid].exits.iter().rev();
-    let stops = exits.take_while(|exit| is_caused_by_full_disk(exit)).count();
-    if cluster.machine_kind() == MachineKind::OnDisk && stops >= MAX_STOPS {
-        cluster.repair_disk(pid);
-    }
-}
-
-fn is_caused_by_full_disk(exit: &Exit) -> bool {
-    let (Exit::MachineFailed(cause) | Exit::DiskFailed(cause)) = exit else { return false };
-    cause.contains(&ErrorKind::StorageFull.to_string())
-}
-
-/// Starts a server unless it runs. A full disk can make the start itself fail.
-fn start(cluster: &mut Journals, pid: Pid) {
-    for _ in 0..=MAX_STOPS {
-        relieve_if_stuck(cluster, pid);
-        cluster.supervise(pid);
     }
 }
 
@@ -134,7 +88,7 @@ fn relieve(cluster: &mut Journals, pid: Pid) {
 /// Proposes a burst at one server, and waits for its last command.
 fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng) -> Ticket {
     let server = random.choice(members).copied().unwrap();
-    start(&mut site.cluster, server);
+    site.cluster.supervise(server);
     for _ in 0..random.u8(..8) {
         site.submit(server, Command::AddBallast(vec![0; bytes].into()));
     }
@@ -143,29 +97,18 @@ fn add_ballast(site: &mut Site, members: &[Pid], bytes: usize, random: &mut Rng)
     ticket
 }
 
-/// Returns whether the deletion completed. The client tries again if the process ends.
+/// Returns whether the deletion completed. It does not if its process ends.
 fn drop_ballast(site: &mut Site, members: &[Pid], random: &mut Rng) -> bool {
     let server = random.choice(members).copied().unwrap();
-    for _ in 0..=MAX_STOPS {
-        start(&mut site.cluster, server);
-        let ticket = site.submit(server, Command::DropBallast);
-        await_end(site, ticket);
-        if site.cluster.outcome(ticket).is_some() {
-            return true;
-        }
-        if site.cluster.refusal(ticket).is_some() {
-            return false;
-        }
-    }
-    false
+    site.cluster.supervise(server);
+    let ticket = site.submit(server, Command::DropBallast);
+    await_end(site, ticket);
+    site.cluster.outcome(ticket).is_some()
 }
 
 fn await_end(site: &mut Site, ticket: Ticket) {
     site.cluster.wait(ticket);
-    for _ in 0..MAX_VISITS {
-        if !is_waiting(&site.cluster, ticket) {
-            return;
-        }
+    if is_waiting(&site.cluster, ticket) {
         // After a power cut, a server may have started with a file whose urls are as wrong as those in the log.
         recovery::correct_files(site);
         relieve_exhausted_followers(&mut site.cluster);

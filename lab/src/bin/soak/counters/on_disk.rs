@@ -20,8 +20,7 @@ pub struct DiskCounters;
 
 impl DiskCounters {
     pub fn machine() -> OnDisk<Self> {
-        // With a small cache, changed pages reach the file long before their checkpoint.
-        OnDisk::new().table(SUMS).table(LAST_WRITTEN).cache_size(1 << 20)
+        OnDisk::new().table(SUMS).table(LAST_WRITTEN)
     }
 }
 
