@@ -20,7 +20,7 @@ use redb::{
     TableError, WriteTransaction,
 };
 
-use self::backend::{Backend, FirstError};
+use self::backend::{Backend, FirstError, VolumeAccess};
 use self::readers::Readers;
 use super::file::{Checkpoint, DatabaseFile};
 use super::volume::{View, Volume};
@@ -46,15 +46,16 @@ const VIEW_CACHE_BYTES: usize = 4 << 20;
 pub(crate) struct Database {
     redb: redb::Database,
     file: Arc<DatabaseFile>,
+    access: VolumeAccess,
     readers: Readers,
 }
 
 impl Database {
     pub(crate) fn open(file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Self> {
-        let backend = Backend::of_volume(Arc::clone(file.volume()));
+        let (backend, access) = Backend::of_volume(Arc::clone(file.volume()));
         let redb = open(backend, cache_bytes).map_err(|error| explain(file.volume(), error))?;
         file.set_in_use();
-        Ok(Self { redb, file, readers: Readers::default() })
+        Ok(Self { redb, file, access, readers: Readers::default() })
     }
 
     pub(crate) fn file(&self) -> &Arc<DatabaseFile> {
@@ -95,6 +96,14 @@ impl Database {
         self.readers.has_old_one()
     }
 
+    /// Gives up the file without closing it, so that it can be opened again at its checkpoint. The open reads fail at the
+    /// first page that is not in the cache.
+    pub(crate) fn abandon(&self) -> Arc<DatabaseFile> {
+        self.access.revoke();
+        self.file.forget_earlier_reads();
+        Arc::clone(&self.file)
+    }
+
     /// Returns an error if the file or its disk failed.
     pub(crate) fn check_failure(&self) -> io::Result<()> {
         self.file.volume().check_fence()
@@ -108,7 +117,9 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        self.file.volume().close();
+        if let Some(volume) = self.access.revoke() {
+            volume.close();
+        }
     }
 }
 
@@ -122,7 +133,7 @@ fn explain(volume: &Volume, error: redb::Error) -> io::Error {
 
 /// Writes an empty database with a checkpoint before the first entry. Raises the fence of the volume.
 pub(crate) fn create(volume: &Arc<Volume>) -> io::Result<()> {
-    let backend = Backend::of_volume(Arc::clone(volume));
+    let (backend, _) = Backend::of_volume(Arc::clone(volume));
     let redb = open(backend, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
     let first = Checkpoint { last: LogId::default(), header: Vec::new() };
     let result = commit_checkpoint(&redb, &first).map_err(|error| explain(volume, error));
@@ -134,7 +145,7 @@ pub(crate) fn create(volume: &Arc<Volume>) -> io::Result<()> {
 ///
 /// The rows do not change, so each commit contains the same checkpoint. Only the last one allows a quick repair.
 pub(crate) fn compact(volume: &Arc<Volume>) -> io::Result<()> {
-    let backend = Backend::of_volume(Arc::clone(volume));
+    let (backend, _) = Backend::of_volume(Arc::clone(volume));
     let mut redb = open(backend, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
     let result = pack_pages(&mut redb).map_err(|error| explain(volume, error));
     volume.close();

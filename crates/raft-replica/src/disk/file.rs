@@ -101,6 +101,11 @@ impl DatabaseFile {
         Ok(*id)
     }
 
+    /// Records that the reads from before the checkpoint can no longer reach the file.
+    pub(crate) fn forget_earlier_reads(&self) {
+        self.earlier_reads.lock().clear();
+    }
+
     /// Returns the current checkpoint, and a view of it.
     pub(crate) fn freeze(&self, side: Option<Box<dyn File>>) -> (SnapshotId, View) {
         let id = self.checkpoint.lock();

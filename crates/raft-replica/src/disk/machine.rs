@@ -149,7 +149,7 @@ pub trait DiskMachine: 'static {
 ///
 /// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a
 /// [`ReadTransaction`], and run beside `apply`. Keep none of its tables after the closure: the file grows for as long as
-/// a transaction is open.
+/// a transaction is open. If the disk is about to fill up, the server ends long reads, whose tables then return errors.
 #[must_use = "pass it to `Replica::start`"]
 pub struct OnDisk<D> {
     tables: Vec<Arc<dyn Table>>,
@@ -347,6 +347,14 @@ impl DynMachine for SharedDatabase {
         let checkpoint = Checkpoint { last: header.last, header: header.encode() };
         let id = database.checkpoint(&checkpoint).map_err(MachineError::Database)?;
         Ok(Captured::Checkpoint { id, has_old_reader: database.has_old_reader() })
+    }
+
+    /// redb cannot end a read, so a new instance of it takes over the file. New reads wait for that instance.
+    fn end_reads(&self) -> Result<(), MachineError> {
+        let mut current = self.current.write();
+        let database = open(current.abandon(), &self.tables, self.cache_bytes);
+        *current = Arc::new(database.map_err(MachineError::Database)?);
+        Ok(())
     }
 
     fn load(&self, content: SnapshotContent) -> Result<(), MachineError> {

@@ -410,6 +410,34 @@ fn a_table_that_outlives_its_read_is_noticed() {
 }
 
 #[test]
+fn an_abandoned_instance_of_redb_no_longer_reaches_the_file() {
+    let disk = new_disk();
+    let mut process = Process::filled(&disk);
+    process.add_ballast(100);
+    let old_table = process.database.read(|transaction| transaction.open_table(ROWS));
+    let old_table = old_table.unwrap().unwrap();
+    process.checkpoint().unwrap();
+
+    // A query that still runs keeps the old instance alive.
+    let reopened = Database::open(process.database.abandon(), 32 << 10).unwrap();
+    let abandoned = std::mem::replace(&mut process.database, reopened);
+    process.checkpoints.trim().unwrap();
+    process.apply(KEYS).unwrap();
+    let error = (0..2 * KEYS).find_map(|key| old_table.get(key).err()).unwrap();
+    assert!(error.to_string().contains("needs the disk space"), "{error}");
+
+    let changes = disk.changes();
+    drop(old_table);
+    drop(abandoned);
+    assert_eq!(disk.changes(), changes);
+    process.checkpoint().unwrap();
+    process.checkpoints.check().unwrap();
+    let restarted = Process::start(&disk).unwrap();
+    assert_eq!(restarted.applied, 4 * KEYS);
+    restarted.audit().unwrap();
+}
+
+#[test]
 fn a_trim_frees_the_pages_of_deleted_rows_but_none_that_a_reader_needs() {
     let disk = new_disk();
     let mut process = Process::filled(&disk);

@@ -390,6 +390,12 @@ impl Applier {
         self.machine.capture(&SnapshotHeader { unfinished, ..self.header.clone() })
     }
 
+    /// Calls [`DynMachine::end_reads`].
+    #[cfg(feature = "redb")]
+    pub(crate) fn end_reads(&self) -> Result<(), MachineError> {
+        self.machine.end_reads()
+    }
+
     /// Replaces the state by that of a snapshot. Returns the outcomes of the batches of this process that it includes.
     pub(crate) fn load_snapshot(
         &mut self,

@@ -74,6 +74,13 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
     /// Begins a snapshot of the present state, which belongs to this header.
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
+    /// Makes the open reads of a database fail, so that they no longer hold its old pages. Nothing may have changed since
+    /// the last checkpoint.
+    #[cfg(feature = "redb")]
+    fn end_reads(&self) -> Result<(), MachineError> {
+        Ok(())
+    }
+
     /// Replaces the state by that of a snapshot.
     fn load(&self, state: SnapshotContent) -> Result<(), MachineError>;
 }

@@ -240,7 +240,7 @@ impl<F: Files> ApplyWorker<F> {
             ApplyJob::LoadSnapshot(snapshot) => self.applier.load_snapshot(snapshot)?,
             ApplyJob::Capture => {
                 self.needs_snapshot = false;
-                let report = match self.applier.capture()? {
+                let report = match self.capture()? {
                     Captured::State(snapshot) => SnapshotReport::Captured(snapshot),
                     #[cfg(feature = "redb")]
                     Captured::Checkpoint { id, has_old_reader } => {
@@ -286,10 +286,32 @@ impl<F: Files> ApplyWorker<F> {
             if changed_bytes > limit {
                 // Right after a checkpoint, any open query would prevent the trim.
                 self.trim_if_low_on_space(limit);
-                self.applier.capture()?;
+                self.capture()?;
             }
         }
         Ok(outcomes)
+    }
+
+    /// Begins a snapshot, or takes a checkpoint and ends the old reads that are about to fill the disk.
+    ///
+    /// While a read is open, redb reuses no page, so even deletions make the file grow.
+    fn capture(&self) -> Result<Captured, MachineError> {
+        let captured = self.applier.capture()?;
+        #[cfg(feature = "redb")]
+        if let Captured::Checkpoint { id, has_old_reader: true } = captured {
+            if self.has_used_half_of_reserve() {
+                self.applier.end_reads()?;
+                self.trim_if_low_on_space(self.max_changed_bytes());
+                return Ok(Captured::Checkpoint { id, has_old_reader: false });
+            }
+        }
+        Ok(captured)
+    }
+
+    #[cfg(feature = "redb")]
+    fn has_used_half_of_reserve(&self) -> bool {
+        let space = self.store.as_ref().and_then(|store| store.space_for_state());
+        space.is_some_and(|space| space.free_bytes < self.database_reserve_bytes / 2)
     }
 
     /// Returns the pages that the last checkpoint freed to the file system. redb may fill the holes of its file before

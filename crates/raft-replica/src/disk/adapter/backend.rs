@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use redb::{BackendError, StorageBackend};
 
 use crate::disk::tree::primary_slot;
@@ -22,18 +22,36 @@ pub(super) struct Backend {
 /// Keeps the first error of a view, which redb may replace by one of its own.
 pub(super) type FirstError = Arc<Mutex<Option<io::Error>>>;
 
+/// The access of one instance of redb to a volume. Revoking it is the only way to end that instance's read transactions.
+#[derive(Clone, Debug)]
+pub(super) struct VolumeAccess(Arc<RwLock<Option<Arc<Volume>>>>);
+
+impl VolumeAccess {
+    /// Waits for the reads and writes in progress, and makes all further ones fail. Returns the volume the first time.
+    pub(super) fn revoke(&self) -> Option<Arc<Volume>> {
+        self.0.write().take()
+    }
+
+    fn volume(&self) -> io::Result<MappedRwLockReadGuard<'_, Volume>> {
+        RwLockReadGuard::try_map(self.0.read(), Option::as_deref).map_err(|_| {
+            io::Error::other("the server ended this read, because it needs the disk space")
+        })
+    }
+}
+
 #[derive(Debug)]
 enum Pages {
-    Volume(Arc<Volume>),
+    Volume(VolumeAccess),
     /// redb opens a checkpoint only for writing, but changes nothing except the header.
     View(View, FirstError),
 }
 
 impl Backend {
-    pub(super) fn of_volume(volume: Arc<Volume>) -> Self {
+    pub(super) fn of_volume(volume: Arc<Volume>) -> (Self, VolumeAccess) {
         let header = Mutex::new(volume.header());
         let length = Mutex::new(volume.length());
-        Self { pages: Pages::Volume(volume), header, length }
+        let access = VolumeAccess(Arc::new(RwLock::new(Some(volume))));
+        (Self { pages: Pages::Volume(access.clone()), header, length }, access)
     }
 
     pub(super) fn of_view(view: View, first_error: FirstError) -> Self {
@@ -50,8 +68,8 @@ impl StorageBackend for Backend {
 
     /// redb shrinks after a commit, so the volume may keep the greater length. redb accepts that, since a crash can cause it.
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        if let Pages::Volume(volume) = &self.pages {
-            volume.grow(length)?;
+        if let Pages::Volume(access) = &self.pages {
+            access.volume()?.grow(length)?;
         }
         *self.length.lock() = length;
         Ok(())
@@ -65,7 +83,7 @@ impl StorageBackend for Backend {
             return Ok(());
         }
         match &self.pages {
-            Pages::Volume(volume) => Ok(volume.read(offset, buffer)?),
+            Pages::Volume(access) => Ok(access.volume()?.read(offset, buffer)?),
             Pages::View(view, first_error) => view.read(offset, buffer).map_err(|error| {
                 let copy = io::Error::other(error.to_string());
                 first_error.lock().get_or_insert(error);
@@ -81,7 +99,8 @@ impl StorageBackend for Backend {
         }
         match &self.pages {
             // redb never recovers from a failed write, and the fence keeps its cause.
-            Pages::Volume(volume) => {
+            Pages::Volume(access) => {
+                let volume = access.volume()?;
                 Ok(volume.write(offset, bytes).inspect_err(|error| volume.fence(error))?)
             }
             Pages::View(..) => Err(io::Error::from(ErrorKind::ReadOnlyFilesystem).into()),
@@ -89,7 +108,8 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        let Pages::Volume(volume) = &self.pages else { return Ok(()) };
+        let Pages::Volume(access) = &self.pages else { return Ok(()) };
+        let volume = access.volume()?;
         let header = self.header.lock();
         if primary_slot(&header) != primary_slot(&volume.header()) {
             let length = *self.length.lock();

@@ -1,5 +1,8 @@
 //! How much of its disk a database takes.
 
+use redb::ReadableTable;
+use serde::{Deserialize, Serialize};
+
 use super::*;
 use crate::backup::forgery::entries;
 use crate::backup::{RestoreOptions, commands};
@@ -191,6 +194,85 @@ fn an_open_read_postpones_a_trim_without_a_warning() {
     append(&mut cluster, ONE, [64]);
     cluster.run(seconds(2));
     assert!(cluster.disk(ONE).used_space() < before - 900_000, "{cluster:#?}");
+}
+
+/// Each command changes a row of 16 kB. A deletion leaves the rest of that row, just as it usually leaves the rest of a page.
+struct LargeRows;
+
+const LARGE_ROWS: TableDefinition<u8, &[u8]> = TableDefinition::new("rows");
+
+#[derive(Serialize, Deserialize)]
+enum RowCommand {
+    Insert(u8),
+    DeleteFrom(u8),
+}
+
+impl DiskMachine for LargeRows {
+    type Command = RowCommand;
+    type Response = ();
+
+    fn apply(tx: &WriteTransaction, command: RowCommand, _: &Entry) -> Result<(), redb::Error> {
+        let mut rows = tx.open_table(LARGE_ROWS)?;
+        match command {
+            RowCommand::Insert(key) => rows.insert(key, &vec![1; 16_000][..])?,
+            RowCommand::DeleteFrom(key) => rows.insert(key, &vec![1; 15_000][..])?,
+        };
+        Ok(())
+    }
+
+    fn frees_space(command: &RowCommand) -> bool {
+        matches!(command, RowCommand::DeleteFrom(_))
+    }
+}
+
+fn total_size(rows: &impl ReadableTable<u8, &'static [u8]>) -> Result<usize, redb::Error> {
+    rows.iter()?.map(|row| Ok(row?.1.value().len())).sum()
+}
+
+#[test]
+fn long_reads_end_only_if_deletions_would_otherwise_fill_the_disks() {
+    // The deletions copy 1 MB, one after the other or in one batch.
+    for (free_bytes, pause) in
+        [(420_000, millis(50)), (420_000, millis(0)), (5_000_000, millis(50))]
+    {
+        let settings = Settings {
+            database_reserve_bytes: 400_000,
+            reserve_bytes_per_member: 10_000,
+            ..settings()
+        };
+        let mut cluster = Cluster::with_settings(3, 1, settings, OnDisk::<LargeRows>::new);
+        for key in 0..ROWS {
+            cluster.propose(ONE, RowCommand::Insert(key));
+        }
+        cluster.run(seconds(2));
+        let long_reads = ALL.map(|pid| {
+            cluster.disk(pid).limit_space(Some(cluster.disk(pid).used_space() + free_bytes));
+            cluster.read(pid, |tx| tx.open_table(LARGE_ROWS).unwrap()).unwrap()
+        });
+
+        for key in 0..ROWS {
+            cluster.propose(ONE, RowCommand::DeleteFrom(key));
+            cluster.run(pause);
+        }
+        cluster.run(seconds(1));
+        for (pid, long_read) in ALL.into_iter().zip(long_reads) {
+            if free_bytes < 1_000_000 {
+                assert!(total_size(&long_read).is_err());
+            } else {
+                assert_eq!(total_size(&long_read).unwrap(), usize::from(ROWS) * 16_000);
+            }
+            assert_eq!(cluster.servers[&pid].exits, []);
+        }
+        let ticket = cluster.propose(ONE, RowCommand::DeleteFrom(0));
+        assert_eq!(cluster.wait(ticket), Some(()), "{cluster:#?}");
+        cluster.cut_power(THREE);
+        cluster.start(THREE);
+        for pid in ALL {
+            let size =
+                cluster.read(pid, |tx| total_size(&tx.open_table(LARGE_ROWS).unwrap()).unwrap());
+            assert_eq!(size, Some(usize::from(ROWS) * 15_000), "{cluster:#?}");
+        }
+    }
 }
 
 #[test]
