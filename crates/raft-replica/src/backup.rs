@@ -4,6 +4,9 @@
 //! not decode its content, so they need none of your types.
 //! [`Replica::backup`](crate::Replica::backup) writes the backup of a running server.
 //!
+//! A backup is not encrypted. Beside the state, it contains the secret from which the cluster derives each
+//! [`Entry::seed`](crate::Entry::seed), including future ones.
+//!
 //! After the loss of a majority, continue from a remaining data directory:
 //!
 //! ```no_run
@@ -36,6 +39,8 @@ mod manifest;
 mod new_cluster;
 mod restore;
 mod source;
+#[cfg(test)]
+mod tests;
 mod validator;
 
 use std::io::{self, Read, Write};

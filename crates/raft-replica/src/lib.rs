@@ -86,6 +86,7 @@ pub mod prometheus;
 mod replica;
 mod request_id;
 mod runtime;
+mod secret;
 mod status;
 mod storage;
 #[cfg(feature = "testing")]

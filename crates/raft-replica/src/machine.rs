@@ -18,6 +18,7 @@ mod sessions;
 pub(crate) mod shared;
 mod snapshot;
 
+use std::fmt;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
@@ -261,7 +262,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 /// The position, time and random seed of a command in the log. All fields are the same on all servers.
 ///
 /// For a unit test, make one with `Entry { index: 7, ..Entry::default() }`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The position in the log. It grows with each entry, but not always by one.
     ///
@@ -279,8 +280,20 @@ pub struct Entry {
     /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a
     /// cluster starts from a backup. For that case, do not panic if a time in your state is later than this one.
     pub time: SystemTime,
-    /// A random number. Use it to seed a random generator.
+    /// A random number that clients cannot predict. Use it to seed a random generator.
+    ///
+    /// It comes from a keyed pseudorandom function and a secret of the cluster, so it follows neither from other seeds nor
+    /// from any id, status or log line. `Debug` omits it. It suits a draw, or a code that an attacker can only guess by
+    /// asking your service. Its 64 bits are too few for a key or a long-lived token, so generate those outside `apply`.
+    /// With most generators, one output also reveals the others from the same seed.
+    ///
+    /// **Every data directory and every backup contains the secret.** A cluster that starts from a backup replays the
+    /// old entries with their seeds, and generates a new secret for its own.
     pub seed: u64,
+    /// A random number that is safe to publish, because it reveals nothing about the seed.
+    ///
+    /// An [`EventId`] includes it, to tell this entry from one with the same index in another cluster.
+    pub tag: u64,
     /// The version of the cluster. No program with a lower [`VERSION`](StateMachine::VERSION) applies this entry.
     ///
     /// A new field of the state must keep its default until this reaches the version that added the field, because
@@ -290,7 +303,18 @@ pub struct Entry {
 
 impl Default for Entry {
     fn default() -> Self {
-        Self { index: 0, time: SystemTime::UNIX_EPOCH, seed: 0, version: 0 }
+        Self { index: 0, time: SystemTime::UNIX_EPOCH, seed: 0, tag: 0, version: 0 }
+    }
+}
+
+impl fmt::Debug for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entry")
+            .field("index", &self.index)
+            .field("time", &self.time)
+            .field("tag", &self.tag)
+            .field("version", &self.version)
+            .finish_non_exhaustive()
     }
 }
 

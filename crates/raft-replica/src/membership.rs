@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ClusterId, Index, MemberId};
 use crate::request_id::RequestId;
+use crate::secret::Secret;
 
 /// The members of a cluster, and the servers that its configuration lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub cluster: ClusterId,
+    /// Like the id, it stays the same until a restore begins a new cluster.
+    pub secret: Secret,
     /// Grows by one with each change.
     pub version: u64,
     /// The lowest `VERSION` of the programs that bootstrapped the cluster.

@@ -165,7 +165,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// As for [`submit`](Self::submit). The id takes 25 bytes of the limit for a command.
+    /// As for [`submit`](Self::submit). The id takes 33 bytes of the limit for a command.
     ///
     /// # Panics
     ///
@@ -190,7 +190,7 @@ impl<M: Machine> Replica<M> {
     /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt of
     /// another owner, or one without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same.
     /// Keep the owner across retries, since that error does not mean that the first attempt failed. The cluster
-    /// compares 32-bit hashes of the owners, so do not let clients choose arbitrary names.
+    /// compares cryptographic hashes, so no client can choose a name that passes for another.
     ///
     /// # Errors
     ///

@@ -15,6 +15,7 @@ use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{ClusterId, LogId, MachineKind, SnapshotId, Term};
 use crate::machine::{RequestLimits, SnapshotHeader};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
+use crate::secret::Secret;
 use crate::storage::error::needs_redb;
 use crate::storage::{Files, Import, Owner, SharedStore, WriteError};
 use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
@@ -44,6 +45,8 @@ pub enum RestoreTime {
 #[derive(Debug)]
 pub(crate) struct NewCluster {
     pub id: ClusterId,
+    /// The entries of the backup keep the secret in their own membership, so they replay with the same seeds.
+    pub secret: Secret,
     /// Its only member at first.
     pub first: Owner,
     pub target: Servers,
@@ -157,6 +160,7 @@ impl NewCluster {
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
             cluster: self.id,
+            secret: self.secret,
             first_program_version: cut.version,
             members: [(self.first.new_member, first)].into(),
             target: self.target.clone(),

@@ -13,6 +13,7 @@ use super::{BackupError, BackupInfo};
 use crate::id::{ClusterId, MachineKind, MemberId};
 use crate::machine::RequestLimits;
 use crate::membership::servers_of;
+use crate::secret::Secret;
 use crate::storage::{Directory, Owner};
 use crate::timestamp::Timestamp;
 
@@ -98,6 +99,7 @@ impl RestoreOptions {
         let backup = Reader::new(from)?;
         let cluster = NewCluster {
             id: ClusterId(random()?),
+            secret: Secret::generate().map_err(BackupError::Random)?,
             first: Owner {
                 pid,
                 cluster_name: config.cluster().map(str::to_owned),

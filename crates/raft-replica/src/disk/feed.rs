@@ -385,11 +385,11 @@ fn last_id(table: &impl ReadableTable<EventKey, &'static [u8]>) -> Result<EventI
 }
 
 fn key(id: EventId) -> EventKey {
-    (id.index, id.number, id.seed)
+    (id.index, id.number, id.tag)
 }
 
-fn id((index, number, seed): EventKey) -> EventId {
-    EventId { index, number, seed }
+fn id((index, number, tag): EventKey) -> EventId {
+    EventId { index, number, tag }
 }
 
 #[cfg(test)]
@@ -411,7 +411,7 @@ mod tests {
         let mut cursors = vec![EventId::START];
         for step in 0..100 {
             entry.index += random.u64(..2);
-            entry.seed = random.u64(..);
+            entry.tag = random.u64(..);
             let recent = &cursors[cursors.len().saturating_sub(12)..];
             let tx = database.begin_write()?;
             // The first step leaves the table empty.
@@ -429,7 +429,7 @@ mod tests {
                 _ => {
                     let id = in_memory.push(&entry, step);
                     assert_eq!(ON_DISK.push(&tx, &entry, &step)?, id);
-                    cursors.extend([id, EventId { seed: !id.seed, ..id }]);
+                    cursors.extend([id, EventId { tag: !id.tag, ..id }]);
                 }
             }
             let recent = &cursors[cursors.len().saturating_sub(16)..];

@@ -35,6 +35,7 @@ use crate::event::Event;
 use crate::id::{ClusterId, Index, LogId, MemberId};
 use crate::machine::Sessions;
 use crate::membership::{Membership, listed_voters};
+use crate::secret::Secret;
 use crate::status::{Condition, ConditionKind, list};
 
 /// How long the answer to a challenge counts as fresh, in election timeouts.
@@ -46,6 +47,8 @@ pub(super) struct Members {
     settings: Settings,
     /// The id of the cluster, if this server bootstraps it.
     new_cluster: ClusterId,
+    /// The secret of that cluster.
+    new_secret: Secret,
     addresses: AddressBook,
     joining: Joining,
     applicants: Applicants,
@@ -65,6 +68,7 @@ impl Members {
         Self {
             settings: settings.clone(),
             new_cluster: ClusterId(random.u64(..)),
+            new_secret: setup.new_secret,
             addresses: AddressBook::new(setup, Arc::clone(raft.log().membership())),
             joining: Joining::new(setup, PeerIdentity { pid: setup.pid, member: raft.id() }),
             applicants: Applicants::new(settings.election_timeouts(CHALLENGE_LIFETIME), random),
@@ -226,6 +230,7 @@ impl Members {
         let members = self.joining.poll_bootstrap(&self.applicants)?;
         Some(Membership {
             cluster: self.new_cluster,
+            secret: self.new_secret,
             first_program_version: self.joining.lowest_version(),
             members,
             target: self.addresses.file().clone(),

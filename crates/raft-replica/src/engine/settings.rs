@@ -8,6 +8,7 @@ use crate::consensus;
 use crate::id::MachineKind;
 use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
+use crate::secret::Secret;
 
 /// Everything that a process is started with, apart from its data directory.
 #[derive(Clone, Debug)]
@@ -28,6 +29,8 @@ pub(crate) struct Setup {
     pub settings: Settings,
     /// A random number. All random ids of the process follow from it.
     pub seed: u64,
+    /// The secret of the cluster, if this process bootstraps it.
+    pub new_secret: Secret,
 }
 
 impl Setup {

@@ -13,6 +13,7 @@ use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
 use crate::membership::tests::voters;
 use crate::membership::{Address, Key, Membership, Servers};
+use crate::secret::Secret;
 use crate::timestamp::Timestamp;
 
 pub(super) const INSTANT: Duration = Duration::from_nanos(1);
@@ -42,6 +43,7 @@ pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
         leader_priority: 0,
         settings,
         seed: 0,
+        new_secret: Secret::simulated(0),
     }
 }
 

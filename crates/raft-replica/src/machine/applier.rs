@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime};
 
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Entry;
 use super::checksum::Checksums;
@@ -23,6 +22,7 @@ use super::requests::{KnownOutcome, Request, RequestLimits, RequestTable};
 use super::snapshot::{SnapshotHeader, StoredSnapshot, UnfinishedBatch};
 use crate::entry::{Command, LogEntry, Payload};
 use crate::id::{Index, SessionId};
+use crate::secret::{Callback, RandomFields};
 use crate::timestamp::Timestamp;
 
 /// Applies entries in order, each command once.
@@ -239,7 +239,7 @@ impl Applier {
         let max_bytes = if *session == self.own { usize::MAX } else { self.max_response_bytes };
         let now = self.header.time;
         let limits = self.request_limits;
-        outcomes.first_index = Some(self.entry_at(previous + 1).index);
+        outcomes.first_index = Some(self.header.entry_index(previous + 1));
         let mut buffer = Vec::new();
         for (number, item) in (1..).zip(body.commands()).skip(outcomes.count()) {
             let index = previous + number;
@@ -310,7 +310,7 @@ impl Applier {
         let outcome = match older {
             Some(pids) => Err(NoResponse::NotUpgraded(pids.to_vec())),
             None => {
-                let entry = self.entry_at(index);
+                let entry = self.entry_for(Callback::Apply, index);
                 self.last_change = entry.index;
                 let on_panic = || MachineError::ApplyPanicked {
                     index: entry.index,
@@ -340,21 +340,21 @@ impl Applier {
         if self.deadline().is_none_or(|deadline| deadline > self.header.time) {
             return Ok(());
         }
-        let entry = self.entry_at(index);
-        // The command with the same index must get other random numbers.
-        let entry = Entry { seed: !entry.seed, ..entry };
+        let entry = self.entry_for(Callback::OnDeadline, index);
         self.last_change = entry.index;
         let on_panic = || MachineError::OnDeadlinePanicked { index: entry.index };
         MachineError::catch(|| writer.on_deadline(&entry), on_panic)
     }
 
     /// Describes an index of the current entry to the application.
-    fn entry_at(&self, index: Index) -> Entry {
+    fn entry_for(&self, callback: Callback, index: Index) -> Entry {
         let SnapshotHeader { time, membership, sessions, .. } = &self.header;
+        let RandomFields { seed, tag } = membership.secret.derive(callback, index, *time);
         Entry {
             index: membership.origin.entry_index(index),
             time: time.to_system_time(),
-            seed: xxh3_64_with_seed(&index.0.to_le_bytes(), membership.cluster.0 ^ time.0),
+            seed,
+            tag,
             version: sessions.version(),
         }
     }
@@ -407,7 +407,7 @@ impl Applier {
         let answered = self.applied().answered;
         self.checksums = Checksums::after(header.last_applied());
         self.header = header;
-        self.last_change = self.entry_at(self.header.last_applied()).index;
+        self.last_change = self.header.entry_index(self.header.last_applied());
         Arc::clone(&self.machine).write(&mut |writer| self.update_deadline(writer))?;
         // A batch whose outcomes were dropped gets empty ones, which count as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();

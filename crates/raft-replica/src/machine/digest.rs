@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{self, CodecError};
@@ -16,22 +17,26 @@ use super::codec::{self, CodecError};
 ///
 /// MessagePack tells neither a set from a list, nor a struct from a map or a variant. Some different commands therefore
 /// share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or `Open(None)` and `Close(None)`. That is acceptable, because
-/// the digest only catches a client's mistakes.
+/// this part only catches a client's mistakes. The [owner](Self::owned_by) is what keeps clients apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Digest(#[serde(with = "postcard::fixint::le")] pub u64);
+pub(crate) struct Digest(pub [u8; 16]);
 
 impl Digest {
     /// Returns the digest of an encoded command.
     pub(crate) fn of(command: &[u8]) -> Result<Self, CodecError> {
         let Hash(hash) = codec::decode_response(command)?;
-        Ok(Self(hash))
+        Ok(Self(u128::from(hash).to_le_bytes()))
     }
 
-    /// Replaces half of the bits by a hash of the owner of the request id. A command cannot influence these bits, so no
-    /// client can craft a command to match the digest of another owner.
+    /// Binds the digest to the owner of the request id.
+    ///
+    /// Matching the digest of another owner takes a second preimage of 128 bits of SHA-256, even for a client that
+    /// chooses both its name and its command. The cluster's secret is no help here, because ids outlive a restore.
     pub(super) fn owned_by(self, owner: &str) -> Self {
-        const OWNER_BITS: u64 = u64::MAX << 32;
-        Self((xxh3_64_with_seed(owner.as_bytes(), 0) & OWNER_BITS) | (self.0 & !OWNER_BITS))
+        let hash = Sha256::new().chain_update(self.0).chain_update(owner).finalize();
+        let mut bytes = [0; 16];
+        bytes.copy_from_slice(&hash[..16]);
+        Self(bytes)
     }
 }
 
@@ -154,6 +159,20 @@ mod tests {
     }
 
     #[test]
+    fn the_owner_and_the_command_both_matter() {
+        // The xxh3 hashes of the last two names share their upper 32 bits.
+        let owners = ["", "blue", "red", "P7tcLiVA"];
+        let mut digests = BTreeSet::new();
+        for command in ["book", "cancel"] {
+            let unowned = digest(&command);
+            assert!(digests.insert(unowned.0));
+            for owner in owners {
+                assert!(digests.insert(unowned.owned_by(owner).0), "{command} by {owner}");
+            }
+        }
+    }
+
+    #[test]
     fn similar_commands_differ() {
         let commands = [
             json!({"from": 1, "to": 2}),
@@ -173,7 +192,7 @@ mod tests {
             json!([]),
             json!({}),
         ];
-        let digests: BTreeSet<u64> = commands.iter().map(|command| digest(command).0).collect();
+        let digests: BTreeSet<_> = commands.iter().map(|command| digest(command).0).collect();
         assert_eq!(digests.len(), commands.len());
     }
 }

@@ -177,11 +177,19 @@ mod tests {
     fn an_id_of_another_cluster_at_the_same_index_is_unknown() {
         let mut feed = Feed::default();
         let mut other = feed.clone();
-        feed.push(&Entry { index: 7, seed: 1, ..Entry::default() }, ());
-        let foreign = other.push(&Entry { index: 7, seed: 2, ..Entry::default() }, ());
+        feed.push(&Entry { index: 7, tag: 1, ..Entry::default() }, ());
+        let foreign = other.push(&Entry { index: 7, tag: 2, ..Entry::default() }, ());
         assert_eq!(feed.after(foreign, 9), Err(Gone));
         feed.drop_through(foreign);
         assert_eq!(feed.len(), 1);
+    }
+
+    #[test]
+    fn neither_an_id_nor_the_debug_output_of_an_entry_depends_on_the_seed() {
+        let one = Entry { seed: 1, ..Entry::default() };
+        let other = Entry { seed: 2, ..Entry::default() };
+        assert_eq!(Feed::default().push(&one, ()), Feed::default().push(&other, ()));
+        assert_eq!(format!("{one:?}"), format!("{other:?}"));
     }
 
     #[test]

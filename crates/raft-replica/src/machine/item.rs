@@ -3,7 +3,7 @@
 //! | item | bytes |
 //! |---|---|
 //! | a command | its MessagePack |
-//! | a command with a request id | `0xc1`, the 16 bytes of the id, a little-endian `u64` digest, and the MessagePack |
+//! | a command with a request id | `0xc1`, the 16 bytes of the id, the 16 bytes of the digest, and the MessagePack |
 //!
 //! No MessagePack value begins with `0xc1`, so a command without an id needs no tag byte.
 
@@ -16,7 +16,7 @@ use crate::request_id::RequestId;
 
 const MARK: u8 = 0xc1;
 
-/// One element of a batch. It takes one indexand produces one outcome.
+/// One element of a batch. It takes one index and produces one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Item<'a> {
     Command(&'a [u8]),
@@ -52,7 +52,7 @@ impl<'a> Item<'a> {
         let (id, rest) = bytes.split_first_chunk()?;
         let (digest, command) = rest.split_first_chunk()?;
         let Ok(id) = RequestId::try_from(Uuid::from_bytes(*id)) else { return None };
-        let digest = Digest(u64::from_le_bytes(*digest));
+        let digest = Digest(*digest);
         Some(Self::Once(Request { id, digest }, command))
     }
 }
@@ -72,6 +72,6 @@ pub(super) fn encode_once(
     encode(to)?;
     let digest = Digest::of(&to[command_start..])?;
     let digest = owner.map_or(digest, |owner| digest.owned_by(owner));
-    to[digest_start..command_start].copy_from_slice(&digest.0.to_le_bytes());
+    to[digest_start..command_start].copy_from_slice(&digest.0);
     Ok(())
 }

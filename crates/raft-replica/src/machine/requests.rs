@@ -377,7 +377,7 @@ mod tests {
     }
 
     fn request(time: u64) -> Request {
-        Request { id: RequestId::from_parts(millisecond(time), [1; 10]), digest: Digest(0) }
+        Request { id: RequestId::from_parts(millisecond(time), [1; 10]), digest: Digest([0; 16]) }
     }
 
     /// Does what the applier does for a command with the id of this time, which responds with this text.

@@ -22,6 +22,7 @@ use crate::membership::{Key, servers_of};
 use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
 use crate::runtime::{DropOnLargeStack, Network, Shared, Threads};
+use crate::secret::Secret;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Directory, OpenError, Opened, Owner, SharedStore};
 
@@ -123,6 +124,7 @@ impl StartOptions {
             leader_priority: self.leader_priority,
             settings: self.settings.clone(),
             seed: random()?,
+            new_secret: Secret::generate().map_err(|source| StartError::Threads { source })?,
         };
         let mut parts = ProcessParts::new(setup, opened, Arc::clone(&machine), self.snapshot_check)
             .map_err(|error| self.directory_error(error))?;

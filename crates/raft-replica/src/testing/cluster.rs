@@ -32,6 +32,7 @@ use crate::machine::{Host, Machine};
 use crate::membership::Servers;
 use crate::runtime::Claim;
 use crate::runtime::workers::default_settings;
+use crate::secret::Secret;
 use crate::storage::{DiskFault, OpenError, SimulatedDisk};
 
 /// A simulated cluster.
@@ -190,6 +191,7 @@ impl<M: Machine> Cluster<M> {
         let now = self.now();
         let server = self.servers.get_mut(&pid).expect("the cluster has this server");
         let program = server.program.as_mut().unwrap_or(&mut self.program);
+        let seed = self.random.u64(..);
         let setup = Setup {
             pid,
             key: server.key.clone(),
@@ -199,7 +201,8 @@ impl<M: Machine> Cluster<M> {
             is_join_only: server.is_join_only,
             leader_priority: server.leader_priority,
             settings: self.settings.clone(),
-            seed: self.random.u64(..),
+            seed,
+            new_secret: Secret::simulated(seed),
         };
         let process = Process::start(program, setup, server.disk.start_process(), now)?;
         server.process = Some(Box::new(process));

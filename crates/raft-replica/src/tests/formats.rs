@@ -18,6 +18,7 @@ use super::setting;
 use crate::entry::OpenSession;
 use crate::id::{ClusterId, Index, MemberId, SessionId};
 use crate::membership::{Address, Key, Member, Membership, Origin, Suffrage};
+use crate::secret::Secret;
 
 const PID: Pid = Pid::new(1);
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -64,6 +65,7 @@ fn membership() -> Membership {
     let request_floor = "00000000-0000-7f1f-b1f1-f1f1f1f1f1f1".parse().unwrap();
     Membership {
         cluster: CLUSTER,
+        secret: Secret::from_bytes(*b"sixteen bytes..."),
         version: 300,
         first_program_version: 2,
         members: roles().map(member).collect(),

@@ -13,7 +13,8 @@ use crate::disk::checkpoints::{Checkpoints, new_store};
 use crate::disk::file::{Checkpoint, DatabaseFile};
 use crate::disk::{DiskMachine, OnDisk};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
-use crate::machine::{Entry, codec};
+use crate::machine::codec;
+use crate::secret::Callback;
 use crate::storage::{self, Owner, SimulatedDisk};
 use crate::testing::simulation::effect::{Effect, Response};
 use crate::testing::simulation::failure::{Check, Finding};
@@ -124,16 +125,17 @@ impl<D: DiskMachine<Response: Debug>> Program for OnDisk<D> {
     }
 
     fn apply(&self, tx: &WriteTransaction, step: &Step) -> Result<Effect, Finding> {
-        let entry = step.entry(log::start());
+        let entry = step.entry_for(Callback::OnDeadline, log::start());
         let is_due = || Ok(D::deadline(tx).map_err(failed)?.is_some_and(|time| time <= entry.time));
         if is_due()? {
-            D::on_deadline(tx, &Entry { seed: !entry.seed, ..entry }).map_err(failed)?;
+            D::on_deadline(tx, &entry).map_err(failed)?;
             if is_due()? {
                 return Err(Check::Deadline.failed(format_args!("{entry:?}")));
             }
         }
         let mut response = None;
         if let Some(request) = &step.request {
+            let entry = step.entry_for(Callback::Apply, log::start());
             let command = codec::decode_command(request.bytes());
             let command = command.map_err(|error| Check::RequiredVersion.failed(error))?;
             response = Some(Response::new(&D::apply(tx, command, &entry).map_err(failed)?)?);

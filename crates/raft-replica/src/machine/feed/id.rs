@@ -10,7 +10,7 @@ use crate::machine::Entry;
 /// Identifies an event of a [`Feed`](super::Feed), and serves as a reader's cursor.
 ///
 /// An id consists of the [index](Entry::index) of its entry, the number of the event within that entry, and the entry's
-/// [seed](Entry::seed). The seed differs between clusters, so an id never means another event after a restore. Two
+/// [tag](Entry::tag). The tag differs between clusters, so an id never means another event after a restore. Two
 /// feeds can use the same id, however.
 ///
 /// Later events have greater ids. In every format, an id is a string of 42 characters that sorts in the same order. Its
@@ -28,7 +28,7 @@ use crate::machine::Entry;
 pub struct EventId {
     pub(crate) index: u64,
     pub(crate) number: u32,
-    pub(crate) seed: u64,
+    pub(crate) tag: u64,
 }
 
 /// A text is not an [`EventId`].
@@ -39,36 +39,36 @@ pub struct InvalidEventId;
 
 impl EventId {
     /// The cursor before the first event of every feed. It is the default.
-    pub const START: Self = Self { index: 0, number: 0, seed: 0 };
+    pub const START: Self = Self { index: 0, number: 0, tag: 0 };
 
     /// Returns the id of the event that follows this one.
     ///
     /// It is greater even if the entry's index is lower, as in a unit test or in a feed that was copied to another cluster.
     pub(crate) fn next(self, entry: &Entry) -> Self {
-        let seed = entry.seed;
+        let tag = entry.tag;
         if entry.index > self.index {
-            return Self { index: entry.index, number: 0, seed };
+            return Self { index: entry.index, number: 0, tag };
         }
         match self.number.checked_add(1) {
-            Some(number) => Self { index: self.index, number, seed },
-            None => Self { index: self.index + 1, number: 0, seed },
+            Some(number) => Self { index: self.index, number, tag },
+            None => Self { index: self.index + 1, number: 0, tag },
         }
     }
 
     fn parse_parts(text: &str) -> Option<Self> {
         let (index, rest) = text.split_once('-')?;
-        let (number, seed) = rest.split_once('-')?;
+        let (number, tag) = rest.split_once('-')?;
         Some(Self {
             index: u64::from_str_radix(index, 16).ok()?,
             number: u32::from_str_radix(number, 16).ok()?,
-            seed: u64::from_str_radix(seed, 16).ok()?,
+            tag: u64::from_str_radix(tag, 16).ok()?,
         })
     }
 }
 
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}-{:08x}-{:016x}", self.index, self.number, self.seed)
+        write!(f, "{:016x}-{:08x}-{:016x}", self.index, self.number, self.tag)
     }
 }
 
@@ -110,9 +110,9 @@ mod tests {
 
     #[test]
     fn ids_and_their_texts_grow_whatever_the_entries_are() {
-        let mut id = EventId { index: 9, number: u32::MAX, seed: 7 };
-        for (index, seed) in [(9, 5), (16, u64::MAX), (16, 0), (3, 1), (1 << 62, 0)] {
-            let next = id.next(&Entry { index, seed, ..Entry::default() });
+        let mut id = EventId { index: 9, number: u32::MAX, tag: 7 };
+        for (index, tag) in [(9, 5), (16, u64::MAX), (16, 0), (3, 1), (1 << 62, 0)] {
+            let next = id.next(&Entry { index, tag, ..Entry::default() });
             assert!(next > id && next.to_string() > id.to_string(), "{next} follows {id}");
             id = next;
         }
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn an_id_is_a_string_with_one_spelling() {
         let text = "000000000000005d-00000002-00000000000000ff";
-        let id = EventId { index: 0x5d, number: 2, seed: 0xff };
+        let id = EventId { index: 0x5d, number: 2, tag: 0xff };
         assert_eq!(serde_json::to_value(id).unwrap(), text);
         assert_eq!(rmp_serde::to_vec_named(&id).unwrap(), rmp_serde::to_vec_named(text).unwrap());
         assert_eq!(text.parse(), Ok(id));

@@ -13,6 +13,7 @@ use crate::engine::output::{JobResult, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::membership::Servers;
+use crate::secret::Secret;
 use crate::storage::{Owner, SimulatedFiles};
 
 impl<M: Machine> Cluster<M> {
@@ -89,6 +90,7 @@ impl<M: Machine> Cluster<M> {
         options: RestoreOptions,
     ) -> Result<Prepared<SimulatedFiles>, BackupError> {
         let id = ClusterId(self.random.u64(..));
+        let secret = Secret::simulated(id.0);
         let new_member = MemberId(self.random.u64(..));
         let server = &self.servers[&pid];
         let backup = Reader::new(backup)?;
@@ -103,7 +105,7 @@ impl<M: Machine> Cluster<M> {
         let wall_clock = server.wall_clock(self.now());
         let RestoreOptions { time, extent } = options;
         let request_limits = self.settings.requests;
-        NewCluster { id, first, target, wall_clock, time, extent, request_limits }
+        NewCluster { id, secret, first, target, wall_clock, time, extent, request_limits }
             .prepare(backup, server.disk.start_process())
     }
 

@@ -7,6 +7,7 @@ use super::failure::{Check, Finding, catch};
 use super::log::{self, Step};
 use super::upgrade::OldVersion;
 use crate::machine::Snapshot;
+use crate::secret::Callback;
 
 /// The user's code under test.
 pub(super) struct Subject<M> {
@@ -65,7 +66,7 @@ impl<'a, M: Comparable> Copies<'a, M> {
 
     /// Lets a second copy follow the original. On its way, it shows whether the command changes the state.
     fn check_determinism(&mut self, step: &Step, effect: &Effect) -> Result<(), Finding> {
-        let entry = step.entry(log::start());
+        let entry = step.entry_for(Callback::OnDeadline, log::start());
         handle_deadline(&mut self.restarted, &entry)?;
         let mut repetition = Ok(());
         if let Some(request) = step.request.as_ref().filter(|_| self.restarted != self.original) {
@@ -74,6 +75,7 @@ impl<'a, M: Comparable> Copies<'a, M> {
                     Check::Repetition.compare(("once", &self.restarted), ("twice", &self.original));
             }
         }
+        let entry = step.entry_for(Callback::Apply, log::start());
         let other = handle_command(&mut self.restarted, step, &entry)?;
         Check::Determinism.compare(("one copy", &self.original), ("another", &self.restarted))?;
         Check::Determinism.compare(("one copy", effect), ("another", &other))?;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::failure::{Check, Finding};
 use super::log::Step;
 use crate::machine::{Entry, Snapshot, State, StateMachine, codec};
+use crate::secret::Callback;
 
 /// A state machine that can be compared and shown.
 pub(super) trait Comparable: StateMachine<Response: Debug> + PartialEq + Debug {}
@@ -60,9 +61,8 @@ pub(super) fn apply(
     step: &Step,
     start: SystemTime,
 ) -> Result<Effect, Finding> {
-    let entry = step.entry(start);
-    handle_deadline(machine, &entry)?;
-    handle_command(machine, step, &entry)
+    handle_deadline(machine, &step.entry_for(Callback::OnDeadline, start))?;
+    handle_command(machine, step, &step.entry_for(Callback::Apply, start))
 }
 
 pub(super) fn handle_deadline<M: Comparable>(
@@ -71,7 +71,7 @@ pub(super) fn handle_deadline<M: Comparable>(
 ) -> Result<(), Finding> {
     let is_due = |machine: &M| machine.deadline().is_some_and(|time| time <= entry.time);
     if is_due(machine) {
-        machine.on_deadline(&Entry { seed: !entry.seed, ..*entry });
+        machine.on_deadline(entry);
         if is_due(machine) {
             return Err(Check::Deadline.failed(format_args!("{entry:?}\n{machine:#?}")));
         }

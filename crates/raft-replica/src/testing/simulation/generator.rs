@@ -10,6 +10,7 @@ use super::failure::Finding;
 use super::log::{Request, Step, start};
 use super::proposer::Proposer;
 use crate::machine::Machine;
+use crate::secret::Secret;
 
 /// Each log uses one of these limits for the time between two entries, in milliseconds.
 const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
@@ -34,7 +35,13 @@ impl Generator {
         Self {
             pace: PACES[random.usize(..PACES.len())],
             upgraded_at: random.usize(..=entries),
-            last: Step { index: 0, elapsed: Duration::ZERO, seed, version, request: None },
+            last: Step {
+                index: 0,
+                elapsed: Duration::ZERO,
+                secret: Secret::simulated(seed),
+                version,
+                request: None,
+            },
             random,
         }
     }
@@ -59,7 +66,7 @@ impl Generator {
         self.last = Step {
             index: index + self.random.u64(1..=3),
             elapsed,
-            seed: self.random.u64(..),
+            secret: Secret::simulated(self.random.u64(..)),
             version: request.as_ref().map_or(version, |it| it.command.version.max(version)),
             request,
         };

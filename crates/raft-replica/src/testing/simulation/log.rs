@@ -6,8 +6,11 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use crate::entry::CommandBatch;
+use crate::id::Index;
 use crate::machine::Entry;
+use crate::secret::{Callback, RandomFields, Secret};
 use crate::testing::server::EPOCH;
+use crate::timestamp::Timestamp;
 
 /// The log of a failure that no entry caused.
 pub(super) const NO_ENTRIES: &[Step] = &[];
@@ -18,7 +21,8 @@ pub(crate) struct Step {
     pub index: u64,
     /// The time since the start of the log.
     pub elapsed: Duration,
-    pub seed: u64,
+    /// Determines the random fields of its entries.
+    pub secret: Secret,
     pub version: u32,
     pub request: Option<Rc<Request>>,
 }
@@ -40,14 +44,11 @@ impl Request {
 }
 
 impl Step {
-    /// Returns the entry for a log that begins at `start`.
-    pub(crate) fn entry(&self, start: SystemTime) -> Entry {
-        Entry {
-            index: self.index,
-            time: start + self.elapsed,
-            seed: self.seed,
-            version: self.version,
-        }
+    /// Returns the entry for a log that begins at `start`. Only its time depends on that.
+    pub(crate) fn entry_for(&self, callback: Callback, start: SystemTime) -> Entry {
+        let RandomFields { seed, tag } =
+            self.secret.derive(callback, Index(self.index), Timestamp(0));
+        Entry { index: self.index, time: start + self.elapsed, seed, tag, version: self.version }
     }
 }
 

@@ -41,10 +41,11 @@ enum Request {
 }
 
 impl Calls {
-    fn record(&mut self, text: &str, Entry { index, time, seed, version }: &Entry) {
+    fn record(&mut self, text: &str, Entry { index, time, seed, tag, version }: &Entry) {
         let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros();
-        self.lines
-            .push(format!("{text}: index {index}, time {time}, seed {seed}, version {version}\n"));
+        self.lines.push(format!(
+            "{text}: index {index}, time {time}, seed {seed}, tag {tag}, version {version}\n"
+        ));
     }
 }
 
@@ -79,15 +80,15 @@ fn id(second: u64) -> RequestId {
 
 pub(super) fn entries() -> Vec<LogEntry> {
     let echo = |text: &str| Request::Echo { text: text.into() };
-    // The second command of each batch carries a request id.
+    // The second command of each batch carries a request id with an owner.
     let batch = |sequence: u64, [first, second]: [Request; 2]| {
         let mut body = encode_command::<Calls>(&first).unwrap();
-        let second = encode_once::<Calls>(None, id(sequence), &second).unwrap();
+        let second = encode_once::<Calls>(Some("owner"), id(sequence), &second).unwrap();
         body.append(&second, usize::MAX).unwrap();
         Payload::command(SESSION, sequence, body.close())
     };
     // This does not reach the state machine.
-    let repetition = encode_once::<Calls>(None, id(1), &echo("two")).unwrap();
+    let repetition = encode_once::<Calls>(Some("owner"), id(1), &echo("two")).unwrap();
     let payloads = all_variants([
         Payload::Membership(membership().into()),
         Payload::OpenSession(open_session().into()),

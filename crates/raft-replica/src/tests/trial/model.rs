@@ -20,6 +20,7 @@ use crate::machine::codec::decode_command;
 use crate::machine::item::Item;
 use crate::membership::{Key, Membership};
 use crate::request_id::RequestId;
+use crate::secret::{Callback, RandomFields};
 use crate::tests::journal::{Command, DELETION_INTERVAL, Record};
 use crate::timestamp::Timestamp;
 
@@ -73,6 +74,7 @@ pub(super) type ListedCommand = (u64, SystemTime, CommandOutcome);
 struct Call {
     token: u64,
     time: SystemTime,
+    random: RandomFields,
     version: u32,
 }
 
@@ -212,11 +214,14 @@ impl Model {
 
     /// Checks the calls that the state machines recorded.
     pub(super) fn check_calls(&self, record: &Record) {
-        let mut seeds = BTreeSet::new();
+        let mut numbers = BTreeSet::new();
         for (&number, entry) in record.lock().iter() {
-            let call = Call { token: entry.index, time: entry.time, version: entry.version };
+            let random = RandomFields { seed: entry.seed, tag: entry.tag };
+            let call =
+                Call { token: entry.index, time: entry.time, random, version: entry.version };
             assert_eq!(Some(&call), self.calls.get(number as usize - 1), "call {number} is wrong");
-            assert!(seeds.insert(entry.seed), "call {number} repeats a seed");
+            assert!(numbers.insert(entry.seed), "the seed of call {number} is not new");
+            assert!(numbers.insert(entry.tag), "the tag of call {number} is not new");
         }
     }
 
@@ -249,6 +254,9 @@ impl Model {
     }
 
     fn change_members(&mut self, next: &Arc<Membership>, index: Index) {
+        let is_new_cluster = next.cluster != self.membership.cluster;
+        let is_new_secret = next.secret != self.membership.secret;
+        assert_eq!(is_new_secret, is_new_cluster, "each cluster keeps one secret of its own");
         self.sessions.retain(|id, _| next.members.contains_key(id));
         for (id, session) in &self.sessions {
             // The caller saw the sessions at some time after the previous membership.
@@ -350,7 +358,7 @@ impl Model {
         if command.required_version() > self.version {
             return Outcome::NotUpgraded(self.older_than(command.required_version()));
         }
-        self.record_call();
+        self.record_call(Callback::Apply);
         if self.limits.machine == MachineKind::OnDisk && self.token() % DELETION_INTERVAL == 0 {
             self.request_ids.forget_all();
             self.deletions.push(self.index);
@@ -368,13 +376,14 @@ impl Model {
         let is_due = self.alarm.is_some_and(|alarm| alarm <= self.time.to_system_time());
         if is_due && !self.membership.awaits_voters {
             self.alarm = None;
-            self.record_call();
+            self.record_call(Callback::OnDeadline);
         }
     }
 
-    fn record_call(&mut self) {
+    fn record_call(&mut self, callback: Callback) {
+        let random = self.membership.secret.derive(callback, self.index, self.time);
         let time = self.time.to_system_time();
-        self.calls.push(Call { token: self.token(), time, version: self.version });
+        self.calls.push(Call { token: self.token(), time, random, version: self.version });
     }
 
     /// Returns the members and the listed servers that are not known to run a version.
