@@ -79,6 +79,19 @@ pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoi
 ///
 /// If the address is invalid or in use, or if a thread cannot be started.
 pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Result<Endpoint> {
+    serve_with_liveness(address, registry, || true)
+}
+
+/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false. It must not block.
+///
+/// # Errors
+///
+/// If the address is invalid or in use, or if a thread cannot be started.
+pub fn serve_with_liveness(
+    address: impl ToSocketAddrs,
+    registry: Registry,
+    is_live: impl Fn() -> bool + Send + 'static,
+) -> io::Result<Endpoint> {
     let listener = TcpListener::bind(address)?;
     // A client may disconnect between `poll` and `accept`, and `accept` must not block in that case.
     listener.set_nonblocking(true)?;
@@ -87,7 +100,9 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     let (stop, stopped) = UnixStream::pair()?;
     let max_connections = (open_files::limit() / 16).clamp(1, MAX_CONNECTIONS);
     let worker = Worker::start(registry)?;
-    let service = Service { stopped, listener, connections: Vec::new(), max_connections, worker };
+    let is_live = Box::new(is_live);
+    let service =
+        Service { stopped, listener, connections: Vec::new(), max_connections, is_live, worker };
     let thread = spawn("metrics", move || service.run())?;
     Ok(Endpoint { address, stop: Some(stop), thread: Some(thread) })
 }
@@ -129,6 +144,7 @@ struct Service {
     /// The oldest comes first.
     connections: Vec<Connection>,
     max_connections: usize,
+    is_live: Box<dyn Fn() -> bool + Send>,
     /// Dropped last, so that a slow collection does not keep the port open.
     worker: Worker,
 }
@@ -201,7 +217,7 @@ impl Service {
         let connections = std::mem::take(&mut self.connections);
         for (mut connection, is_ready) in connections.into_iter().zip(ready.connections) {
             if is_ready {
-                connection.advance();
+                connection.advance(&self.is_live);
             }
             if !connection.is_over(now) {
                 self.connections.push(connection);
@@ -295,6 +311,13 @@ mod tests {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Gate(gate)));
         (serve_registry("127.0.0.1:0", registry).unwrap(), permits)
+    }
+
+    #[test]
+    fn a_liveness_probe_fails_if_the_application_says_so() {
+        let endpoint = serve_with_liveness("127.0.0.1:0", Registry::default(), || false).unwrap();
+        let response = respond(endpoint.address(), "GET /live HTTP/1.1\r\n\r\n");
+        assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     }
 
     #[test]

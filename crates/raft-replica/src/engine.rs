@@ -72,21 +72,24 @@ use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
 use self::snapshots::SnapshotCoordinator;
 use self::space::{Space, Work};
-use self::status::StatusSources;
 use self::timer::Timer;
 use crate::backup::LogExcerpt;
 use crate::consensus::{Body, Log, Message, Raft, ReadNumber, Write};
+use crate::encoding::Slice;
 use crate::entry::{CommandBatch, OpenSession, Payload};
 use crate::event::Event;
 use crate::id::{Index, MemberId, SessionId};
 use crate::machine::{Applied, Checksum, Deadline, StoredSnapshot};
 use crate::membership::Servers;
-use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureError, Status};
+use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureError};
 use crate::storage::{Recovered, Retention};
 use crate::timestamp::Timestamp;
 
 /// How long an evicted server waits for the mark to reach its disk, in election timeouts.
 const MAX_RETIREMENT: u32 = 20;
+
+/// Makes a probe larger than a jumbo frame. A link with a wrong MTU still carries heartbeats and inquiries.
+const PROBE_PADDING: &[u8] = &[0; 10_000];
 
 #[derive(Debug)]
 pub(crate) struct Engine {
@@ -109,6 +112,8 @@ pub(crate) struct Engine {
     problems: Problems,
     faults: Faults,
     inquiries: Inquiries,
+    /// The state machine reached the opening of this process's session, so it caught up after the start.
+    has_applied_session: bool,
     /// The leader that the last event named.
     reported_leader: Option<Pid>,
     /// The retention that was last sent to the log thread.
@@ -174,6 +179,7 @@ impl Engine {
             problems: Problems::new(settings.clone()),
             faults: Faults::new(&settings, setup.machine),
             inquiries: Inquiries::new(settings.clone(), session.nonce),
+            has_applied_session: false,
             reported_leader: None,
             retention: None,
             settings,
@@ -206,10 +212,6 @@ impl Engine {
         if let Lifecycle::Stopped(stop) = self.lifecycle { Some(stop) } else { None }
     }
 
-    pub(crate) fn status(&self) -> Status {
-        self.status_sources().status()
-    }
-
     /// Returns the committed target.
     pub(crate) fn target(&self) -> Servers {
         self.raft.committed_membership().target.clone()
@@ -239,25 +241,6 @@ impl Engine {
         Availability {
             broken_links: self.router.broken_links(),
             low_on_space: self.space.below_quorum(&self.raft, &self.router),
-        }
-    }
-
-    fn status_sources(&self) -> StatusSources<'_> {
-        StatusSources {
-            lifecycle: self.lifecycle,
-            availability: self.availability(),
-            raft: &self.raft,
-            clock: &self.clock,
-            router: &self.router,
-            applying: &self.applying,
-            members: &self.members,
-            snapshots: &self.snapshots,
-            space: &self.space,
-            proposer: &self.proposer,
-            divergence: &self.divergence,
-            conditions: &self.conditions,
-            problems: &self.problems,
-            faults: &self.faults,
         }
     }
 }
@@ -395,15 +378,16 @@ impl Engine {
         let sessions = self.applying.sessions();
         self.faults.handle_packet(&packet, self.router.cluster(), membership, sessions);
         if let Some(packet) = self.router.admit(Neighbor { pid, keys }, packet, &self.raft) {
-            self.dispatch(packet);
+            self.dispatch(pid, packet);
         }
     }
 
-    fn dispatch(&mut self, packet: Packet) {
+    fn dispatch(&mut self, via: Pid, packet: Packet) {
         let Packet { cluster, from, clock, applied, fitness, unlinked, content, .. } = packet;
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
             self.members.handle_applied(from.member, applied, &self.raft);
+            self.problems.handle_applied_elsewhere(applied);
             self.leadership.handle_fitness(from.member, fitness, &self.raft);
             self.router.handle_unlinked(from.member, &unlinked);
         }
@@ -446,9 +430,9 @@ impl Engine {
                 let response = self.handle_status_request(request);
                 self.router.respond(from, Content::StatusResponse(response.into()));
             }
-            Content::StatusResponse(status) => {
-                self.inquiries.handle_response(from.member, *status, unlinked);
-            }
+            Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
+            Content::LinkProbe(_) if via == from.pid => self.inquiries.handle_probe(from.member),
+            Content::LinkProbe(_) => {}
         }
     }
 
@@ -516,7 +500,11 @@ impl Engine {
     }
 
     fn handle_status_request(&mut self, request: StatusRequest) -> StatusResponse {
-        let mut response = self.status_sources().response(request);
+        if request.probes_links {
+            let probe = Content::LinkProbe(Slice(Bytes::from_static(PROBE_PADDING)));
+            self.router.send_to_members(self.raft.log().membership(), &probe);
+        }
+        let mut response = self.response(request);
         response.baseline = match request.goal {
             Some(Goal::Committed) if self.raft.is_leader() && self.raft.is_caught_up() => {
                 Some(self.baseline(self.raft.commit()))
@@ -532,7 +520,8 @@ impl Engine {
 
     fn baseline(&self, index: Index) -> Baseline {
         let voters = self.raft.log().membership().voters_by_pid();
-        Baseline { term: self.raft.term(), index, voters }
+        let is_changing = self.members.are_changing(&self.raft);
+        Baseline { term: self.raft.term(), index, voters, is_changing }
     }
 }
 
@@ -553,7 +542,13 @@ impl Engine {
         }
     }
 
+    /// Records the last command that the state machine completed, even if its job continues.
+    pub(crate) fn handle_progress(&mut self, index: Index) {
+        self.applying.handle_progress(index);
+    }
+
     fn handle_applied(&mut self, applied: &Applied) {
+        self.has_applied_session = applied.has_session;
         self.applying.handle_applied(applied.index);
         self.router.handle_applied(applied.index);
         self.members.handle_applied(self.raft.id(), applied.index, &self.raft);
@@ -757,7 +752,7 @@ impl Engine {
         }
         if self.conditions.poll_comparison() {
             self.clock.settle_lead(&self.raft);
-            let current = self.status_sources().conditions();
+            let current = self.conditions();
             let changes = self.conditions.compare(current);
             self.output.events.extend(changes);
         }
@@ -779,8 +774,8 @@ impl Engine {
             Fitness::LogFull
         } else if self.applying.sessions().has_diverged(self.session()) {
             Fitness::Diverged
-        } else if self.is_stalled() {
-            Fitness::Stalled
+        } else if self.has_own_problem() {
+            Fitness::Unhealthy { has_space: !self.space.is_low_on_space() }
         } else if self.space.is_low_on_space() {
             Fitness::LowOnSpace
         } else {
@@ -788,14 +783,11 @@ impl Engine {
         }
     }
 
-    /// Any problem of its own makes a follower a poor successor. A leader keeps leading with most of them: a slow `apply`
-    /// delays only its own callers, and the consensus deposes it if its disk is slower than the others.
-    fn is_stalled(&self) -> bool {
-        if self.raft.is_leader() {
-            return self.problems.is_snapshot_overdue();
-        }
+    /// Returns whether the status names a problem that lies with this server, and not with its cluster.
+    fn has_own_problem(&self) -> bool {
         let Self { raft, applying, snapshots, space, .. } = self;
         self.problems.own_problem(raft, applying, snapshots, space).is_some()
+            || self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping)
     }
 
     /// Tells the log how many old segments to keep. They are the first thing to delete when space is scarce.
@@ -838,8 +830,7 @@ impl Engine {
             let content = Content::StatusRequest(request);
             self.router.send_to_members(self.raft.log().membership(), &content);
             let own = self.handle_status_request(request);
-            // The router always knows the current links of this server.
-            self.inquiries.handle_response(self.raft.id(), own, Vec::new());
+            self.inquiries.handle_response(self.raft.id(), own);
         }
         if !self.inquiries.may_have_answers() {
             return;

@@ -25,7 +25,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::applier::{Applied, Applier, Deadline, FailedCommand};
+pub(crate) use self::applier::{Applied, Applier, ApplyProgress, Deadline, FailedCommand};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
 pub(crate) use self::error::MachineError;

@@ -39,7 +39,7 @@ use crate::storage::allocated_size;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
-/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness probes, and responds at once.
+/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness probes, and reports [`Replica::is_live`] at once.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
@@ -52,7 +52,8 @@ pub fn serve<M: Machine>(
 ) -> io::Result<Endpoint> {
     let mut registry = Registry::default();
     register(&mut registry, replica);
-    raft_cluster::prometheus::serve_registry(address, registry)
+    let shared = Arc::clone(&replica.running().shared);
+    raft_cluster::prometheus::serve_with_liveness(address, registry, move || shared.is_live())
 }
 
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two

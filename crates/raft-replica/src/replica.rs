@@ -557,7 +557,17 @@ impl<M: Machine> Replica<M> {
         self.operator().cluster_status()
     }
 
-    /// Checks that this server is in its listed role and has applied everything that was committed before this call.
+    /// Returns whether this server runs, and its engine thread does not hang. Use this for liveness probes: it never
+    /// blocks, and depends neither on the other servers nor on the state machine.
+    pub fn is_live(&self) -> bool {
+        self.running().shared.is_live()
+    }
+
+    /// Checks that this server is in its listed role, is up to date, and reports no [problem](crate::Severity::Problem).
+    ///
+    /// The call waits until the server has applied everything that was committed before. Slow commands delay all servers
+    /// alike, so after four election timeouts it is enough that the server stores these entries, and caught up once since
+    /// its start. Lagging far behind another server is a problem.
     ///
     /// # Errors
     ///
@@ -567,8 +577,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Checks that the cluster keeps working without this server: a majority of the voters stays healthy and connected,
-    /// and still accepts the commands that the cluster accepts now. During a membership change, that must also hold after
-    /// the next step.
+    /// and still accepts the commands that the cluster accepts now. During a membership change, the check fails unless
+    /// that change is stuck.
     ///
     /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that failed
     /// within the last two election timeouts.
@@ -604,6 +614,14 @@ impl<M: Machine> Replica<M> {
     /// ```
     pub fn events(&self) -> Receiver<Event> {
         self.running().shared.events.subscribe()
+    }
+
+    /// Tells the cluster that this server will soon [shut down](Self::shutdown). Call it before you drain your clients.
+    ///
+    /// The server keeps working, but is no longer [ready](Self::ready), and [`can_stop`](Self::can_stop) on the other
+    /// servers no longer counts on it. This cannot be undone.
+    pub fn announce_shutdown(&self) {
+        self.running().shared.announce_shutdown();
     }
 
     /// Stops the server, and waits until it ends. A leader first transfers its leadership, for at most one election

@@ -26,6 +26,7 @@ mod control;
 mod engine_thread;
 mod events;
 pub(crate) mod histogram;
+mod liveness;
 pub(crate) mod memory;
 mod network;
 pub(crate) mod reads;
@@ -112,7 +113,7 @@ impl Threads {
         let lanes = Arc::clone(network.lanes());
         // The log thread holds the sender, so the log maintenance learns of its end.
         let (logging, log_ended) = bounded::<()>(0);
-        let engine = EngineThread::new(engine, network, inputs, jobs);
+        let engine = EngineThread::new(engine, network, inputs, jobs, apply.progress());
 
         // A captured state passes through the engine, which drops it if the server stops.
         threads.spawn_with(large_stack_thread(), "engine", engine, EngineThread::run)?;

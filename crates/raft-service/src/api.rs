@@ -146,8 +146,9 @@ impl Api {
 
     /// Asks the clients to move to other servers, and keeps serving them. From now on, `/ready` fails and each response
     /// closes its connection. Call this a few seconds before you stop listening, so that load balancers can notice it.
+    /// It also [announces the shutdown](raft_replica::Replica::announce_shutdown) to the other servers.
     pub fn drain(&self) {
-        self.shared.handlers.drain.request();
+        self.shared.handlers.begin_drain();
     }
 
     /// Works like [`drain`](Self::drain), and also ends all present and later watches with the status 503. Call this

@@ -43,6 +43,8 @@ pub(crate) trait Backend: Send + Sync {
 
     fn ready(&self) -> Result<(), CheckError>;
 
+    fn is_live(&self) -> bool;
+
     fn barrier(&self) -> Pending<()>;
 
     fn applied_index(&self) -> u64;
@@ -55,6 +57,8 @@ pub(crate) trait Backend: Send + Sync {
     fn events(&self) -> Receiver<Event>;
 
     fn register_metrics(&self, registry: &mut Registry);
+
+    fn announce_shutdown(&self);
 
     fn shutdown(&self) -> ExitReport;
 }
@@ -127,6 +131,10 @@ impl<S: AnyService> Backend for Replica<S> {
         self.ready()
     }
 
+    fn is_live(&self) -> bool {
+        self.is_live()
+    }
+
     fn barrier(&self) -> Pending<()> {
         self.barrier()
     }
@@ -149,6 +157,10 @@ impl<S: AnyService> Backend for Replica<S> {
 
     fn register_metrics(&self, registry: &mut Registry) {
         raft_replica::prometheus::register(registry, self);
+    }
+
+    fn announce_shutdown(&self) {
+        self.announce_shutdown();
     }
 
     fn shutdown(&self) -> ExitReport {

@@ -70,18 +70,24 @@ impl Connection {
     pub(super) fn handle_metrics(&mut self, response: &Response) {
         if let Stage::AwaitingMetrics(method) = self.stage {
             self.stage = Stage::responding(response, method);
-            self.advance();
+            let result = self.write();
+            self.end_after_error(result);
         }
     }
 
     /// Reads and writes what the socket allows now. Call this when its event occurs.
-    pub(super) fn advance(&mut self) {
-        use io::ErrorKind::{Interrupted, WouldBlock};
+    pub(super) fn advance(&mut self, is_live: &dyn Fn() -> bool) {
         if self.awaits_metrics() {
             self.stage = Stage::Over;
             return;
         }
-        match self.read().and_then(|()| self.write()) {
+        let result = self.read(is_live).and_then(|()| self.write());
+        self.end_after_error(result);
+    }
+
+    fn end_after_error(&mut self, result: io::Result<()>) {
+        use io::ErrorKind::{Interrupted, WouldBlock};
+        match result {
             Ok(()) => {}
             Err(error) if matches!(error.kind(), Interrupted | WouldBlock) => {}
             // The client sees an error itself.
@@ -89,7 +95,7 @@ impl Connection {
         }
     }
 
-    fn read(&mut self) -> io::Result<()> {
+    fn read(&mut self, is_live: &dyn Fn() -> bool) -> io::Result<()> {
         let Stage::Reading { request } = &mut self.stage else { return Ok(()) };
         let mut buffer = [0; MAX_REQUEST];
         let available_bytes = MAX_REQUEST - request.len();
@@ -99,7 +105,7 @@ impl Connection {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
         self.stage = match parsed.parse(request) {
-            Ok(httparse::Status::Complete(_)) => Stage::after(&parsed),
+            Ok(httparse::Status::Complete(_)) => Stage::after(&parsed, is_live),
             Ok(httparse::Status::Partial) if request.len() == MAX_REQUEST => {
                 Stage::rejecting("431 Request Header Fields Too Large")
             }
@@ -122,7 +128,7 @@ impl Connection {
 
 impl Stage {
     /// Returns the stage that follows a complete request.
-    fn after(request: &httparse::Request<'_, '_>) -> Self {
+    fn after(request: &httparse::Request<'_, '_>, is_live: &dyn Fn() -> bool) -> Self {
         let method = match request.method {
             Some("GET") => Method::Get,
             Some("HEAD") => Method::Head,
@@ -131,7 +137,8 @@ impl Stage {
         let path = request.path.and_then(|target| target.split('?').next());
         match path {
             Some("/metrics") => Self::AwaitingMetrics(method),
-            Some("/live") => Self::responding(&Response::status("200 OK"), method),
+            Some("/live") if is_live() => Self::responding(&Response::status("200 OK"), method),
+            Some("/live") => Self::responding(&Response::status("503 Service Unavailable"), method),
             _ => Self::responding(&Response::status("404 Not Found"), method),
         }
     }

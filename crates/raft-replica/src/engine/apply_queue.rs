@@ -17,6 +17,8 @@ pub(super) struct ApplyQueue {
     /// The sessions after that entry.
     sessions: Sessions,
     applied: Index,
+    /// The last command that the state machine completed. A job of many commands moves `applied` only at its end.
+    progress: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
     snapshot: Index,
     /// The confirmed reads that wait for the state machine.
@@ -37,6 +39,10 @@ impl ApplyQueue {
         self.applied
     }
 
+    pub(super) fn progress(&self) -> Index {
+        self.progress.max(self.applied)
+    }
+
     /// Returns whether the state machine is still loading the last snapshot.
     pub(super) fn is_loading_snapshot(&self) -> bool {
         self.applied < self.snapshot
@@ -44,6 +50,10 @@ impl ApplyQueue {
 
     pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
+    }
+
+    pub(super) fn handle_progress(&mut self, index: Index) {
+        self.progress = index;
     }
 
     /// Continues after a snapshot. The caller passes it to the state machine.

@@ -18,7 +18,7 @@ use crate::consensus::Raft;
 use crate::id::MemberId;
 use crate::machine::Sessions;
 use crate::membership::Servers;
-use crate::status::{ClusterStatus, Status};
+use crate::status::{Capability, CheckError, ClusterStatus, Status};
 
 /// For how many election timeouts an inquiry waits for members that are silent or behind.
 const MAX_WAIT: u32 = 4;
@@ -37,6 +37,8 @@ pub(super) struct Inquiries {
     open: BTreeMap<InquiryId, Inquiry>,
     /// A response has arrived since the last evaluation. This server responds to each repetition of its requests too.
     has_news: bool,
+    /// How much longer the last probe of each member counts.
+    probes: BTreeMap<MemberId, Timer>,
 }
 
 #[derive(Debug)]
@@ -51,7 +53,8 @@ struct Inquiry {
 impl Inquiries {
     /// The ids begin at a random `nonce`, so a response to an earlier process matches no inquiry.
     pub(super) fn new(settings: Settings, nonce: u64) -> Self {
-        Self { settings, last_id: InquiryId(nonce), open: BTreeMap::new(), has_news: false }
+        let last_id = InquiryId(nonce);
+        Self { settings, last_id, open: BTreeMap::new(), has_news: false, probes: BTreeMap::new() }
     }
 
     pub(super) fn begin(&mut self, question: Question, timeout: Duration) -> InquiryId {
@@ -72,17 +75,24 @@ impl Inquiries {
             inquiry.age += elapsed;
             inquiry.retry.tick(elapsed);
         }
+        self.probes.retain(|_, lifetime| {
+            lifetime.tick(elapsed);
+            !lifetime.has_expired()
+        });
     }
 
-    /// Records a response. Its sender had no direct connection with the `unlinked` members.
-    pub(super) fn handle_response(
-        &mut self,
-        from: MemberId,
-        response: StatusResponse,
-        unlinked: Vec<MemberId>,
-    ) {
+    /// Records a large packet that came directly from a member.
+    pub(super) fn handle_probe(&mut self, from: MemberId) {
+        self.probes.insert(from, Timer::after(self.settings.peer_timeout()));
+    }
+
+    pub(super) fn probed_by(&self) -> Vec<MemberId> {
+        self.probes.keys().copied().collect()
+    }
+
+    pub(super) fn handle_response(&mut self, from: MemberId, response: StatusResponse) {
         if let Some(inquiry) = self.open.get_mut(&response.request.inquiry) {
-            inquiry.evidence.add(from, response, unlinked);
+            inquiry.evidence.add(from, response);
             self.has_news = true;
         }
     }
@@ -96,6 +106,7 @@ impl Inquiries {
                     inquiry: id,
                     sent: inquiry.age,
                     goal: inquiry.goal(),
+                    probes_links: inquiry.question == Question::CanStop,
                 });
             }
         }
@@ -123,22 +134,21 @@ impl Inquiries {
         let mut answers = Vec::new();
         self.open.retain(|&id, Inquiry { question, age, timeout, evidence, .. }| {
             evidence.drop_stale(age.saturating_sub(lifetime), router);
-            let availability = &evidence.with_reported_links(availability);
+            let has_timed_out = *age >= *timeout;
             let verdict = match question {
                 Question::Status => Ok(()),
-                Question::Ready => evidence.ready(local, raft),
-                Question::CanStop => {
-                    let membership = raft.log().membership();
-                    let is_reachable = |id| router.reaches_member(id);
-                    evidence.can_stop(local, raft.id(), membership, availability, is_reachable)
-                }
+                // A backlog that causes no problem is one that the other servers share.
+                Question::Ready if has_timed_out => evidence.ready(Capability::Write, local, raft),
+                Question::Ready => evidence.ready(Capability::Serve, local, raft),
+                Question::CanStop => evidence.can_stop(local, raft.id(), availability),
             };
             // A member without a connection gets a moment to respond through others.
             let is_young = *age < self.settings.election_timeouts(1);
             let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
             let is_complete = evidence.is_complete(raft.log().membership(), may_respond);
-            let has_ended = is_yes || *age >= *timeout || is_complete;
+            let awaits_probes = verdict == Err(CheckError::OnlyRelay);
+            let has_ended = is_yes || has_timed_out || is_complete && !awaits_probes;
             if has_ended {
                 let me = PeerIdentity { pid: router.pid(), member: raft.id() };
                 let membership = raft.log().membership();

@@ -11,6 +11,10 @@
 //! A *preferred leader* is a fit server with a higher priority. Such a handover is never urgent, so two rules keep a server
 //! that crashes again and again from disturbing the cluster. It announces its priority only after it has been fit for a
 //! while, and each leader doubles its pause after each attempt.
+//!
+//! An unhealthy leader doubles its pause too. It usually still commits the commands of the others, and the cause may
+//! move with the leadership: clients send their slow queries to the leader, where these block the state machine. The
+//! handovers end once the pause is longer than such a query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,8 +31,8 @@ const RETRY_PAUSE: u32 = 10;
 /// For how many election timeouts a follower must be fit before it announces its priority.
 const PROBATION: u32 = 20;
 
-/// The maximum number of times that the pause before a handover to a preferred leader doubles.
-const MAX_DOUBLINGS: u32 = 6;
+/// The maximum number of times that the pause doubles before a handover that is not urgent.
+const MAX_DOUBLINGS: u32 = 7;
 
 /// How long a follower must follow one leader before it forgets its own attempts, in election timeouts.
 const STABLE: u32 = 1_200;
@@ -45,8 +49,8 @@ pub(super) struct Leadership {
     waited: Duration,
     /// How long this server has been fit, while following a leader without a break.
     followed: Duration,
-    /// How often this server has handed over to a preferred leader, or tried to, since the cluster was last stable.
-    preferred_attempts: u32,
+    /// How many handovers this server attempted without urgency since the cluster was last stable.
+    patient_attempts: u32,
     /// The commit index at the last two expiries of `next_sample`, the older one first.
     commits: [Index; 2],
     next_sample: Timer,
@@ -61,7 +65,7 @@ impl Leadership {
             asked: BTreeSet::new(),
             waited: Duration::ZERO,
             followed: Duration::ZERO,
-            preferred_attempts: 0,
+            patient_attempts: 0,
             commits: [Index::ZERO; 2],
             next_sample: Timer::default(),
         }
@@ -112,8 +116,8 @@ impl Leadership {
             self.asked.clear();
         }
         self.asked.insert(successor);
-        if own.is_fit() {
-            self.preferred_attempts = self.preferred_attempts.saturating_add(1);
+        if matches!(own, Fitness::Fit { .. } | Fitness::Unhealthy { has_space: true }) {
+            self.patient_attempts = self.patient_attempts.saturating_add(1);
         }
         Some(successor)
     }
@@ -124,20 +128,20 @@ impl Leadership {
             self.followed = Duration::ZERO;
         }
         if self.followed >= self.settings.election_timeouts(STABLE) {
-            self.preferred_attempts = 0;
+            self.patient_attempts = 0;
         }
     }
 
     /// Returns how long a leader waits before its next attempt.
     fn pause(&self, own: Fitness) -> Duration {
+        let doublings = self.patient_attempts.min(MAX_DOUBLINGS);
+        let backoff = self.settings.election_timeouts(RETRY_PAUSE << doublings);
         match own {
             Fitness::Stopping => Duration::ZERO,
             // A burst of commands can fill the log for a moment. If it stays full, an attempt delays no command further.
             Fitness::LogFull => self.settings.peer_timeout(),
-            Fitness::Fit { .. } if self.preferred_attempts > 0 => {
-                let doublings = (self.preferred_attempts - 1).min(MAX_DOUBLINGS);
-                self.settings.election_timeouts(PROBATION << doublings)
-            }
+            Fitness::Unhealthy { has_space: true } => backoff,
+            Fitness::Fit { .. } if self.patient_attempts > 0 => backoff,
             // The same cause, such as a growing state, often hits the other voters a moment later.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
@@ -215,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_leader_asks_the_fittest_voter_first_and_then_each_other_one_that_is_fitter() {
-        let mut leader = Leader::of(&[LowOnSpace, FIT, Diverged, Stalled]);
+        let mut leader = Leader::of(&[LowOnSpace, FIT, Diverged, Unhealthy { has_space: true }]);
         let asked = [(); 4].map(|()| leader.asks_after(RETRY_PAUSE, Diverged));
         assert_eq!(asked, [3, 2, 5, 3].map(Some));
     }
@@ -266,6 +270,16 @@ mod tests {
             assert_eq!(leader.asks_after(pause, FIT), Some(3));
         }
         assert_eq!(leader.asks_after(RETRY_PAUSE, Diverged), Some(2), "this reason is urgent");
+    }
+
+    #[test]
+    fn an_unhealthy_leader_doubles_its_pause_unless_it_is_low_on_space() {
+        let mut leader = Leader::of(&[FIT]);
+        assert_eq!(leader.asks_after(1, Unhealthy { has_space: false }), Some(2));
+        for pause in [10, 20, 40] {
+            assert_eq!(leader.asks_after(pause - 1, Unhealthy { has_space: true }), None);
+            assert_eq!(leader.asks_after(pause, Unhealthy { has_space: true }), Some(2));
+        }
     }
 
     #[test]

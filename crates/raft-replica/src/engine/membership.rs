@@ -130,6 +130,11 @@ impl Members {
         notices
     }
 
+    /// Returns whether this leader may soon take a step that rests on evidence from before the call.
+    pub(super) fn are_changing(&self, raft: &Raft) -> bool {
+        !raft.log().membership().has_reached_target() && !self.reconfigurer.is_stuck(raft)
+    }
+
     /// Returns why the next step of a change must wait.
     fn waiting(
         &self,

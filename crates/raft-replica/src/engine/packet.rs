@@ -88,8 +88,8 @@ pub(crate) enum Fitness {
     LogFull,
     /// The state is probably wrong, and a leader would spread it by its snapshots.
     Diverged,
-    /// A leader's snapshot is overdue, or a follower has a problem with its own disk or state machine.
-    Stalled,
+    /// The server reports a problem of its own, for example with its disk or its state machine.
+    Unhealthy { has_space: bool },
     /// The server is down to its reserve, which the commands of the other servers would use up.
     LowOnSpace,
     /// None of these faults applies. Among such servers, a higher priority is better.
@@ -127,6 +127,8 @@ pub(crate) enum Content {
     StatusResponse(Box<StatusResponse>),
     /// The members repeat this while any of them is down to its reserve.
     FreeSpace(FreeSpace),
+    /// Tests whether a link carries large packets. The content is only padding.
+    LinkProbe(Slice),
 }
 
 /// Whether a server is down to its reserve, and why. More free space compares as greater.
@@ -247,6 +249,8 @@ pub(crate) struct StatusRequest {
     pub sent: Duration,
     /// Asks the leader for a baseline.
     pub goal: Option<Goal>,
+    /// Asks the member to send a [`Content::LinkProbe`] to each other one.
+    pub probes_links: bool,
 }
 
 /// The entry that a [`Baseline`] names.
@@ -264,10 +268,12 @@ pub(crate) struct StatusResponse {
     pub baseline: Option<Baseline>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// The process opened its session and is not shutting down.
+    /// The state machine applied the opening of the process's session, and the process is not shutting down.
     pub is_serving: bool,
     /// The time since the last packet of each peer.
     pub contacts: BTreeMap<Pid, Duration>,
+    /// The members whose [`Content::LinkProbe`] recently arrived without a relay.
+    pub probed_by: Vec<MemberId>,
     pub report: ServerReport,
 }
 
@@ -277,6 +283,8 @@ pub(crate) struct Baseline {
     pub term: Term,
     pub index: Index,
     pub voters: BTreeMap<Pid, MemberId>,
+    /// A membership change is under way, and is not stuck.
+    pub is_changing: bool,
 }
 
 impl Packet {

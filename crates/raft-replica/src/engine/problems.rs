@@ -1,4 +1,10 @@
-//! Detects stalled work, and reports it as a problem.
+//! Judges the health of this server.
+//!
+//! A server is healthy unless it reports a problem. Its fitness to lead, its capability in an inquiry and its readiness
+//! all follow from that, whatever its role is.
+//!
+//! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
+//! with those of the other members, and the one that is furthest ahead stays healthy as long as it advances.
 
 use std::io;
 use std::time::Duration;
@@ -12,21 +18,26 @@ use super::settings::Settings;
 use super::snapshots::SnapshotCoordinator;
 use super::space::{Space, Work};
 use crate::consensus::Raft;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How long a follower waits for a snapshot while the cluster works without it, in election timeouts.
-const MAX_SNAPSHOT_WAIT: u32 = 120;
+/// How far the state machine may lag behind that of another member, in election timeouts.
+const MAX_LAG: u32 = 10;
+
+/// How long one command may take if no other member completes it either, in election timeouts.
+const MAX_COMMAND: u32 = 30;
+
+/// How long one read for a follower may take, in election timeouts. The first one maps all pages of a database.
+const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
 pub(super) struct Problems {
     settings: Settings,
     commit: Stall,
     apply: Stall,
-    snapshot: Stall,
-    /// How long the snapshot may stall at present.
-    snapshot_limit: Duration,
+    lag: Lag,
+    read: Stall,
     /// Why the log cannot be written at present.
     write_error: Option<String>,
     /// This follower dropped entries, and its log is still too full to take them.
@@ -52,9 +63,37 @@ impl Stall {
     }
 }
 
+/// Measures how much later than the fastest member this server applies an entry.
+#[derive(Debug, Default)]
+struct Lag {
+    /// The last entry that any other member is known to have applied.
+    furthest: Index,
+    /// The value of `furthest` when the current measurement began.
+    goal: Index,
+    current: Duration,
+    /// The result of the previous measurement, or zero if the server caught up with it.
+    previous: Duration,
+}
+
+impl Lag {
+    fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
+        self.current += elapsed;
+        if progress >= self.goal {
+            // The state machine is not to blame for entries that it did not receive yet.
+            self.goal = self.furthest.min(commit);
+            self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
+            self.current = Duration::ZERO;
+        }
+    }
+
+    fn time(&self) -> Duration {
+        self.current.max(self.previous)
+    }
+}
+
 impl Problems {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, snapshot_limit: Duration::MAX, ..Self::default() }
+        Self { settings, ..Self::default() }
     }
 
     /// Lets time pass. `pending` commands of this process are not committed.
@@ -68,25 +107,20 @@ impl Problems {
         pending: usize,
     ) {
         let commit = raft.commit();
-        let applied = applying.applied();
+        let progress = applying.progress();
         let is_commit_awaited = commit < raft.log().last().index || pending > 0;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
-        self.apply.tick(elapsed, (applied < commit).then_some(applied.0));
-        // A server that is low on space reports a warning instead.
-        let is_snapshot_awaited =
-            !space.is_low_on_space() && (space.awaits_snapshot() || snapshots.are_awaited(raft));
-        self.snapshot.tick(elapsed, is_snapshot_awaited.then(|| snapshots.completed_reads()));
-        let pressure = space.pressure(snapshots.compaction(), raft);
-        if pressure.admits(Work::Replication) {
+        self.apply.tick(elapsed, (progress < commit).then_some(progress.0));
+        self.lag.tick(elapsed, progress, commit);
+        self.read.tick(elapsed, snapshots.awaited_read());
+        if space.pressure(snapshots.compaction(), raft).admits(Work::Replication) {
             self.lacks_entries = false;
         }
-        let do_commands_wait =
-            !pressure.admits(Work::Commands) || self.is_stalled(self.commit.time);
-        self.snapshot_limit = if do_commands_wait {
-            self.settings.peer_timeout()
-        } else {
-            self.settings.election_timeouts(MAX_SNAPSHOT_WAIT)
-        };
+    }
+
+    /// Records how far another member applied the log.
+    pub(super) fn handle_applied_elsewhere(&mut self, index: Index) {
+        self.lag.furthest = self.lag.furthest.max(index);
     }
 
     pub(super) fn handle_entries_dropped(&mut self) {
@@ -118,7 +152,8 @@ impl Problems {
             let message = format!("cannot write the log, and keeps trying: {error}");
             return Some(Condition::problem(ConditionKind::WriteFailed, message));
         }
-        if self.is_stalled(raft.disk_stalled_for()) {
+        let is_read_stalled = self.read.time >= self.settings.election_timeouts(MAX_READ);
+        if self.is_stalled(raft.disk_stalled_for()) || is_read_stalled {
             let message = "the disk is very slow, or hangs; check it";
             return Some(Condition::problem(ConditionKind::DiskStalled, message));
         }
@@ -132,7 +167,8 @@ impl Problems {
             let message = "the state machine is loading a snapshot";
             return Some(Condition::problem(ConditionKind::LoadingSnapshot, message));
         }
-        if is_apply_stalled {
+        let is_overdue = self.apply.time >= self.settings.election_timeouts(MAX_COMMAND);
+        if is_apply_stalled && self.is_stalled(self.lag.time()) || is_overdue {
             let message = "the state machine is blocked: `apply`, `snapshot` or a read closure does not return";
             return Some(Condition::problem(ConditionKind::ApplyStalled, message));
         }
@@ -140,20 +176,19 @@ impl Problems {
             let message = "the log has no reserve left, so this server drops new entries until a snapshot succeeds";
             return Some(Condition::problem(ConditionKind::LogFull, message));
         }
-        // A failed snapshot is a warning with its own cause, since it often hits all servers.
-        if self.is_snapshot_overdue() && !snapshots.are_failing() {
-            let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
-                           is too slow";
-            return Some(Condition::problem(ConditionKind::SnapshotOverdue, message));
+        if self.lag.time() >= self.settings.election_timeouts(MAX_LAG) {
+            let message = "the state machine lags far behind that of another server";
+            return Some(Condition::problem(ConditionKind::ApplyLagging, message));
         }
         None
     }
 
     /// Returns what this member lacks from the others.
-    pub(super) fn cluster_problem(
+    pub(super) fn cluster_condition(
         &self,
         raft: &Raft,
         router: &Router,
+        space: &Space,
         faults: &[ConnectivityFault],
     ) -> Option<Condition> {
         let membership = raft.log().membership();
@@ -172,6 +207,12 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
+        // The same load fills the logs of all servers. If the wait lasts, `Space` reports it.
+        if space.awaits_snapshot() && !space.is_low_on_space() {
+            let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
+                           is too slow";
+            return Some(Condition::warning(ConditionKind::SnapshotOverdue, message));
+        }
         if !raft.is_leader() {
             let message = format!(
                 "waits for entries or a snapshot from server {leader}; if this lasts, see its status"
@@ -179,10 +220,6 @@ impl Problems {
             return Some(Condition::problem(ConditionKind::NoProgress, message).about([leader]));
         }
         Some(stalled_leader(raft))
-    }
-
-    pub(super) fn is_snapshot_overdue(&self) -> bool {
-        self.snapshot.time >= self.snapshot_limit
     }
 
     fn is_stalled(&self, time: Duration) -> bool {

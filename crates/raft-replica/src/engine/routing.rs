@@ -53,7 +53,7 @@ impl Router {
             wall_clock: Timestamp::default(),
             applied: Index::ZERO,
             // The first turn finds out whether the server works.
-            fitness: Fitness::Stalled,
+            fitness: Fitness::Unhealthy { has_space: true },
             pids: BTreeMap::from([(me.member, me.pid)]),
             routes: Routes::new(settings),
             unlinked: Vec::new(),

@@ -24,7 +24,7 @@ use super::output::{ApplyJob, LogJob, Output, ReadJob, Receipt, SnapshotJob, Wri
 use super::packet::{Chunk, ChunkResult, Content};
 use super::routing::Router;
 use super::settings::Settings;
-use crate::consensus::{Progress, Raft, WantedEntries};
+use crate::consensus::{Raft, WantedEntries};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
 use crate::event::Event;
@@ -32,9 +32,6 @@ use crate::id::{Index, MemberId, SnapshotId};
 use crate::machine::CapturedSnapshot;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Retention, Verified};
-
-/// How long the leader waits for a silent follower, in election timeouts.
-const MAX_ABSENCE: u32 = 60;
 
 /// Carries out the decisions of the parts in this module.
 #[derive(Debug)]
@@ -111,17 +108,10 @@ impl SnapshotCoordinator {
         conditions
     }
 
-    /// Returns whether a follower waits for this server to write or read its files.
-    pub(super) fn are_awaited(&self, raft: &Raft) -> bool {
-        let is_busy = self.sendable().is_none() || self.sender.is_reading();
-        is_busy && self.followers(raft).any(Progress::needs_snapshot)
-            || self.history.is_reading()
-            || raft.log().begins_before_origin()
-    }
-
-    /// Returns how many reads for followers have ended. As long as this grows, a wait does not count as a stall.
-    pub(super) fn completed_reads(&self) -> u64 {
-        self.sender.chunks_read() + self.history.completed()
+    /// Returns how many reads for followers have ended, if a further one is under way.
+    pub(super) fn awaited_read(&self) -> Option<u64> {
+        let is_reading = self.sender.is_reading() || self.history.is_reading();
+        is_reading.then(|| self.sender.chunks_read() + self.history.completed())
     }
 
     /// Returns how many old segments to keep. Beyond the size of the state, a snapshot is cheaper.
@@ -426,23 +416,13 @@ impl SnapshotCoordinator {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
         self.sender.retain(&behind, self.compaction.latest());
-        if let Some(snapshot) = self.sendable() {
+        // This does not wait for a snapshot that is being written, because under load the next one follows at once.
+        if let Some(snapshot) = self.compaction.latest().filter(|_| self.scrub.is_intact()) {
             self.sender.begin(&behind, snapshot);
         }
         output.file_reads.extend(self.sender.poll_reads());
         for (to, chunk) in self.sender.poll_probes() {
             router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
         }
-    }
-
-    fn sendable(&self) -> Option<SnapshotId> {
-        self.compaction.sendable().filter(|_| self.scrub.is_intact())
-    }
-
-    /// Returns the followers that are worth waiting for.
-    fn followers<'a>(&self, raft: &'a Raft) -> impl Iterator<Item = &'a Progress> + use<'a> {
-        let limit = self.settings.election_timeouts(MAX_ABSENCE);
-        let all = raft.progress().map(|(_, progress)| progress);
-        all.filter(move |progress| progress.since_last_contact() < limit)
     }
 }

@@ -2,55 +2,26 @@
 
 use std::cmp::Reverse;
 
-use super::apply_queue::ApplyQueue;
-use super::availability::Availability;
-use super::clock::Clock;
-use super::conditions::Conditions;
-use super::divergence::Divergence;
-use super::faults::Faults;
+use super::Engine;
 use super::lifecycle::Lifecycle;
-use super::membership::Members;
 use super::packet::{StatusRequest, StatusResponse};
-use super::problems::Problems;
-use super::proposals::Proposer;
-use super::routing::Router;
-use super::snapshots::SnapshotCoordinator;
-use super::space::Space;
-use crate::consensus::Raft;
 use crate::membership::Suffrage;
 use crate::status::{
     Condition, MemberStatus, PeerStatus, Role, ServerReport, Status, first_problem,
 };
 
-/// The parts that a status describes. It only reads them, so asking for a status changes nothing.
-pub(super) struct StatusSources<'a> {
-    pub lifecycle: Lifecycle,
-    pub availability: Availability,
-    pub raft: &'a Raft,
-    pub clock: &'a Clock,
-    pub router: &'a Router,
-    pub applying: &'a ApplyQueue,
-    pub members: &'a Members,
-    pub snapshots: &'a SnapshotCoordinator,
-    pub space: &'a Space,
-    pub proposer: &'a Proposer,
-    pub divergence: &'a Divergence,
-    pub conditions: &'a Conditions,
-    pub problems: &'a Problems,
-    pub faults: &'a Faults,
-}
-
-impl StatusSources<'_> {
-    pub(super) fn status(&self) -> Status {
+/// A status describes all parts. These methods only read them, so asking for a status changes nothing.
+impl Engine {
+    pub(crate) fn status(&self) -> Status {
         Status {
-            leader: self.router.leader(self.raft),
+            leader: self.router.leader(&self.raft),
             term: self.raft.term().0,
             committed: self.raft.commit().0,
             applied: self.applying.applied().0,
             snapshot: self.snapshots.compaction().latest_index().0,
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
-            members: self.members(),
+            members: self.member_statuses(),
             target: self.raft.committed_membership().target.keys().copied().collect(),
             peers: self.peers(),
             conditions: self.conditions(),
@@ -61,13 +32,13 @@ impl StatusSources<'_> {
     /// Returns the response to a member's inquiry, without a baseline.
     pub(super) fn response(&self, request: StatusRequest) -> StatusResponse {
         let status = self.status();
-        let has_session = self.applying.sessions().get(self.proposer.session()).is_some();
         StatusResponse {
             request,
             baseline: None,
             version: self.proposer.version(),
-            is_serving: has_session && self.lifecycle == Lifecycle::Running,
+            is_serving: self.has_applied_session && self.lifecycle == Lifecycle::Running,
             contacts: self.faults.contacts(),
+            probed_by: self.inquiries.probed_by(),
             report: ServerReport {
                 role: status.role,
                 term: status.term,
@@ -93,7 +64,7 @@ impl StatusSources<'_> {
         }
     }
 
-    fn members(&self) -> Vec<MemberStatus> {
+    fn member_statuses(&self) -> Vec<MemberStatus> {
         let mut members = Vec::new();
         for member in self.raft.committed_membership().members.values() {
             let voter = member.suffrage == Suffrage::Voter;
@@ -120,7 +91,7 @@ impl StatusSources<'_> {
 
     /// Collects the conditions of all parts, with the most severe ones first.
     pub(super) fn conditions(&self) -> Vec<Condition> {
-        let Self { raft, router, applying, snapshots, space, .. } = *self;
+        let Self { raft, router, applying, snapshots, space, .. } = self;
         let membership = raft.log().membership();
         let sessions = applying.sessions();
         let faults = self.faults.current(membership);
@@ -131,13 +102,15 @@ impl StatusSources<'_> {
         // A problem of this server often causes one with the cluster, which would only distract from it.
         if first_problem(&all).is_none() {
             let outside = self.members.problem(raft);
-            all.extend(outside.or_else(|| self.problems.cluster_problem(raft, router, &faults)));
+            all.extend(
+                outside.or_else(|| self.problems.cluster_condition(raft, router, space, &faults)),
+            );
         }
         all.extend(snapshots.conditions());
         all.extend(space.conditions(raft, router));
         all.extend(self.clock.condition(raft));
         all.extend(faults.iter().map(|fault| fault.condition()));
-        all.extend(self.members.notices(&self.availability, raft, sessions));
+        all.extend(self.members.notices(&self.availability(), raft, sessions));
         all.sort_by_key(|condition| Reverse(condition.severity));
         all
     }

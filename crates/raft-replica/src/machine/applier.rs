@@ -5,6 +5,7 @@
 //! batch, and holds the outcomes so far. Whichever process applies the batch next skips that many commands.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use raft_cluster::Pid;
@@ -44,6 +45,23 @@ pub(crate) struct Applier {
     /// The entries before this index come from the backup of a rehearsal.
     backup_end: Index,
     failed_command: Option<FailedCommand>,
+    progress: ApplyProgress,
+}
+
+/// The index of the last completed command, which other threads can read in the middle of a transaction.
+///
+/// It only shows that the state machine advances, so relaxed access is enough.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ApplyProgress(Arc<AtomicU64>);
+
+impl ApplyProgress {
+    pub(crate) fn get(&self) -> Index {
+        Index(self.0.load(Ordering::Relaxed))
+    }
+
+    fn set(&self, index: Index) {
+        self.0.store(index.0, Ordering::Relaxed);
+    }
 }
 
 /// A command of this process at which the application's `apply` failed.
@@ -70,6 +88,8 @@ pub(crate) struct Applied {
     pub index: Index,
     /// The batches of this process up to this sequence number received their outcomes.
     pub answered: u64,
+    /// The session of this process is open.
+    pub has_session: bool,
     pub checksums: Checksums,
     pub deadline: Option<Deadline>,
     /// The time of the last entry.
@@ -107,6 +127,7 @@ impl Applier {
             rehearsal: None,
             backup_end: Index::ZERO,
             failed_command: None,
+            progress: ApplyProgress::default(),
         }
     }
 
@@ -121,6 +142,10 @@ impl Applier {
         self.failed_command
     }
 
+    pub(crate) fn progress(&self) -> ApplyProgress {
+        self.progress.clone()
+    }
+
     pub(crate) fn applied(&self) -> Applied {
         let answered = self.header.sessions.get(self.own).map_or(0, |session| session.last);
         let index = self.header.last.index;
@@ -128,6 +153,7 @@ impl Applier {
         Applied {
             index,
             answered,
+            has_session: self.header.sessions.get(self.own).is_some(),
             checksums: self.checksums,
             deadline,
             time: self.header.time,
@@ -264,6 +290,7 @@ impl Applier {
                     }
                 },
             }
+            self.progress.set(index);
             if self.changed_bytes() > max_changed_bytes {
                 break;
             }

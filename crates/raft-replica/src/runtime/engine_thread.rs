@@ -19,6 +19,7 @@ use super::trace::StatusLog;
 use super::transport_faults::TransportFaults;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
 use crate::engine::{Engine, GateChange, Link, PeerFault, Question, Refusal, Stop, TransportFault};
+use crate::machine::ApplyProgress;
 use crate::status::ConditionKind;
 use crate::timestamp::Timestamp;
 
@@ -33,6 +34,7 @@ pub(super) struct EngineThread {
     network: Network,
     inputs: Inputs,
     jobs: Jobs,
+    progress: ApplyProgress,
     replies: Replies,
     survey: Surveyor,
     transport_faults: TransportFaults,
@@ -57,12 +59,19 @@ struct First {
 }
 
 impl EngineThread {
-    pub(super) fn new(engine: Engine, network: Network, inputs: Inputs, jobs: Jobs) -> Self {
+    pub(super) fn new(
+        engine: Engine,
+        network: Network,
+        inputs: Inputs,
+        jobs: Jobs,
+        progress: ApplyProgress,
+    ) -> Self {
         Self {
             engine,
             network,
             inputs,
             jobs,
+            progress,
             replies: Replies::default(),
             survey: Surveyor::new(Instant::now()),
             transport_faults: TransportFaults::default(),
@@ -79,6 +88,8 @@ impl EngineThread {
             let now = Instant::now();
             let elapsed = now - last_turn;
             last_turn = now;
+            shared.liveness.handle_turn(now);
+            self.engine.handle_progress(self.progress.get());
             self.engine.tick(elapsed, Timestamp::wall_clock());
             for batch in shared.commands.poll(now) {
                 self.engine.propose(batch);

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use super::commands::{BATCH_BYTES, CommandQueue};
 use super::control::{Control, Request};
 use super::events::Events;
 use super::histogram::Histogram;
+use super::liveness::Liveness;
 use super::reads::ReadQueue;
 use super::signal::{Signal, deliver};
 use super::slot::Completion;
@@ -21,7 +22,7 @@ use super::survey::FailureTolerance;
 use crate::backup::{BackupError, BackupInfo, Source};
 use crate::engine::output::{JobResult, SnapshotReport};
 use crate::engine::{Call, Settings};
-use crate::status::{Role, Status};
+use crate::status::{Condition, ConditionKind, Role, Status};
 use crate::storage::{Directory, SharedStore};
 
 /// Each part synchronizes itself. The methods are the operations that need several parts.
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     /// The engine's estimate of the time of the log, as the microseconds of a `Timestamp`.
     pub cluster_time: AtomicU64,
     pub settings: Settings,
+    pub(super) liveness: Liveness,
     pid: Pid,
     engine: Signal,
     /// Each job produces one report, and the engine limits the jobs.
@@ -74,6 +76,7 @@ impl Shared {
             response_times: Histogram::new(),
             failure_tolerance: FailureTolerance::default(),
             cluster_time: AtomicU64::new(0),
+            liveness: Liveness::new(settings.heartbeat_interval(), Instant::now()),
             settings,
             pid,
             engine,
@@ -81,6 +84,15 @@ impl Shared {
             snapshots: Mutex::new(Some(snapshots)),
         };
         (shared, Inputs { signal, requests, reports })
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        !self.stopped.is_set() && self.liveness.is_live(Instant::now())
+    }
+
+    pub(crate) fn announce_shutdown(&self) {
+        let problem = Condition::problem(ConditionKind::Stopping, "the server is about to stop");
+        self.report(JobResult::Conditions(ConditionKind::Stopping, vec![problem]));
     }
 
     pub(crate) fn status(&self) -> Status {

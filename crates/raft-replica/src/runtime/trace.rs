@@ -51,14 +51,16 @@ pub(super) fn event(event: &Event) {
 }
 
 fn raised(condition: &Condition) {
-    use ConditionKind::{Corruption, Diverged, Joining, LoadingSnapshot, SafetyViolation};
+    use ConditionKind::{
+        Corruption, Diverged, Joining, LoadingSnapshot, SafetyViolation, Stopping,
+    };
     let kind = condition.kind;
     match (kind, condition.severity) {
         (Corruption | Diverged | SafetyViolation, _) => {
             error!(target: TARGET, %kind, "{condition}");
         }
         // These two problems are part of an ordinary start.
-        (Joining | LoadingSnapshot, _) | (_, Severity::Notice) => {
+        (Joining | LoadingSnapshot | Stopping, _) | (_, Severity::Notice) => {
             info!(target: TARGET, %kind, "{condition}");
         }
         _ => warn!(target: TARGET, %kind, "{condition}"),

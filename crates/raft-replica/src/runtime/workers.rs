@@ -19,8 +19,8 @@ use crate::engine::{Engine, Settings, Setup};
 use crate::entry::LogEntry;
 use crate::id::{Index, MachineKind};
 use crate::machine::{
-    Applied, Applier, Captured, CapturedSnapshot, DynMachine, FailedCommand, MachineError,
-    Outcomes, Rehearsal, SnapshotCheck, StoredSnapshot,
+    Applied, Applier, ApplyProgress, Captured, CapturedSnapshot, DynMachine, FailedCommand,
+    MachineError, Outcomes, Rehearsal, SnapshotCheck, StoredSnapshot,
 };
 use crate::storage::{
     DiskSpace, Files, History, Incoming, LogMaintenance, Opened, Outgoing, SharedStore, Wal,
@@ -261,6 +261,10 @@ impl<F: Files> ApplyWorker<F> {
             }
         };
         Ok(ApplyResult { report: JobResult::Applied(self.applied()), outcomes })
+    }
+
+    pub(crate) fn progress(&self) -> ApplyProgress {
+        self.applier.progress()
     }
 
     /// Returns the command that made [`run`](Self::run) fail, if this process proposed it.

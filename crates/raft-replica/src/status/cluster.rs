@@ -97,7 +97,7 @@ pub enum CheckError {
     /// A majority needs this server, since these voters are not healthy.
     #[error("a majority needs this server; down or behind: {}", list(.0))]
     Unhealthy(Vec<Pid>),
-    /// The other voters cannot all connect to each other, and a majority needs this server to relay their packets.
+    /// A majority needs this server as a relay, because links between the other voters are down or drop large packets.
     #[error(
         "the other voters reach each other only through this server; repair the network between them"
     )]
@@ -106,6 +106,9 @@ pub enum CheckError {
     /// full.
     #[error("commands would fail without this server, since the disk or the log is full on {}; begin there", list(.0))]
     LowOnSpace(Vec<Pid>),
+    /// A membership change is under way, and its next step may need this server.
+    #[error("a membership change is under way; try again when it is complete")]
+    MembershipChange,
     /// A majority needs all voters, since there are fewer than three.
     #[error("a majority needs this server, since there are fewer than three voters")]
     TooFewVoters,

@@ -112,6 +112,8 @@ condition_kinds! {
     Diverged = "diverged",
     /// A method of the state machine, or a closure that reads it, does not return.
     ApplyStalled = "apply_stalled",
+    /// The state machine applies commands, but much later than that of another server.
+    ApplyLagging = "apply_lagging",
     /// The state machine is loading a snapshot.
     LoadingSnapshot = "loading_snapshot",
     /// Commands wait for a slow snapshot.
@@ -133,6 +135,8 @@ condition_kinds! {
 
     /// The server runs without its [admin socket](crate::admin).
     AdminSocketFailed = "admin_socket_failed",
+    /// The program [announced](crate::Replica::announce_shutdown) that it will stop the server.
+    Stopping = "stopping",
     /// The server has stopped.
     Stopped = "stopped",
 }

@@ -89,9 +89,11 @@ pub(crate) struct Process {
     pub answers: BTreeMap<InquiryId, InquiryResult>,
     /// The last entry that the state machine applied.
     pub applied: Index,
+    /// The slow command that the state machine works on. Its job really runs at once, after the last of them.
+    current_command: Index,
     /// When the engine needs its next turn.
     pub next_turn: Duration,
-    last_turn: Duration,
+    pub last_turn: Duration,
     reports: Vec<JobResult>,
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
@@ -175,6 +177,7 @@ impl Process {
             calls: BTreeMap::new(),
             answers: BTreeMap::new(),
             applied: Index::ZERO,
+            current_command: Index::ZERO,
             next_turn: now,
             last_turn: now,
             reports: Vec::new(),
@@ -195,6 +198,7 @@ impl Process {
     /// Gives the engine a turn, and queues its jobs. Returns the rest of its output.
     pub(crate) fn turn(&mut self, now: Duration, wall_clock: Timestamp) -> Output {
         let engine = &mut self.parts.engine;
+        engine.handle_progress(Index(self.current_command.0.saturating_sub(1)));
         engine.tick(now - self.last_turn, wall_clock);
         for batch in self.commands.poll(self.epoch + now) {
             engine.propose(batch);
@@ -254,6 +258,17 @@ impl Process {
             Worker::LogMaintenance => true,
         };
         self.is_busy[worker as usize]
+    }
+
+    /// Moves on to the next command in the job of the state machine. Returns whether there is one.
+    pub(crate) fn begin_command(&mut self) -> bool {
+        let Some(ApplyJob::Apply(entries)) = self.apply_jobs.front() else { return false };
+        let next = self.current_command.max(self.applied).next();
+        let exists = entries.last().is_some_and(|last| next <= last.id.index);
+        if exists {
+            self.current_command = next;
+        }
+        exists
     }
 
     /// Returns whether the job of a worker writes or reads the whole state.

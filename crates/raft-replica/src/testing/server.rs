@@ -16,6 +16,9 @@ pub(crate) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 pub(crate) const DISK_DELAY: Duration = Duration::from_micros(500);
 pub(crate) const APPLY_DELAY: Duration = Duration::from_micros(20);
 
+/// How often a blocked state machine looks whether the query ended. A test can end it early.
+const QUERY_POLL: Duration = Duration::from_millis(50);
+
 pub(crate) struct Server {
     pub disk: SimulatedDisk,
     /// The configuration file of the next process. It listens at its own url in this file.
@@ -33,6 +36,10 @@ pub(crate) struct Server {
     pub disk_delay: Duration,
     /// How long the state machine takes for a job.
     pub apply_delay: Duration,
+    /// How much longer it takes for each command of a job.
+    pub command_delay: Duration,
+    /// A query blocks the state machine until this time.
+    pub blocked_until: Duration,
     /// How much longer it takes to write or to load a snapshot.
     pub snapshot_delay: Duration,
     /// How long the engine takes to wake up. The inputs of that time share a turn.
@@ -62,6 +69,8 @@ impl Server {
             clock_offset: EPOCH,
             disk_delay: DISK_DELAY,
             apply_delay: APPLY_DELAY,
+            command_delay: Duration::ZERO,
+            blocked_until: Duration::ZERO,
             snapshot_delay: Duration::ZERO,
             turn_delay: Duration::from_micros(10),
             process: None,
@@ -78,6 +87,15 @@ impl Server {
         let delay = if worker == Worker::Apply { self.apply_delay } else { self.disk_delay };
         let is_long = self.process.as_ref().is_some_and(|process| process.copies_state(worker));
         if is_long { delay + self.snapshot_delay } else { delay }
+    }
+
+    /// Returns how long the state machine needs for its next step, unless its job can end now.
+    pub(crate) fn continue_applying(&mut self, now: Duration) -> Option<Duration> {
+        if now < self.blocked_until {
+            return Some(QUERY_POLL);
+        }
+        let is_slow = !self.command_delay.is_zero();
+        (is_slow && self.process.as_mut()?.begin_command()).then_some(self.command_delay)
     }
 
     pub(crate) fn wall_clock(&self, now: Duration) -> Timestamp {

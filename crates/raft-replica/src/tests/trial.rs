@@ -8,7 +8,7 @@
 //! | what happens | `clients`, `retries`, `faults`, `storm`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
-//! | what must happen after them | `recovery`, `health`, `space` |
+//! | what must happen after them | `recovery`, `health`, `space`, `overload` |
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -36,6 +36,7 @@ mod members;
 mod model;
 mod operator;
 mod outcomes;
+mod overload;
 mod probe;
 mod promises;
 mod protocol;
@@ -172,6 +173,9 @@ fn exercise(
         0 => destroy_a_majority(site, random),
         1..4 => await_recovery(site, health::check_idleness),
         4..7 => space::fill_all_disks(site, random),
+        7 => overload::slow_down_commands(site, random),
+        8 => overload::block_leader(site, random),
+        9 => overload::wipe_during_snapshots(site, random),
         _ => {}
     }
     check_reports(site);

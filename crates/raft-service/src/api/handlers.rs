@@ -155,6 +155,12 @@ impl Handlers {
         self.backend.cluster_time()
     }
 
+    /// Sends clients to other servers, and tells the cluster not to count on this one.
+    pub(super) fn begin_drain(&self) {
+        self.drain.request();
+        self.backend.announce_shutdown();
+    }
+
     pub(super) fn ready(&self) -> Result<Response, Failure> {
         if self.drain.is_requested() {
             return Err(Failure::stopping());
@@ -170,6 +176,9 @@ impl Handlers {
     pub(super) fn live(&self) -> Result<Response, Failure> {
         if self.leader.has_replica_stopped() {
             return Err(Failure::stopping());
+        }
+        if !self.backend.is_live() {
+            return Err(Failure::new(Code::Unavailable, "this server hangs; restart it"));
         }
         Ok(response::ok(PLAIN_TEXT, "live\n"))
     }

@@ -18,16 +18,11 @@ const PAUSE_WHILE_NOT_READY: Duration = Duration::from_millis(100);
 /// For how long a successful check counts if the next one hangs.
 const MAX_AGE: Duration = Duration::from_secs(4);
 
-/// For how long a ready server may be behind. All servers apply the same log, so a burst of slow commands sets all of
-/// them back together, and a load balancer would find none ready.
-const MAX_TIME_BEHIND: Duration = Duration::from_secs(15);
-
 #[derive(Debug)]
 pub(super) struct Readiness(Arc<Mutex<Checks>>);
 
 #[derive(Debug, Default)]
 struct Checks {
-    last_success: Option<Instant>,
     ready_until: Option<Instant>,
 }
 
@@ -51,17 +46,7 @@ impl Readiness {
 
 impl Checks {
     fn record(&mut self, result: &Result<(), CheckError>, now: Instant) {
-        let is_ready = match result {
-            Ok(()) => {
-                self.last_success = Some(now);
-                true
-            }
-            Err(CheckError::Behind) if self.is_ready(now) => {
-                self.last_success.is_some_and(|success| now < success + MAX_TIME_BEHIND)
-            }
-            Err(_) => false,
-        };
-        self.ready_until = is_ready.then(|| now + MAX_AGE);
+        self.ready_until = result.is_ok().then(|| now + MAX_AGE);
     }
 
     fn is_ready(&self, now: Instant) -> bool {
@@ -94,29 +79,13 @@ fn keep_checking(
 mod tests {
     use super::*;
 
-    const SECOND: Duration = Duration::from_secs(1);
-
     #[test]
-    fn a_ready_server_may_be_behind_for_a_while() {
-        let start = Instant::now();
-        let mut checks = Checks::default();
-        checks.record(&Ok(()), start);
-        for second in 1..30 {
-            let now = start + second * SECOND;
-            checks.record(&Err(CheckError::Behind), now);
-            assert_eq!(checks.is_ready(now), now < start + MAX_TIME_BEHIND, "{second}");
-        }
-    }
-
-    #[test]
-    fn a_server_that_has_lost_its_majority_is_not_ready_until_it_has_caught_up() {
+    fn a_failed_check_counts_at_once() {
         let now = Instant::now();
         let mut checks = Checks::default();
         checks.record(&Ok(()), now);
-        for error in [CheckError::Unconfirmed, CheckError::Behind] {
-            checks.record(&Err(error), now);
-            assert!(!checks.is_ready(now));
-        }
+        checks.record(&Err(CheckError::Unconfirmed), now);
+        assert!(!checks.is_ready(now));
     }
 
     #[test]

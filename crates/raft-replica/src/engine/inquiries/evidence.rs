@@ -6,12 +6,12 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus::Raft;
-use crate::engine::availability::{Availability, Obstacle, Voters, surplus};
+use crate::engine::availability::{Availability, Obstacle, surplus};
 use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
 use crate::engine::routing::Router;
 use crate::id::{Index, MemberId, Term};
 use crate::machine::Sessions;
-use crate::membership::{Address, Membership, Servers, listed_voters};
+use crate::membership::{Address, Membership, Servers};
 use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
@@ -19,17 +19,10 @@ pub(super) struct Evidence {
     /// The first baseline of the latest leader. It stays fixed, because under load no follower would reach a moving one.
     baseline: Option<Baseline>,
     responses: BTreeMap<MemberId, StatusResponse>,
-    /// The members with which each respondent had no direct connection when it responded.
-    unlinked: BTreeMap<MemberId, Vec<MemberId>>,
 }
 
 impl Evidence {
-    pub(super) fn add(
-        &mut self,
-        from: MemberId,
-        mut response: StatusResponse,
-        unlinked: Vec<MemberId>,
-    ) {
+    pub(super) fn add(&mut self, from: MemberId, mut response: StatusResponse) {
         let term = Term(response.report.term);
         if self.baseline.as_ref().is_none_or(|baseline| baseline.term < term) {
             self.baseline = response.baseline.take();
@@ -37,23 +30,7 @@ impl Evidence {
         let known = self.responses.get(&from);
         if known.is_none_or(|known| known.request.sent <= response.request.sent) {
             self.responses.insert(from, response);
-            self.unlinked.insert(from, unlinked);
         }
-    }
-
-    /// Adds the broken links that came with the responses. The router believes the last packet of each member, which
-    /// may be old, for example if its relay was paused.
-    pub(super) fn with_reported_links(&self, availability: &Availability) -> Availability {
-        let mut availability = availability.clone();
-        for (&member, unlinked) in &self.unlinked {
-            availability.broken_links.extend(unlinked.iter().map(|&other| (member, other)));
-        }
-        // A member reports only on those that its log names, so two that are behind may know nothing of each other.
-        let behind = self.responses.keys().copied().filter(|id| self.capability(*id).is_none());
-        for member in behind.clone() {
-            availability.broken_links.extend(behind.clone().map(|other| (member, other)));
-        }
-        availability
     }
 
     /// Drops the responses of disconnected members, and those to requests before `oldest`: this process may have paused.
@@ -78,10 +55,17 @@ impl Evidence {
         })
     }
 
-    pub(super) fn ready(&self, local: &Status, raft: &Raft) -> Result<(), CheckError> {
+    /// Checks that this server is healthy in its listed role, and showed the `needed` capability.
+    pub(super) fn ready(
+        &self,
+        needed: Capability,
+        local: &Status,
+        raft: &Raft,
+    ) -> Result<(), CheckError> {
+        let is_serving = self.responses.get(&raft.id()).is_some_and(|own| own.is_serving);
         if local.problem().is_some() || self.confirmed().is_none() {
             Err(unconfirmed(local))
-        } else if !self.is_healthy(raft.id()) {
+        } else if !is_serving || self.capability(raft.id()) < Some(needed) {
             Err(CheckError::Behind)
         } else if !raft.committed_membership().has_listed_role(raft.id()) {
             Err(CheckError::OtherRole)
@@ -90,32 +74,45 @@ impl Evidence {
         }
     }
 
-    /// Checks that the cluster would work without this server, now and after the next step of a membership change. The
-    /// leader may take that step before it notices the stop.
+    /// Checks that the cluster would work without the member `own`.
     pub(super) fn can_stop(
         &self,
         local: &Status,
         own: MemberId,
-        membership: &Membership,
         availability: &Availability,
-        is_reachable: impl Fn(MemberId) -> bool,
     ) -> Result<(), CheckError> {
-        let voters = &self.confirmed().ok_or_else(|| unconfirmed(local))?.voters;
-        check_without(own, voters, self.respondents(), availability, |id| self.is_healthy(id))?;
-
-        for next in next_voters(voters, membership, is_reachable) {
-            // A learner is promoted only once it works, and its response may still be on the way.
-            let promoted =
-                next.iter().find(|(pid, _)| !voters.contains_key(pid)).map(|(_, id)| *id);
-            let works = |id| id == own || Some(id) == promoted || self.is_healthy(id);
-            let mut present = self.respondents();
-            present.extend(promoted);
-            let is_possible = availability.check(&next, &present, works).is_ok();
-            if is_possible {
-                check_without(own, &next, present, availability, works)?;
-            }
+        let Baseline { voters, is_changing, .. } =
+            self.confirmed().ok_or_else(|| unconfirmed(local))?;
+        // The leader could take the next step before it notices the stop.
+        if *is_changing {
+            return Err(CheckError::MembershipChange);
         }
-        Ok(())
+        if surplus(voters, |id| id != own).is_none() {
+            return Err(CheckError::TooFewVoters);
+        }
+        let mut present = self.respondents();
+        present.remove(&own);
+        let availability =
+            Availability { broken_links: self.unproven_links(), ..availability.clone() };
+        let verdict = availability.check(voters, &present, |id| self.is_healthy(id));
+        verdict.map_err(|obstacle| match obstacle {
+            Obstacle::Unhealthy => {
+                let unhealthy = voters.iter().filter(|&(_, &id)| id != own && !self.is_healthy(id));
+                CheckError::Unhealthy(unhealthy.map(|(pid, _)| *pid).collect())
+            }
+            Obstacle::Disconnected => CheckError::OnlyRelay,
+            Obstacle::LowOnSpace(voters) => CheckError::LowOnSpace(voters),
+        })
+    }
+
+    /// Returns each pair of respondents where the first received no probe from the second.
+    fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
+        let mut links = BTreeSet::new();
+        for (&member, response) in &self.responses {
+            let unheard = self.responses.keys().filter(|id| !response.probed_by.contains(id));
+            links.extend(unheard.map(|&other| (member, other)));
+        }
+        links
     }
 
     pub(super) fn failure_tolerance(&self, availability: &Availability) -> Option<usize> {
@@ -209,57 +206,6 @@ impl Evidence {
     }
 }
 
-/// Checks that a cluster with these voters would work without the member `own`.
-fn check_without(
-    own: MemberId,
-    voters: &Voters,
-    mut present: BTreeSet<MemberId>,
-    availability: &Availability,
-    works: impl Fn(MemberId) -> bool,
-) -> Result<(), CheckError> {
-    if surplus(voters, |id| id != own).is_none() {
-        return Err(CheckError::TooFewVoters);
-    }
-    present.remove(&own);
-    let verdict = availability.check(voters, &present, &works);
-    verdict.map_err(|obstacle| match obstacle {
-        Obstacle::Unhealthy => {
-            let unhealthy = voters.iter().filter(|&(_, &id)| id != own && !works(id));
-            CheckError::Unhealthy(unhealthy.map(|(pid, _)| *pid).collect())
-        }
-        Obstacle::Disconnected => CheckError::OnlyRelay,
-        Obstacle::LowOnSpace(voters) => CheckError::LowOnSpace(voters),
-    })
-}
-
-/// Returns the sets of voters that one step towards the target can lead to. The leader takes away a working voter only
-/// after all promotions.
-fn next_voters(
-    voters: &Voters,
-    membership: &Membership,
-    is_reachable: impl Fn(MemberId) -> bool,
-) -> Vec<Voters> {
-    let listed: Vec<Pid> = listed_voters(&membership.target).collect();
-    let missing: Vec<Pid> =
-        listed.iter().copied().filter(|pid| !voters.contains_key(pid)).collect();
-    let mut sets = Vec::new();
-    for &pid in &missing {
-        if let Some(id) = membership.member_at(pid).filter(|id| is_reachable(*id)) {
-            let mut after_promotion = voters.clone();
-            after_promotion.insert(pid, id);
-            sets.push(after_promotion);
-        }
-    }
-    if missing.is_empty() && !listed.is_empty() {
-        for pid in voters.keys().filter(|pid| !listed.contains(pid)) {
-            let mut after_removal = voters.clone();
-            after_removal.remove(pid);
-            sets.push(after_removal);
-        }
-    }
-    sets
-}
-
 fn unconfirmed(local: &Status) -> CheckError {
     local.problem().cloned().map_or(CheckError::Unconfirmed, CheckError::Problem)
 }
@@ -267,10 +213,7 @@ fn unconfirmed(local: &Status) -> CheckError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::membership::target::with_target;
     use crate::engine::packet::{InquiryId, StatusRequest};
-    use crate::membership::Suffrage;
-    use crate::membership::tests::{servers, voters};
     use crate::status::{Role, ServerReport};
 
     const RECENT: u64 = 7;
@@ -278,11 +221,17 @@ mod tests {
     /// Returns the response of a member that wrote and applied the log up to an index.
     fn response(term: u64, applied: u64) -> StatusResponse {
         StatusResponse {
-            request: StatusRequest { inquiry: InquiryId(0), sent: Duration::ZERO, goal: None },
+            request: StatusRequest {
+                inquiry: InquiryId(0),
+                sent: Duration::ZERO,
+                goal: None,
+                probes_links: false,
+            },
             baseline: None,
             version: 0,
             is_serving: true,
             contacts: BTreeMap::new(),
+            probed_by: [1, 2, 3].map(MemberId).into(),
             report: ServerReport {
                 role: Role::Follower,
                 term,
@@ -294,84 +243,22 @@ mod tests {
         }
     }
 
-    /// Returns the responses of some members that are up to date. Member 1 leads term 2, with the voters up to `last`.
-    fn evidence(last: u32, respondents: &[u64]) -> Evidence {
-        let voters = (1..=last).map(|pid| (Pid::new(pid), MemberId(pid.into()))).collect();
-        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters };
-        let mut evidence = Evidence { baseline: Some(baseline), ..Evidence::default() };
-        for &member in respondents {
-            evidence.add(MemberId(member), response(2, RECENT), Vec::new());
-        }
-        evidence
-    }
-
-    fn ask(evidence: &Evidence, own: u64, membership: &Membership) -> Result<(), CheckError> {
-        let local = Status::new(Role::Follower);
-        let availability = evidence.with_reported_links(&Availability::default());
-        evidence.can_stop(&local, MemberId(own), membership, &availability, |_| true)
-    }
-
-    /// Asks whether member 1 can stop, if the members 2 and 3 respond like this.
+    /// Asks whether member 1, which leads term 2, can stop if the members 2 and 3 respond like this.
     fn can_stop(others: [StatusResponse; 2]) -> Result<(), CheckError> {
-        let mut evidence = evidence(3, &[1]);
+        let voters = (1..=3).map(|pid| (Pid::new(pid), MemberId(pid.into()))).collect();
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters, is_changing: false };
+        let mut evidence = Evidence { baseline: Some(baseline), ..Evidence::default() };
+        evidence.add(MemberId(1), response(2, RECENT));
         for (member, response) in (2..).zip(others) {
-            evidence.add(MemberId(member), response, Vec::new());
+            evidence.add(MemberId(member), response);
         }
-        ask(&evidence, 1, &voters(&[1, 2, 3]))
+        evidence.can_stop(&Status::new(Role::Leader), MemberId(1), &Availability::default())
     }
 
     #[test]
-    fn a_learner_cannot_stop_if_the_quorum_needs_it_after_its_promotion() {
-        let verdict_if_listed_as = |suffrage| {
-            let mut membership = voters(&[1, 2]);
-            membership.members.get_mut(&MemberId(2)).unwrap().suffrage = Suffrage::Learner;
-            membership.target.get_mut(&Pid::new(2)).unwrap().suffrage = suffrage;
-            ask(&evidence(1, &[1]), 2, &membership)
-        };
-        assert_eq!(verdict_if_listed_as(Suffrage::Learner), Ok(()));
-        assert_eq!(verdict_if_listed_as(Suffrage::Voter), Err(CheckError::TooFewVoters));
-    }
-
-    #[test]
-    fn the_only_relay_of_a_learner_cannot_stop_before_its_promotion() {
-        let mut evidence = evidence(3, &[1, 2, 3]);
-        let growing = voters(&[1, 2, 3, 4]);
-        assert_eq!(ask(&evidence, 3, &growing), Ok(()));
-        for member in [1, 2] {
-            evidence.add(MemberId(member), response(2, RECENT), vec![MemberId(4)]);
-        }
-        assert_eq!(ask(&evidence, 3, &growing), Err(CheckError::OnlyRelay));
-
-        let local = Status::new(Role::Follower);
-        let availability = evidence.with_reported_links(&Availability::default());
-        let is_reachable = |id| id != MemberId(4);
-        let verdict = evidence.can_stop(&local, MemberId(3), &growing, &availability, is_reachable);
-        assert_eq!(verdict, Ok(()), "a learner that is down is not promoted");
-    }
-
-    #[test]
-    fn a_voter_cannot_stop_if_the_quorum_needs_it_after_a_removal() {
-        let towards = |target| with_target(&voters(&[1, 2, 3]), servers(target));
-        let complete = evidence(3, &[1, 2, 3]);
-        assert_eq!(ask(&complete, 3, &towards(&[2, 3])), Err(CheckError::TooFewVoters));
-        assert_eq!(ask(&complete, 1, &towards(&[2, 3])), Ok(()));
-        assert_eq!(ask(&complete, 3, &towards(&[2, 3, 4])), Ok(()), "server 4 must join first");
-        let verdict = ask(&evidence(3, &[1, 2, 4]), 4, &towards(&[2, 3]));
-        assert_eq!(verdict, Ok(()), "the removal waits for server 3 anyway");
-    }
-
-    #[test]
-    fn two_members_without_a_log_are_no_chain_of_relays() {
-        let verdict_if_learners_have = |applied| {
-            let mut evidence = evidence(3, &[1]);
-            evidence.add(MemberId(2), response(2, RECENT), vec![MemberId(3), MemberId(4)]);
-            evidence.add(MemberId(3), response(2, RECENT), vec![MemberId(2), MemberId(5)]);
-            evidence.add(MemberId(4), response(2, applied), Vec::new());
-            evidence.add(MemberId(5), response(2, applied), Vec::new());
-            ask(&evidence, 1, &voters(&[1, 2, 3]))
-        };
-        assert_eq!(verdict_if_learners_have(RECENT), Ok(()));
-        assert_eq!(verdict_if_learners_have(0), Err(CheckError::OnlyRelay));
+    fn a_link_counts_only_if_probes_crossed_it_in_both_directions() {
+        let unheard = StatusResponse { probed_by: vec![MemberId(1)], ..response(2, RECENT) };
+        assert_eq!(can_stop([response(2, RECENT), unheard]), Err(CheckError::OnlyRelay));
     }
 
     #[test]

@@ -84,6 +84,11 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
+    /// Returns whether this leader's canary expired without a step. Any further step then needs new evidence.
+    pub(super) fn is_stuck(&self, raft: &Raft) -> bool {
+        self.canary.is_some_and(|it| it.entry.term == raft.term() && it.age >= it.lifetime)
+    }
+
     /// Returns what a leader does next.
     pub(super) fn decide(
         &self,

@@ -82,11 +82,6 @@ impl Compaction {
         self.latest.is_some_and(|latest| latest.shares_file_with(snapshot))
     }
 
-    /// Returns the latest snapshot, unless another one will soon replace it.
-    pub(super) fn sendable(&self) -> Option<SnapshotId> {
-        self.latest.filter(|_| !self.is_writing())
-    }
-
     /// Returns the size of the committed entries that the next snapshot would replace.
     pub(in crate::engine) fn committed_bytes(&self) -> usize {
         self.committed_bytes
@@ -208,13 +203,13 @@ mod tests {
             assert_eq!(compaction.poll_capture(), begins);
         }
         compaction.handle_written(snapshot(2, 40), 0);
-        assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));
+        assert_eq!(compaction.latest(), Some(snapshot(2, 40)));
     }
 
     #[test]
     fn reports_about_an_older_snapshot_do_not_affect_the_latest() {
         let mut compaction = after(snapshot(2, 40));
         compaction.handle_written(snapshot(1, 40), 0);
-        assert_eq!(compaction.sendable(), Some(snapshot(2, 40)));
+        assert_eq!(compaction.latest(), Some(snapshot(2, 40)));
     }
 }

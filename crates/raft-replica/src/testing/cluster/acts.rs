@@ -43,6 +43,12 @@ impl<M: Machine> Cluster<M> {
                 }
                 self.plan_turn(pid);
             }
+            Act::Work(start, Worker::Apply) if start == server.starts => {
+                match server.continue_applying(now) {
+                    Some(delay) => self.agenda.plan(delay, (pid, act)),
+                    None => self.work(pid, Worker::Apply),
+                }
+            }
             Act::Work(start, worker) if start == server.starts => self.work(pid, worker),
             Act::Receive(..) | Act::Turn | Act::Work(..) => {}
         }

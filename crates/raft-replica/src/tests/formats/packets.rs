@@ -19,7 +19,14 @@ fn packets_keep_their_encoding() {
     let mut lines = String::new();
     let levels = {
         use Fitness::*;
-        all_variants([Stopping, LogFull, Diverged, Stalled, LowOnSpace, Fit { priority: 9 }])
+        all_variants([
+            Stopping,
+            LogFull,
+            Diverged,
+            Unhealthy { has_space: true },
+            LowOnSpace,
+            Fit { priority: 9 },
+        ])
     };
     for (content, fitness) in contents().into_iter().zip(levels.into_iter().cycle()) {
         let packet = Packet {
@@ -59,6 +66,7 @@ fn contents() -> Vec<Content> {
         Content::Deadline(Deadline { time: Timestamp(1), after: Index(2) }),
         Content::SetTarget(SetTarget { replaces: 1, servers: membership().target }),
         Content::JoinRequest(join),
+        Content::LinkProbe(Slice("padding".into())),
     ];
     all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: Term(8), body })));
     all.extend(proposals().into_iter().map(Content::Proposal));
@@ -143,14 +151,24 @@ fn conditions() -> Vec<Condition> {
 
 fn inquiries() -> impl Iterator<Item = Content> {
     use Role::*;
-    let request =
-        |goal| StatusRequest { inquiry: InquiryId(1), sent: Duration::new(2, 3), goal: Some(goal) };
+    let request = |goal| StatusRequest {
+        inquiry: InquiryId(1),
+        sent: Duration::new(2, 3),
+        goal: Some(goal),
+        probes_links: true,
+    };
     let response = move |role| StatusResponse {
         request: request(Goal::Canary),
-        baseline: Some(Baseline { term: Term(4), index: Index(5), voters: [(PID, MEMBER)].into() }),
+        baseline: Some(Baseline {
+            term: Term(4),
+            index: Index(5),
+            voters: [(PID, MEMBER)].into(),
+            is_changing: false,
+        }),
         version: 6,
         is_serving: true,
         contacts: [(PID, Duration::new(7, 8))].into(),
+        probed_by: vec![MemberId(0xa5)],
         report: ServerReport {
             role,
             term: 9,

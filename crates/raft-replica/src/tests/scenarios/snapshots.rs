@@ -130,7 +130,8 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
         cluster.server(server).snapshot_delay = seconds(20);
     }
     cluster.load(&[ONE], seconds(3));
-    assert_eq!(cluster.problem_kind(ONE), Some(Kind::SnapshotOverdue));
+    assert_eq!(cluster.warnings(ONE), [(Kind::SnapshotOverdue, vec![])]);
+    assert_eq!(cluster.problem(ONE), None);
     cluster.load(&[ONE], seconds(12));
     cluster.assert_status(ONE, "snapshots fail or take too long");
     assert_eq!(cluster.problem(ONE), None);
@@ -179,10 +180,10 @@ fn a_leader_that_cannot_send_its_snapshot_transfers_to_a_follower_that_needs_non
         cluster.run(seconds(3));
         cluster.server(ONE).disk_delay = FOREVER;
         cluster.repair();
-        // The snapshot is overdue after a minute.
+        // The read counts as stalled after a minute.
         cluster.run_until(seconds(70), |cluster| cluster.problem(ONE).is_some());
-        // The leader waits 200 ms before it hands over.
-        cluster.run(millis(300));
+        // The leader waits 5 s before it hands over.
+        cluster.run(seconds(6));
         assert_ne!(cluster.leader(), Some(ONE));
         cluster.assert_reads(behind, 0..200);
     }

@@ -48,6 +48,9 @@ enum Fault {
     ReadOutage,
     FailingSnapshots,
     SlowSnapshots,
+    SlowCommands,
+    /// A query blocks the state machine, for a while or until the cure.
+    BlockedQuery,
     /// The snapshot or the database of a running server becomes corrupt.
     Rot,
     /// The state machine fails to load a snapshot, as if its memory were too small.
@@ -77,7 +80,7 @@ const DISRUPTIONS: [Fault; 16] = [
 ];
 
 /// Most seeds also enable some of these faults. They last longer, so that the others hit a server that is already ill.
-const AILMENTS: [Fault; 11] = [
+const AILMENTS: [Fault; 13] = [
     Fault::FullDisk,
     Fault::SmallDisk,
     Fault::CrowdedDisk,
@@ -85,6 +88,8 @@ const AILMENTS: [Fault; 11] = [
     Fault::FailedWriteback,
     Fault::ReadOutage,
     Fault::SlowSnapshots,
+    Fault::SlowCommands,
+    Fault::BlockedQuery,
     Fault::Rot,
     Fault::FailingSnapshots,
     Fault::SmallMachine,
@@ -227,6 +232,8 @@ impl Faults {
             | Fault::ReadOutage
             | Fault::FailingSnapshots
             | Fault::SlowSnapshots
+            | Fault::SlowCommands
+            | Fault::BlockedQuery
             | Fault::SmallMachine => {
                 for pid in victims {
                     self.afflict(site, pid, fault);
@@ -249,7 +256,12 @@ impl Faults {
         self.lasting.insert((pid, fault));
         let takes_no_space = matches!(
             fault,
-            Fault::Hang | Fault::SlowSnapshots | Fault::SmallMachine | Fault::Divergence
+            Fault::Hang
+                | Fault::SlowSnapshots
+                | Fault::SlowCommands
+                | Fault::BlockedQuery
+                | Fault::SmallMachine
+                | Fault::Divergence
         );
         if !takes_no_space {
             site.checks.borrow_mut().outcomes.may_lack_space.insert(pid);
@@ -275,6 +287,13 @@ impl Faults {
             }
             Fault::SlowSnapshots => {
                 cluster.server(pid).snapshot_delay = Duration::from_millis(1 << random.u8(6..15));
+            }
+            Fault::SlowCommands => {
+                cluster.server(pid).command_delay = Duration::from_millis(1 << random.u8(3..12));
+            }
+            Fault::BlockedQuery => {
+                let time = Duration::from_millis(1 << random.u8(8..20));
+                cluster.server(pid).blocked_until = cluster.now() + time;
             }
             _ => renew(site, pid, fault),
         }
@@ -387,6 +406,8 @@ impl Faults {
             cluster.server(pid).clock_offset = site.epoch;
         }
         cluster.server(pid).snapshot_delay = Duration::ZERO;
+        cluster.server(pid).command_delay = Duration::ZERO;
+        cluster.server(pid).blocked_until = Duration::ZERO;
         cluster.repair_disk(pid);
         change_machine(cluster, pid, |content| {
             content.flaw.set(Flaw::None);

@@ -119,10 +119,20 @@ pub(super) fn check_idleness(site: &mut Site) -> Verdict {
 
 /// Returns whether a server should not lead.
 pub(super) fn is_unfit(status: &Status) -> bool {
-    let problem = status.problem().map(|problem| problem.kind);
-    matches!(problem, Some(ConditionKind::Diverged | ConditionKind::SnapshotOverdue))
+    status.problem().is_some_and(|problem| problem.kind == ConditionKind::Diverged)
         || status.has(ConditionKind::DiskAlmostFull)
         || status.has(ConditionKind::LogFull)
+}
+
+/// Returns whether the disk or the state machine of a server keeps it from serving.
+pub(super) fn is_blocked(status: &Status) -> bool {
+    use ConditionKind::{ApplyLagging, ApplyStalled, DiskStalled, LoadingSnapshot, WriteFailed};
+    status.problem().is_some_and(|problem| {
+        matches!(
+            problem.kind,
+            ApplyLagging | ApplyStalled | DiskStalled | LoadingSnapshot | WriteFailed
+        )
+    })
 }
 
 fn outlasts_faults(condition: &Condition, site: &Site, pid: Pid) -> bool {

@@ -1,6 +1,7 @@
 //! Checks that `ready` and `cluster_status` claim nothing without evidence from a server.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft_cluster::Pid;
 
@@ -27,6 +28,8 @@ struct Inquiry {
     question: Question,
     /// The last entry that was committed anywhere before the question.
     committed: Index,
+    /// When the server stops waiting for evidence.
+    deadline: Duration,
 }
 
 /// Asks a running server a question.
@@ -34,10 +37,19 @@ pub(super) fn begin(site: &mut Site, server: Pid, question: Question) -> Inquiry
     let timeout = site.cluster.settings.election_timeouts(4);
     site.cluster.wake(server);
     let machine = site.cluster.server(server);
-    let id = machine.process.as_mut().unwrap().parts.engine.inquire(question, timeout);
+    let process = machine.process.as_mut().unwrap();
+    let id = process.parts.engine.inquire(question, timeout);
+    let deadline = process.last_turn + timeout;
     let Checks { inquiries, model, .. } = &mut *site.checks.borrow_mut();
     let committed = model.index;
-    inquiries.open.push(Inquiry { server, start: machine.starts, id, question, committed });
+    inquiries.open.push(Inquiry {
+        server,
+        start: machine.starts,
+        id,
+        question,
+        committed,
+        deadline,
+    });
     id
 }
 
@@ -89,7 +101,11 @@ impl Inquiry {
         let engine = &process.parts.engine;
         let raft = engine.raft();
         let is_removed = model.membership.removed.contains(&raft.id());
-        let is_ready = process.applied >= self.committed
+        // A backlog is tolerated only after the full wait, and only in the state machine.
+        let has_backlog = cluster.now() >= self.deadline
+            && raft.durable() >= self.committed
+            && engine.status().problem().is_none();
+        let is_ready = (process.applied >= self.committed || has_backlog)
             && (is_removed || model.session(engine.session()).is_some())
             && !model.is_marked_by(raft.id(), raft.commit())
             && raft.committed_membership().has_listed_role(raft.id())

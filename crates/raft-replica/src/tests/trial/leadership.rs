@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::health::is_unfit;
+use super::health::{is_blocked, is_unfit};
 use super::*;
 use crate::consensus::{Body, Message};
 use crate::engine::packet::{Content, Fitness, Packet};
@@ -15,6 +15,9 @@ const LIMIT: u32 = 60;
 
 /// For how many election timeouts a follower must not announce its priority after a start.
 const PROBATION: u32 = 20;
+
+/// For how many election timeouts a blocked leader waits before its first attempt. Each attempt doubles that.
+const FIRST_PAUSE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct Handovers {
@@ -27,10 +30,15 @@ pub(super) struct Handovers {
 }
 
 /// The history of one process.
+#[derive(Default)]
 struct Career {
     started: Duration,
     has_led: bool,
     has_led_while_unfit: bool,
+    is_transferring: bool,
+    attempts: u32,
+    /// How many samples in a row found it leading while blocked, beside a fit voter.
+    blocked_samples: u32,
 }
 
 impl Handovers {
@@ -42,9 +50,15 @@ impl Handovers {
     fn check_reasons(&mut self, cluster: &Journals, pid: Pid, packets: &[(Pid, Packet)]) {
         let engine = &cluster.process(pid).unwrap().parts.engine;
         let raft = engine.raft();
-        let new = Career { started: cluster.now(), has_led: false, has_led_while_unfit: false };
+        let new = Career { started: cluster.now(), ..Career::default() };
         let career = self.careers.entry(engine.session()).or_insert(new);
         career.has_led |= raft.is_leader();
+        let is_transferring = raft.is_leader() && !raft.accepts_proposals();
+        career.attempts += u32::from(is_transferring && !career.is_transferring);
+        career.is_transferring = is_transferring;
+        if !raft.is_leader() {
+            career.blocked_samples = 0;
+        }
         // The checks see a process only from its first turn on.
         let is_new =
             cluster.now() < career.started + cluster.settings.election_timeouts(PROBATION - 1);
@@ -79,6 +93,20 @@ impl Handovers {
             self.overdue_samples = 0;
         }
         assert!(self.overdue_samples < LIMIT, "server {leader} keeps leading: {cluster:#?}");
+
+        let session = cluster.process(leader).unwrap().parts.engine.session();
+        let Some(career) = self.careers.get_mut(&session) else { return };
+        if is_blocked(&cluster.status(leader).unwrap()) && has_fit_voter(cluster, leader) {
+            career.blocked_samples += 1;
+        } else {
+            career.blocked_samples = 0;
+        }
+        // The earlier pauses add up to less than the current one.
+        let limit = LIMIT + 2 * (FIRST_PAUSE << career.attempts.min(16));
+        assert!(
+            career.blocked_samples < limit,
+            "server {leader} leads while blocked: {cluster:#?}"
+        );
     }
 }
 
@@ -102,10 +130,11 @@ pub(super) fn elect_unfit_servers(site: &mut Site) {
 }
 
 fn should_hand_over(cluster: &Journals, leader: Pid) -> bool {
+    is_unfit(&cluster.status(leader).unwrap()) && has_fit_voter(cluster, leader)
+}
+
+pub(super) fn has_fit_voter(cluster: &Journals, leader: Pid) -> bool {
     let status = cluster.status(leader).unwrap();
-    if !is_unfit(&status) {
-        return false;
-    }
     let membership = cluster.raft(leader).unwrap().log().membership();
     cluster.rafts().any(|(pid, raft)| {
         let is_connected = cluster.reaches(leader, pid) && cluster.reaches(pid, leader);

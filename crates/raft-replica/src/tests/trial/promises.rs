@@ -16,7 +16,7 @@ use crate::consensus::Raft;
 use crate::testing::server::{APPLY_DELAY, DISK_DELAY};
 use crate::tests::journal::Command;
 
-/// How many election timeouts a promise may take. A hanging snapshot takes 120 of them to notice.
+/// How many election timeouts a promise may take. A hanging read of a snapshot takes 120 of them to notice.
 pub(super) const LIMIT: u32 = 200;
 
 /// Some servers, with the start numbers of their processes.

@@ -11,7 +11,7 @@ use crate::testing::server::DISK_DELAY;
 
 /// The conditions that affect a single server. A lasting fault may show only after the stop, and
 /// `can_stop` promises nothing in that case.
-const OWN_TROUBLES: [ConditionKind; 9] = [
+const OWN_TROUBLES: [ConditionKind; 10] = [
     ConditionKind::DiskAlmostFull,
     ConditionKind::LogFull,
     ConditionKind::DiskStalled,
@@ -19,6 +19,7 @@ const OWN_TROUBLES: [ConditionKind; 9] = [
     ConditionKind::Corruption,
     ConditionKind::Diverged,
     ConditionKind::ApplyStalled,
+    ConditionKind::ApplyLagging,
     ConditionKind::SnapshotOverdue,
     ConditionKind::SnapshotFailed,
 ];

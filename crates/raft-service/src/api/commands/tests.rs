@@ -201,6 +201,12 @@ impl Backend for Cluster {
         unreachable!()
     }
 
+    fn is_live(&self) -> bool {
+        true
+    }
+
+    fn announce_shutdown(&self) {}
+
     fn barrier(&self) -> Pending<()> {
         unreachable!()
     }

@@ -1,0 +1,154 @@
+//! One cause never takes all servers out, and a server with a cause of its own makes way for the others.
+
+use super::*;
+use crate::engine::output::JobResult;
+use crate::id::Term;
+use crate::status::{CheckError, Condition};
+
+#[test]
+fn slow_commands_leave_all_servers_ready() {
+    for (count, delay) in [(200, millis(150)), (8, seconds(3))] {
+        let mut cluster = Scenario::new(3);
+        for pid in ALL {
+            cluster.server(pid).command_delay = delay;
+        }
+        cluster.submit_all(ONE, 0..count);
+        cluster.run(millis(10));
+        while cluster.count(ONE) < count as usize {
+            for pid in ALL {
+                assert_eq!(cluster.ready(pid), Ok(()), "{cluster:#?}");
+            }
+        }
+        assert!(cluster.now() > seconds(20));
+        assert_eq!(cluster.term(ONE), Term(1));
+    }
+}
+
+#[test]
+fn a_command_that_never_returns_is_a_problem_on_all_servers() {
+    let mut cluster = Scenario::new(3);
+    for pid in ALL {
+        cluster.server(pid).command_delay = FOREVER;
+    }
+    cluster.submit(ONE, 0);
+    cluster.run(seconds(16));
+    assert_eq!(ALL.map(|pid| cluster.unready(pid).kind), [Kind::ApplyStalled; 3]);
+}
+
+#[test]
+fn restarted_servers_are_not_ready_before_they_have_replayed_their_logs() {
+    let mut cluster = Scenario::new(3);
+    cluster.write(ONE, 0..100);
+    for pid in ALL {
+        cluster.server(pid).command_delay = millis(100);
+    }
+    cluster.restart(&ALL);
+    cluster.run(seconds(3));
+    assert_eq!(cluster.ready(TWO), Err(CheckError::Behind));
+    cluster.run(seconds(10));
+    assert_eq!(cluster.ready(TWO), Ok(()));
+}
+
+#[test]
+fn a_leader_that_a_query_blocks_hands_over() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(ONE).blocked_until = FOREVER;
+    cluster.write(TWO, [0]);
+    cluster.run(seconds(7));
+    assert_eq!(cluster.problem_kind(ONE), Some(Kind::ApplyStalled));
+    assert!(cluster.leader().is_some_and(|leader| leader != ONE), "{cluster:#?}");
+}
+
+#[test]
+#[ignore = "slow; `.ci/run` runs it"]
+fn slow_queries_that_follow_the_leader_cause_no_loop_of_handovers() {
+    for (query_seconds, handovers) in [(3, 0), (15, 6)] {
+        let mut cluster = Scenario::new(3);
+        for _ in 0..20 {
+            let leader = cluster.leader().unwrap();
+            cluster.server(leader).blocked_until = cluster.now() + seconds(query_seconds);
+            cluster.submit(leader, 0);
+            cluster.run(seconds(query_seconds + 1));
+        }
+        // Each server hands over after 5 s, later after 10 s, and would then wait for 20 s.
+        assert!(cluster.term(ONE) <= Term(1 + handovers), "{cluster:#?}");
+    }
+}
+
+#[test]
+fn a_preferred_leader_does_not_lead_while_its_state_machine_lags() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(THREE).leader_priority = 1;
+    cluster.restart(&[THREE]);
+    cluster.until(|it| it.leader() == Some(THREE));
+    cluster.server(THREE).command_delay = millis(300);
+    let mut leaders = vec![THREE];
+    for id in 0..600 {
+        cluster.submit(ONE, id);
+        cluster.run(millis(100));
+        leaders.extend(cluster.leader());
+    }
+    leaders.dedup();
+    assert_eq!(cluster.problem_kind(THREE), Some(Kind::ApplyLagging));
+    assert!(matches!(leaders[..], [THREE, ONE | TWO]), "{leaders:?}");
+
+    cluster.server(THREE).command_delay = Duration::ZERO;
+    cluster.until(|it| it.leader() == Some(THREE));
+}
+
+#[test]
+fn a_wiped_server_rejoins_while_snapshots_run_back_to_back() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.write(ONE, 0..200);
+    cluster.run(seconds(1));
+    for pid in [ONE, TWO] {
+        cluster.server(pid).snapshot_delay = seconds(30);
+        cluster.request_snapshot(pid);
+    }
+    cluster.wipe(THREE);
+    cluster.start(THREE);
+    for _ in 0..10 {
+        cluster.run(seconds(1));
+        cluster.request_snapshot(ONE);
+    }
+    assert_eq!(cluster.ready(THREE), Ok(()), "{cluster:#?}");
+    assert_eq!(cluster.term(ONE), Term(1));
+}
+
+#[test]
+fn the_leader_cannot_stop_if_the_others_exchange_only_small_packets() {
+    let mut cluster = Scenario::new(3);
+    cluster.observer = Some(Box::new(|_, from, packets| {
+        packets.retain(|(to, packet)| from == ONE || *to == ONE || packet.encode().len() < 1_400);
+    }));
+    assert_eq!(cluster.can_stop(ONE), Err(CheckError::OnlyRelay));
+    assert_eq!(cluster.can_stop(TWO), Ok(()));
+}
+
+#[test]
+fn no_server_can_stop_while_another_one_is_about_to() {
+    let mut cluster = Scenario::new(3);
+    let engine = &mut cluster.server(THREE).process.as_mut().unwrap().parts.engine;
+    let problem = Condition::problem(Kind::Stopping, "the program drains its clients");
+    engine.handle_report(JobResult::Conditions(Kind::Stopping, vec![problem]));
+    assert_eq!(cluster.can_stop(TWO), Err(CheckError::Unhealthy(vec![THREE])));
+
+    cluster.shutdown(ONE);
+    cluster.run(millis(100));
+    assert_eq!(cluster.leader(), Some(TWO));
+}
+
+#[test]
+fn a_membership_change_forbids_a_stop_until_it_is_stuck() {
+    let mut cluster = Scenario::new(3);
+    // Server 4 never starts.
+    cluster.reconfigure(ONE, [ONE, TWO, THREE, FOUR]);
+    cluster.run(millis(100));
+    assert_eq!(cluster.can_stop(TWO), Err(CheckError::MembershipChange));
+
+    for pid in [TWO, ONE, THREE] {
+        cluster.run(seconds(5));
+        assert_eq!(cluster.can_stop(pid), Ok(()), "{cluster:#?}");
+        cluster.restart(&[pid]);
+    }
+}
