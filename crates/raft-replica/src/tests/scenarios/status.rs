@@ -113,7 +113,8 @@ fn no_server_can_stop_right_after_another_one_has_failed() {
             assert_eq!(cluster.can_stop(asked), Ok(()));
             fault(&mut cluster, victim);
             assert!(cluster.can_stop(asked).is_err(), "fault {number} of server {victim}");
-            cluster.run(seconds(5));
+            // An unhealthy leader hands over meanwhile.
+            cluster.run(seconds(8));
             assert_eq!(cluster.can_stop(asked), Err(CheckError::Unhealthy(vec![victim])));
         }
     }
