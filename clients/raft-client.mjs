@@ -3,7 +3,7 @@
 /**
  * Calls a service that is built with raft-service, exactly once through any failover.
  *
- * Copy this file into your project. It has no dependencies, and runs in browsers and in Node 20 or later.
+ * Install this file with npm, or copy it. It has no dependencies, and runs in browsers and in Node 20 or later.
  *
  *     const client = new Client(["http://localhost:8081", "http://localhost:8082", "http://localhost:8083"]);
  *     const receipt = await client.propose({ Book: { item: "seat", customer: "Ada" } });
@@ -50,6 +50,11 @@ const UUID7 = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}$/i
 export class Failed extends Error {
   name = "Failed";
 
+  /**
+   * @param {string} message
+   * @param {number} [status]
+   * @param {string} [code]
+   */
   constructor(message, status, code) {
     super(message);
     this.status = status;
@@ -66,6 +71,10 @@ export class Failed extends Error {
 export class Unknown extends Error {
   name = "Unknown";
 
+  /**
+   * @param {string} id
+   * @param {Failed} cause
+   */
   constructor(id, cause) {
     super(`the command ${id} may have been applied: ${cause.message}`);
     this.id = id;

@@ -1,6 +1,6 @@
 """Calls a service that is built with raft-service, exactly once through any failover.
 
-Copy this file into your project. It needs Python 3.9, and only the standard library.
+Install this file with pip, or copy it into your project. It needs Python 3.9, and only the standard library.
 
     client = Client(["http://localhost:8081", "http://localhost:8082", "http://localhost:8083"])
     receipt = client.propose({"Book": {"item": "seat", "customer": "Ada"}})
@@ -25,8 +25,9 @@ import threading
 import time
 import urllib.parse
 import uuid
+from collections.abc import Iterable, Iterator
 from concurrent import futures
-from typing import Any, NamedTuple, Optional
+from typing import Any, NamedTuple, Optional, Union
 
 # All times are in seconds.
 _CONNECT_TIMEOUT = 3
@@ -57,7 +58,7 @@ class Failed(Exception):
     service itself responded.
     """
 
-    def __init__(self, message, status=None, code=None):
+    def __init__(self, message: str, status: Optional[int] = None, code: Optional[str] = None):
         super().__init__(message)
         self.status = status
         self.code = code
@@ -70,7 +71,9 @@ class Unknown(Exception):
     query can show what has happened.
     """
 
-    def __init__(self, message, id=None, status=None, code=None):
+    def __init__(
+        self, message: str, id: Optional[str] = None, status: Optional[int] = None, code: Optional[str] = None
+    ):
         super().__init__(message)
         self.id = id
         self.status = status
@@ -84,7 +87,13 @@ class Client:
     if the system does not trust the servers' certificate.
     """
 
-    def __init__(self, urls, token=None, timeout=30, ssl_context=None):
+    def __init__(
+        self,
+        urls: Iterable[str],
+        token: Optional[str] = None,
+        timeout: float = 30,
+        ssl_context: Optional[ssl.SSLContext] = None,
+    ):
         if token is not None and not _is_visible_ascii(token):
             raise ValueError("a token must consist of visible ASCII characters, without spaces or line breaks")
         if not timeout > 0:
@@ -93,11 +102,11 @@ class Client:
         if not self._servers:
             raise ValueError("a client needs at least one url")
         self._timeout = timeout
-        self._preferred = None
-        self._clock = None
-        self._next_close = futures.Future()
+        self._preferred: Optional[_Server] = None
+        self._clock: Optional[_ClockReading] = None
+        self._next_close: futures.Future[None] = futures.Future()
 
-    def propose(self, command, id=None):
+    def propose(self, command: Any, id: Union[str, uuid.UUID, None] = None) -> Any:
         """Applies a command exactly once, and returns its response. Raises `Failed` or `Unknown`.
 
         Pass the `id` from `Unknown` or from `new_id` to continue an earlier call, also in another process.
@@ -116,25 +125,25 @@ class Client:
             raise error
         raise Unknown(f"the command {id} may have been applied: {error}", id, error.status, error.code)
 
-    def query(self, query):
+    def query(self, query: Any) -> Any:
         """Returns an answer that reflects every command that was answered before. Raises `Failed`."""
         return self._read(_Request("/v1/query", _encode(query)), self._deadline()).value
 
-    def watch(self, query):
+    def watch(self, query: Any) -> "Watch":
         """Returns a `Watch`, which yields the current answer, and then each different one.
 
         It may skip answers, but never goes backwards. It raises `Failed` if the query is refused, or if no server
         answers within the client's `timeout`.
         """
-        closed = futures.Future()
+        closed: futures.Future[None] = futures.Future()
         request = _Request("/v1/query", _encode(query), stops=(closed, self._next_close))
         return Watch(self._answers(request), closed)
 
-    def new_id(self):
+    def new_id(self) -> str:
         """Returns an id for `propose`. Store it first if a restart of your program must not repeat the command."""
         return self._new_id(self._deadline())
 
-    def close(self):
+    def close(self) -> None:
         """Ends the current watches, and closes the idle connections. Commands and queries continue."""
         closed = self._next_close
         self._next_close = futures.Future()
@@ -242,17 +251,17 @@ class Client:
 class Watch:
     """An iterator over the answers to a query. `Client.watch` creates it."""
 
-    def __init__(self, answers, closed):
+    def __init__(self, answers: Iterator[Any], closed: futures.Future[None]):
         self._answers = answers
         self._closed = closed
 
-    def __iter__(self):
+    def __iter__(self) -> "Watch":
         return self
 
-    def __next__(self):
+    def __next__(self) -> Any:
         return next(self._answers)
 
-    def close(self):
+    def close(self) -> None:
         """Ends the iteration without an error, even while another thread waits for the next answer."""
         _complete(self._closed)
 

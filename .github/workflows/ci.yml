@@ -29,6 +29,8 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v4
+      # The checkout belongs to the runner's user, so git would refuse to read it as root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add rustfmt clippy
       - uses: Swatinem/rust-cache@v2
       # Otherwise the gate would compile it.
@@ -36,6 +38,28 @@ jobs:
         with:
           tool: mdbook@0.5
       - run: .ci/run
+
+  book:
+    name: Publish the book
+    needs: gate
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: read
+      id-token: write
+      pages: write
+    environment: github-pages
+    steps:
+      - uses: actions/checkout@v4
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: mdbook@0.5
+      - run: mdbook build docs
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/book
+      - uses: actions/deploy-pages@v4
 
   oldest:
     name: Oldest Rust (Linux)

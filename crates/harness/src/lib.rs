@@ -28,6 +28,7 @@
 mod address;
 mod blocked;
 pub mod http;
+mod open_files;
 mod process;
 mod programs;
 mod server;

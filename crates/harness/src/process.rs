@@ -99,7 +99,8 @@ impl Process {
         Finished { code, stdout: self.stdout.rest(), stderr: self.stderr.rest() }
     }
 
-    /// Returns the peak resident memory of the process. This needs Linux.
+    /// Returns the peak resident memory of the process.
+    #[cfg(target_os = "linux")]
     pub fn peak_mebibytes(&self) -> usize {
         status_field(self.id(), "VmHWM").unwrap() / 1_024
     }

@@ -28,6 +28,7 @@ pub struct Site(TempDir);
 impl Site {
     /// Creates a directory without a configuration.
     pub fn empty() -> Self {
+        crate::open_files::raise_limit();
         Self(tempfile::tempdir().unwrap())
     }
 

@@ -21,8 +21,10 @@ fn the_example_in_the_book_works(language: Language) {
     let fence = if language == Language::Python { "```python\n" } else { "```js\n" };
     let (_, from_code) = page.split_once(fence).unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
+    // `.ci/client-packages` tests the installed packages. This script runs beside a copy.
+    let code = code.replace(r#"from "raft-service-client""#, r#"from "./raft-client.mjs""#);
 
-    let finished = Process::spawn(language.script(&site, code).arg(&server.url)).finish();
+    let finished = Process::spawn(language.script(&site, &code).arg(&server.url)).finish();
 
     assert_eq!(finished.code, Some(0), "{finished:#?}");
     assert_eq!(finished.text().matches("Booked").count(), 2, "{finished:#?}");

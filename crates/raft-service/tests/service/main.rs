@@ -7,9 +7,11 @@ mod book;
 mod callers;
 mod changes;
 mod commands;
+#[cfg(target_os = "linux")]
 mod connections;
 mod documents;
 mod extensions;
+#[cfg(target_os = "linux")]
 mod full_scale;
 mod hostile;
 mod process;
