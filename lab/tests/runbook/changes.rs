@@ -57,7 +57,8 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
 #[test]
 fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehearsal() {
     with_load(|site, load| {
-        site.run("take_snapshots");
+        site.run("cp latest.backup monday.backup; ctl 3 snapshot; back_up 3");
+        load.await_further_writes();
         let poison = Command::Enqueue { name: "poison".into(), delay_seconds: u64::MAX };
         let retrying_client = thread::spawn(move || propose_until_final(&client(SCRIPT), &poison));
         let index = index_of_panic(site);
@@ -65,7 +66,12 @@ fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehea
         assert!(!logs.contains(r#"caller="shop""#), "{logs}");
 
         let rehearsal = format!("index={index}\n{}", procedure("Rehearse the fix"));
-        stage_release(site, WRONG_IDS);
+        stage_release(site, CORRECTED);
+        // The other servers would apply commands from before the snapshot of server 3.
+        site.run_to_failure(&rehearsal);
+        site.run(&format!(
+            "test ! -e old.replay; ln -sf monday.backup latest.backup; cp '{WRONG_IDS}' $name"
+        ));
         let errors = site.run_to_failure(&rehearsal);
         assert!(errors.contains("the programs respond differently"), "{errors}");
         site.run("cp $name.old $name");
