@@ -17,6 +17,9 @@ use crate::{BoxError, describe};
 /// symbolic links and whole volumes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How many polls in a row may skip files that keep changing. A revocation must not wait for a quiet moment.
+const MAX_SKIPPED_POLLS: u32 = 3;
+
 /// The files from which a value is loaded. `Display` names them for the log, such as `the tokens in /etc/tokens`.
 pub trait Source: Display {
     /// The checked content of the files.
@@ -66,7 +69,12 @@ impl<S: Source> Reloadable<S> {
 
     /// Returns a watcher that updates this value.
     pub fn watcher(self: &Arc<Self>) -> Watcher<S> {
-        Watcher { target: Arc::clone(self), last_read: Ok(self.current()), refusal: None }
+        Watcher {
+            target: Arc::clone(self),
+            last_read: Ok(self.current()),
+            skipped_polls: 0,
+            refusal: None,
+        }
     }
 
     fn replace(&self, new: Arc<S::Value>) -> Result<(), S::Error> {
@@ -96,22 +104,25 @@ pub enum Trigger {
 pub struct Watcher<S: Source> {
     target: Arc<Reloadable<S>>,
     last_read: Result<Arc<S::Value>, String>,
+    skipped_polls: u32,
     refusal: Option<String>,
 }
 
 impl<S: Source> Watcher<S> {
     /// Reads the files, and uses their content if it is acceptable. Otherwise the old value stays in use.
     ///
-    /// A poll acts only on content that it reads twice in a row. It thus skips a token whose ` read` is not written yet,
-    /// and a certificate whose key is about to follow.
+    /// A poll waits for content that it reads twice in a row. It thus skips a token whose ` read` is not written yet,
+    /// and a certificate whose key is about to follow. If the files keep changing for two seconds, it uses them anyway.
     pub fn reload(&mut self, trigger: Trigger) {
         let source = &self.target.source;
         let read = source.load().map(Arc::new).map_err(describe);
         let is_stable = read == self.last_read;
         self.last_read.clone_from(&read);
-        if trigger == Trigger::Poll && !is_stable {
+        if trigger == Trigger::Poll && !is_stable && self.skipped_polls < MAX_SKIPPED_POLLS {
+            self.skipped_polls += 1;
             return;
         }
+        self.skipped_polls = 0;
 
         // A poll logs only changes, but the sender of a signal always gets an answer.
         let is_asked = trigger == Trigger::Signal;
@@ -238,6 +249,14 @@ mod tests {
             assert!(!watcher.has_failed());
         }
         assert_eq!(reload(&mut watcher, "12", Trigger::Poll), 12);
+    }
+
+    #[test]
+    fn polls_load_a_file_that_keeps_changing() {
+        let mut watcher = watch("0");
+        let in_use = ["1", "2", "3", "4", "5", "6", "7", "8"]
+            .map(|content| reload(&mut watcher, content, Trigger::Poll));
+        assert_eq!(in_use, [0, 0, 0, 4, 4, 4, 4, 8]);
     }
 
     #[test]

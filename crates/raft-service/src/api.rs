@@ -258,7 +258,7 @@ impl Api {
         match endpoint {
             Endpoint::Command => handlers.command(request, &grant, line).await,
             Endpoint::Query => handlers.query(request, &grant).await,
-            Endpoint::Ids => handlers.new_id(request).await,
+            Endpoint::Ids => handlers.new_id(request, &grant).await,
             Endpoint::Ready | Endpoint::Root => handlers.ready(),
             Endpoint::Live => handlers.live(),
             Endpoint::Metrics => handlers.metrics().await,

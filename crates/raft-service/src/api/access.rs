@@ -74,11 +74,16 @@ impl Grant<'_> {
         }
     }
 
-    /// Checks the token again. A client could otherwise outlast its revocation by sending its body slowly.
-    pub(super) fn check_not_revoked(&self) -> Result<(), Failure> {
-        match self {
-            Self::Token { token, tokens } if !tokens.contains(token) => Err(revocation()),
-            Self::Token { .. } | Self::Open => Ok(()),
+    /// Reads a body, unless the token is revoked first. A client could otherwise outlast its revocation by sending
+    /// slowly.
+    pub(super) async fn unless_revoked<T>(
+        &self,
+        read_body: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            failure = self.revoked() => Err(failure),
+            body = read_body => body,
         }
     }
 
@@ -88,12 +93,8 @@ impl Grant<'_> {
             Self::Open => pending().await,
             Self::Token { token, tokens } => tokens.removed(token).await,
         }
-        revocation()
+        Failure::new(Code::Unauthorized, "the token was revoked or changed during this request")
     }
-}
-
-fn revocation() -> Failure {
-    Failure::new(Code::Unauthorized, "the token was revoked or changed during this request")
 }
 
 /// Refuses requests from web pages of other sites. Browsers always send `Host`, and `Origin` with each POST.

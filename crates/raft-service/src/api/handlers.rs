@@ -92,8 +92,7 @@ impl Handlers {
     ) -> Result<Response, Failure> {
         let id = request::request_id(request.headers())?;
         line.request_id = id;
-        let command = request::payload(request).await?;
-        grant.check_not_revoked()?;
+        let command = grant.unless_revoked(request::payload(request)).await?;
         self.check_contact()?;
         let format = command.format;
         let committed = self.commands.execute(grant.caller(), id, command).await?;
@@ -107,8 +106,7 @@ impl Handlers {
         grant: &Grant<'_>,
     ) -> Result<Response, Failure> {
         let watch = request::watch(request.uri())?;
-        let query = request::payload(request).await?;
-        grant.check_not_revoked()?;
+        let query = grant.unless_revoked(request::payload(request)).await?;
         self.check_contact()?;
         if let Some(watch) = watch {
             return self.watch(grant, query, watch).await;
@@ -139,9 +137,13 @@ impl Handlers {
         Ok(response::tagged(answer.digest, response::ok(format.media_type(), answer.content)))
     }
 
-    pub(super) async fn new_id(&self, request: &mut Request) -> Result<Response, Failure> {
+    pub(super) async fn new_id(
+        &self,
+        request: &mut Request,
+        grant: &Grant<'_>,
+    ) -> Result<Response, Failure> {
         // Some clients send `{}`. The connection stays usable only if that is read.
-        request::take_body(request).await?;
+        grant.unless_revoked(request::take_body(request)).await?;
         self.check_contact()?;
         let _permit = self.id_admission.reserve(0)?;
         timeout(REQUEST_TIMEOUT, self.queries.catch_up())

@@ -1,5 +1,7 @@
 //! The bearer tokens of a service, and their file.
 
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs};
@@ -22,7 +24,7 @@ pub struct Tokens {
     changes: watch::Sender<()>,
 }
 
-/// Reloads the tokens, and then wakes the watches, whose tokens may be gone.
+/// Reloads the tokens, and then wakes the waiting requests, whose tokens may be gone.
 pub(crate) struct TokenWatcher {
     pub file: Watcher<TokenFile>,
     changes: watch::Sender<()>,
@@ -32,10 +34,17 @@ pub(crate) struct TokenFile(PathBuf);
 
 #[derive(PartialEq)]
 pub(crate) struct Token {
-    secret: String,
+    secret: Secret,
     pub(super) right: Right,
     pub(super) caller: Caller,
 }
+
+/// The text of a token. The time of a lookup does not reveal how close a guess was, because a `HashMap` hashes with a
+/// random key, and secrets of the same length are compared in constant time.
+#[derive(Clone)]
+pub(crate) struct Secret(Arc<str>);
+
+type TokenTable = HashMap<Secret, Arc<Token>>;
 
 /// The right that a request needs, or that a token grants. A greater right includes the lesser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +82,7 @@ impl Tokens {
     /// file without tokens is valid, and admits no caller.
     pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
         let file = Reloadable::load(TokenFile(file.as_ref().to_owned()))?;
+        warn_if_empty(&file.current());
         Ok(Self { file, changes: watch::Sender::default() })
     }
 
@@ -80,23 +90,13 @@ impl Tokens {
         TokenWatcher { file: self.file.watcher(), changes: self.changes.clone() }
     }
 
-    /// Compares with all tokens, in a time that depends only on the lengths.
     pub(super) fn find(&self, secret: &str) -> Option<Arc<Token>> {
-        let mut found = None;
-        for token in self.file.current().iter() {
-            if token.secret.as_bytes().ct_eq(secret.as_bytes()).into() {
-                found = Some(Arc::clone(token));
-            }
-        }
-        found
+        self.file.current().get(&Secret(secret.into())).cloned()
     }
 
-    /// Returns whether a token is still listed, with the same right and name. A client cannot choose what this
-    /// compares, so it need not take constant time.
-    pub(super) fn contains(&self, token: &Token) -> bool {
-        let tokens = self.file.current();
-        let position = tokens.binary_search_by(|listed| listed.secret.cmp(&token.secret));
-        position.is_ok_and(|position| *tokens[position] == *token)
+    /// Returns whether a token is still listed, with the same right and name.
+    fn contains(&self, token: &Token) -> bool {
+        self.file.current().get(&token.secret).is_some_and(|listed| **listed == *token)
     }
 
     /// Waits until [`contains`](Self::contains) is false.
@@ -110,25 +110,22 @@ impl TokenWatcher {
     pub(crate) fn reload(&mut self, trigger: Trigger) {
         let before = self.file.current();
         self.file.reload(trigger);
-        if !Arc::ptr_eq(&before, &self.file.current()) {
+        let after = self.file.current();
+        if !Arc::ptr_eq(&before, &after) {
+            warn_if_empty(&after);
             self.changes.send_replace(());
         }
     }
 }
 
 impl Source for TokenFile {
-    /// Sorted by their secrets.
-    type Value = Vec<Arc<Token>>;
+    type Value = TokenTable;
     type Error = Error;
 
     fn load(&self) -> Result<Self::Value, Error> {
         let failed = format!("cannot use {self}");
         let text = fs::read_to_string(&self.0).context(&failed)?;
-        let tokens = parse(&text).context(&failed)?;
-        if tokens.is_empty() {
-            tracing::warn!("{} lists no token, so each call gets 401", self.0.display());
-        }
-        Ok(tokens)
+        parse(&text).context(&failed)
     }
 }
 
@@ -138,23 +135,42 @@ impl fmt::Display for TokenFile {
     }
 }
 
-fn parse(text: &str) -> Result<Vec<Arc<Token>>, ParseError> {
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_bytes().ct_eq(other.0.as_bytes()).into()
+    }
+}
+
+impl Eq for Secret {}
+
+impl Hash for Secret {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.hash(hasher);
+    }
+}
+
+fn warn_if_empty(tokens: &TokenTable) {
+    if tokens.is_empty() {
+        tracing::warn!("the file of tokens is empty, so each call gets 401");
+    }
+}
+
+fn parse(text: &str) -> Result<TokenTable, ParseError> {
     let lines = match secrets::lines(text) {
         // Removing the last token must revoke it too, and must not prevent the next start.
         Err(SecretError::Missing) => Vec::new(),
         lines => lines?,
     };
-    let mut tokens = Vec::new();
+    let mut tokens = HashMap::new();
     for line in lines {
-        tokens.push((parse_line(line)?, line.number));
-    }
-    tokens.sort_by(|(one, _), (other, _)| one.secret.cmp(&other.secret));
-    for ((one, line), (other, other_line)) in tokens.iter().zip(tokens.iter().skip(1)) {
-        if one.secret == other.secret && one != other {
-            return Err(ParseError::Conflict(*line, *other_line));
+        let token = Arc::new(parse_line(line)?);
+        let (first, first_line) =
+            tokens.entry(token.secret.clone()).or_insert_with(|| (Arc::clone(&token), line.number));
+        if *first != token {
+            return Err(ParseError::Conflict(*first_line, line.number));
         }
     }
-    Ok(tokens.into_iter().map(|(token, _)| Arc::new(token)).collect())
+    Ok(tokens.into_iter().map(|(secret, (token, _line))| (secret, token)).collect())
 }
 
 fn parse_line(line: Line<'_>) -> Result<Token, ParseError> {
@@ -175,7 +191,7 @@ fn parse_line(line: Line<'_>) -> Result<Token, ParseError> {
         Some(word) => parse_name(word, line.number)?,
         None => Caller::UNNAMED,
     };
-    Ok(Token { secret: secret.to_owned(), right, caller })
+    Ok(Token { secret: Secret(secret.into()), right, caller })
 }
 
 fn parse_name(word: &str, line: usize) -> Result<Caller, ParseError> {
@@ -215,8 +231,9 @@ mod tests {
     #[test]
     fn a_token_has_one_name_before_or_after_its_right() {
         let tokens = parse(&format!("{TOKEN} read name=red\n{TOKEN} name=red read")).unwrap();
-        assert_eq!(tokens[0].caller.name(), Some("red"));
-        assert_eq!(tokens[0].right, Right::Read);
+        let token = &tokens[&Secret(TOKEN.into())];
+        assert_eq!(token.caller.name(), Some("red"));
+        assert_eq!(token.right, Right::Read);
         let error = parse(&format!("{TOKEN} name=red\n{TOKEN} name=blue")).err();
         assert_eq!(error, Some(ParseError::Conflict(1, 2)));
     }

@@ -80,7 +80,7 @@ fn revoking_a_token_ends_its_watches_and_its_unfinished_requests() {
     let all = json!("All");
     let waiting = watch(&all, by("nobody", &query(&all)).send(url).header("etag"), 300);
     let write = by("team-red", &command(&add("red/jobs", 7))).to_bytes();
-    let (beginning, end) = write.split_at(write.len() - 1);
+    let (beginning, _end) = write.split_at(write.len() - 1);
     let mut writer = Connection::open(url);
     writer.write(beginning).unwrap();
     let mut revoked_watcher = by("team-red", &waiting).begin(url);
@@ -90,7 +90,6 @@ fn revoking_a_token_ends_its_watches_and_its_unfinished_requests() {
     site.write("tokens", TOKENS.replace("the-token-of-team-red name=red", ""));
 
     assert_eq!(revoked_watcher.response().unwrap().problem(), "401 unauthorized");
-    writer.write(end).unwrap();
     assert_eq!(writer.response().unwrap().problem(), "401 unauthorized no");
     by("team-blue", &command(&add("blue/jobs", 1))).send(url).ok();
     assert_eq!(other_watcher.response().unwrap().ok(), json!({"All": {"blue/jobs": 1}}));

@@ -58,6 +58,19 @@ fn the_tokens_follow_their_file_unless_it_is_refused() {
 }
 
 #[test]
+fn an_empty_file_of_tokens_gets_one_warning() {
+    let site = Site::with_clients(1);
+    site.write("tokens", "the-token-of-monday");
+    let [server] = site.start_service(example("bookings"), [1], &["--tokens", "tokens"]);
+    site.write("tokens", "");
+    server.process.stdout.until("each call gets 401");
+
+    server.process.signal(Signal::HUP);
+    let lines = server.process.stdout.until("has reloaded the tokens");
+    assert!(!lines.concat().contains("each call gets 401"), "{lines:#?}");
+}
+
+#[test]
 fn sighup_reloads_even_unchanged_files() {
     let site = Site::with_clients(1);
     site.write("tokens", "the-token-of-monday");
