@@ -1,13 +1,18 @@
 //! Bounds the memory of the responses that clients have not read yet.
 //!
 //! When the budget is exhausted, the server refuses new work and finishes the transfers in progress. It drops a
-//! response only if the memory is needed and the client lags behind the [minimum rate](min_rate).
+//! response if the memory is needed and the client lags behind the [minimum rate](min_rate).
+//!
+//! Commands need a stricter rule, because even those with small responses wait for the budget. Waiting helps if the
+//! network is the bottleneck, but not if a few clients read slowly. So commands wait only while all clients together
+//! read at [`BUSY_BYTES_PER_SECOND`], and otherwise displace the oldest responses.
 
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -29,6 +34,12 @@ const MAX_CHARGE_BYTES: usize = BUDGET_BYTES / 4;
 /// A connection holds this much of a response by itself, so smaller responses are not counted.
 const CHUNK_BYTES: usize = 8 << 10;
 
+/// The network counts as busy at a third of 100 Mbit/s.
+const BUSY_BYTES_PER_SECOND: u32 = 4 << 20;
+
+/// How far the clients may fall behind that rate before commands stop waiting for them.
+const MAX_TOTAL_LAG: Duration = Duration::from_secs(2);
+
 /// Holds the large responses of one path until their clients read them.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
@@ -39,12 +50,15 @@ pub(super) struct ResponseBudget {
 #[derive(Debug)]
 struct Usage {
     bytes: AtomicUsize,
+    /// Commands wait for space until this time. Reading postpones it.
+    busy_until: Mutex<Instant>,
     released: Notify,
     gauge: Gauge,
 }
 
 #[derive(Debug)]
 struct Transfers {
+    /// Oldest first.
     buffers: Vec<Weak<Buffer>>,
     /// No client misses its deadline before this time, because deadlines only move forward.
     next_deadline: Instant,
@@ -71,7 +85,12 @@ pub(super) struct Stored {
 impl ResponseBudget {
     /// `gauge` follows the bytes of the undelivered responses.
     pub(super) fn new(gauge: Gauge) -> Self {
-        let usage = Usage { bytes: AtomicUsize::new(0), released: Notify::new(), gauge };
+        let usage = Usage {
+            bytes: AtomicUsize::new(0),
+            busy_until: Mutex::new(Instant::now()),
+            released: Notify::new(),
+            gauge,
+        };
         let transfers = Transfers { buffers: Vec::new(), next_deadline: Instant::now() };
         Self { usage: Arc::new(usage), transfers: Mutex::new(transfers) }
     }
@@ -82,6 +101,10 @@ impl ResponseBudget {
         let length = bytes.len();
         if length <= CHUNK_BYTES {
             return Content::Small(bytes.into());
+        }
+        if self.usage.bytes.load(Ordering::Acquire) < BUDGET_BYTES / 2 {
+            // The clients have kept up so far.
+            self.usage.credit(MAX_TOTAL_LAG);
         }
         let stored = Stored::new(bytes, Arc::clone(&self.usage));
         let buffer = Arc::new(Mutex::new(Some(stored)));
@@ -101,7 +124,7 @@ impl ResponseBudget {
         Ok(self.store(bytes))
     }
 
-    /// Waits while the budget is exhausted.
+    /// Waits while the budget is exhausted and the network is busy. Drops responses if that frees no space.
     pub(super) async fn wait_for_space(&self) {
         while self.usage.is_exhausted() {
             // This must exist before the check, or it could miss a release.
@@ -109,11 +132,25 @@ impl ResponseBudget {
             if self.find_space() {
                 return;
             }
-            let next_deadline = self.transfers.lock().next_deadline;
+            let busy_until = *self.usage.busy_until.lock();
+            if busy_until <= Instant::now() {
+                return self.drop_oldest();
+            }
             tokio::select! {
                 () = released => {}
-                () = sleep_until(next_deadline) => {}
+                () = sleep_until(busy_until) => {}
             }
+        }
+    }
+
+    /// Drops responses until there is space.
+    fn drop_oldest(&self) {
+        let transfers = self.transfers.lock();
+        for buffer in transfers.buffers.iter().filter_map(Weak::upgrade) {
+            if !self.usage.is_exhausted() {
+                return;
+            }
+            *buffer.lock() = None;
         }
     }
 
@@ -129,6 +166,14 @@ impl ResponseBudget {
 impl Usage {
     fn is_exhausted(&self) -> bool {
         self.bytes.load(Ordering::Acquire) >= BUDGET_BYTES
+    }
+
+    /// Counts the network as busy for this much longer.
+    fn credit(&self, time: Duration) {
+        let now = Instant::now();
+        let mut busy_until = self.busy_until.lock();
+        let credited = now.max(*busy_until) + time;
+        *busy_until = credited.min(now + MAX_TOTAL_LAG);
     }
 }
 
@@ -167,6 +212,7 @@ impl Stored {
     fn read(&mut self, start: usize, end: usize) -> Bytes {
         let credited = self.deadline + min_rate::time_for(end - start);
         self.deadline = credited.min(Instant::now() + MAX_PAUSE);
+        self.usage.credit(Duration::from_secs((end - start) as u64) / BUSY_BYTES_PER_SECOND);
         Bytes::copy_from_slice(&self.bytes[start..end])
     }
 }
@@ -226,8 +272,6 @@ impl hyper::body::Body for Chunks {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use http_body_util::BodyExt;
     use tokio::time::sleep;
 
@@ -254,6 +298,14 @@ mod tests {
         true
     }
 
+    /// Stores a large answer, after checking each second whether the budget has space.
+    async fn store_answer(budget: &ResponseBudget) -> Content {
+        while !budget.find_space() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        budget.try_store(vec![0; MAX_CHARGE_BYTES]).unwrap()
+    }
+
     #[tokio::test(start_paused = true)]
     async fn an_exhausted_budget_refuses_only_large_responses_that_can_be_computed_again() {
         let (budget, _responses) = exhausted_budget();
@@ -273,7 +325,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_clients_below_the_minimum_rate_lose_their_responses_to_new_ones() {
+    async fn slow_readers_delay_commands_only_once_and_lose_the_oldest_responses() {
+        let (budget, responses) = exhausted_budget();
+        let pause = min_rate::time_for(CHUNK_BYTES) / 2;
+        let [oldest, _, _, _] = responses.map(|response| tokio::spawn(read(response, pause)));
+        let begun = Instant::now();
+        let mut newest = None;
+        for _ in 0..10 {
+            budget.wait_for_space().await;
+            let response = budget.store(vec![0; MAX_CHARGE_BYTES]);
+            newest = Some(tokio::spawn(read(response, pause)));
+        }
+        assert!(begun.elapsed() < MAX_TOTAL_LAG + pause, "{:?}", begun.elapsed());
+        assert!(!oldest.await.unwrap());
+        assert!(newest.unwrap().await.unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_clients_below_the_minimum_rate_lose_their_answers_to_new_ones() {
         let (budget, [steady, fast, slow, stalled]) = exhausted_budget();
         let slowest_pause = min_rate::time_for(CHUNK_BYTES);
         let steady = tokio::spawn(read(steady, slowest_pause));
@@ -281,15 +350,13 @@ mod tests {
         let slow = tokio::spawn(read(slow, slowest_pause * 2));
 
         let begun = Instant::now();
-        budget.wait_for_space().await;
+        let mut unread = vec![store_answer(&budget).await];
         assert_eq!(begun.elapsed(), MAX_LAG);
         assert!(!read(stalled, Duration::ZERO).await);
 
         // New responses, which are never read, keep the budget exhausted.
-        let mut unread = Vec::new();
         while !steady.is_finished() {
-            unread.push(budget.store(vec![0; MAX_CHARGE_BYTES]));
-            budget.wait_for_space().await;
+            unread.push(store_answer(&budget).await);
         }
         assert!(steady.await.unwrap());
         assert!(fast.await.unwrap());
@@ -306,7 +373,7 @@ mod tests {
             }
         }
         let begun = Instant::now();
-        budget.wait_for_space().await;
+        store_answer(&budget).await;
         assert_eq!(begun.elapsed(), MAX_PAUSE);
     }
 

@@ -26,10 +26,13 @@ use tower_service::Service;
 
 use super::ClientAddress;
 use super::handshake::Handshakes;
-use super::table::{Activity, Recipient};
+use super::table::{Activity, Lane, Recipient};
 use super::tracked::{TrackedBody, TrackedSocket, Tracker};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
+
+/// The API reads a body at this path only if the client may write.
+const COMMAND_PATH: &str = "/v1/command";
 
 /// The size of a connection's buffers, and so the limit of a request's headers. hyper allows no smaller one.
 const BUFFER_BYTES: usize = 8 << 10;
@@ -165,7 +168,8 @@ async fn respond(
     tracker.wait_until_flushed().await;
 
     let is_post = request.method() == Method::POST;
-    let mut request = request.map(|body| TrackedBody::new(body, Arc::clone(tracker)));
+    let lane = if request.uri().path() == COMMAND_PATH { Lane::Commands } else { Lane::Others };
+    let mut request = request.map(|body| TrackedBody::new(body, lane, Arc::clone(tracker)));
     request.extensions_mut().insert(ClientAddress(tracker.address));
     let Ok(mut response) = router.call(request).await;
     let is_caller = is_post && !is_turned_away(response.status());

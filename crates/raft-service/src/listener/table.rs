@@ -6,7 +6,7 @@
 //!
 //! That does not hold for an *upload*, which is a large body. If many uploads share a slow line,
 //! the oldest one is the closest to its end. The server therefore reads only a few uploads at a
-//! time, and lets the others wait.
+//! time, and lets the others wait. Commands wait in a [`Lane`] of their own.
 //!
 //! An idle connection never times out. Whatever deadline the server chose, some proxy would keep its connections for
 //! longer, and would now and then send a request just as the server closes.
@@ -30,7 +30,7 @@ const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 /// How many bytes all incomplete requests and handshakes may buffer, apart from uploads.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
 
-/// How many bytes the uploads that proceed may buffer in total.
+/// How many bytes the uploads that proceed may buffer in each lane.
 const MAX_UPLOADING_BYTES: usize = 16 << 20;
 
 /// The most that one upload reserves. It is also the reservation for a body of unknown length.
@@ -41,8 +41,19 @@ pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 const RESERVE_RATIO: usize = 16;
 
 /// The phases of connections that are cheap to close, because the server has not yet done any work for the caller.
-const EXPENDABLE: [Phase; 4] = [Phase::Receiving, Phase::Queued, Phase::Sending, Phase::Idle];
-const BUSY: [Phase; 3] = [Phase::Uploading, Phase::Working, Phase::Delivering];
+const EXPENDABLE: [Phase; 5] = [
+    Phase::Receiving,
+    Phase::Queued(Lane::Commands),
+    Phase::Queued(Lane::Others),
+    Phase::Sending,
+    Phase::Idle,
+];
+const BUSY: [Phase; 4] = [
+    Phase::Uploading(Lane::Commands),
+    Phase::Uploading(Lane::Others),
+    Phase::Working,
+    Phase::Delivering,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ConnectionId(u64);
@@ -53,9 +64,9 @@ enum Phase {
     /// The client must complete a request. A new connection begins here.
     Receiving,
     /// An upload waits in the queue.
-    Queued,
+    Queued(Lane),
     /// The client must send its upload at the minimum rate.
-    Uploading,
+    Uploading(Lane),
     /// The server must respond. Each handler enforces its own deadline.
     Working,
     /// A caller, which is a client with a valid token, must read because the socket is full.
@@ -64,6 +75,13 @@ enum Phase {
     Sending,
     /// The client may begin another request.
     Idle,
+}
+
+/// The uploads that share a queue and its memory. A client that may only read must not keep out commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    Commands,
+    Others,
 }
 
 /// An event on a connection.
@@ -88,11 +106,11 @@ pub(super) enum Recipient {
 pub(super) struct Table {
     connections: HashMap<ConnectionId, Connection>,
     /// The connections in each phase, oldest first.
-    queues: [BTreeSet<(Instant, ConnectionId)>; 7],
+    queues: [BTreeSet<(Instant, ConnectionId)>; Phase::COUNT],
     /// The sum of `received_bytes` in the phase `Receiving`.
     receiving_bytes: usize,
-    /// The sum of `reserved_bytes` in the phase `Uploading`.
-    uploading_bytes: usize,
+    /// The sum of `reserved_bytes` in the phase `Uploading`, for each lane.
+    uploading_bytes: [usize; Lane::ALL.len()],
     next_id: u64,
     metrics: Metrics,
 }
@@ -121,7 +139,7 @@ impl Table {
             connections: HashMap::new(),
             queues: Default::default(),
             receiving_bytes: 0,
-            uploading_bytes: 0,
+            uploading_bytes: Default::default(),
             next_id: 0,
             metrics,
         }
@@ -144,7 +162,7 @@ impl Table {
             _keep_open: keep_open,
         };
         self.connections.insert(id, connection);
-        self.queues[Phase::Receiving as usize].insert((now, id));
+        self.queues[Phase::Receiving.index()].insert((now, id));
         self.metrics.connections.inc();
         id
     }
@@ -153,9 +171,11 @@ impl Table {
         let Some(connection) = self.connections.remove(&id) else {
             return;
         };
-        self.queues[connection.phase as usize].remove(&(connection.since, id));
+        self.queues[connection.phase.index()].remove(&(connection.since, id));
         self.receiving_bytes -= connection.receiving_bytes();
-        self.uploading_bytes -= connection.uploading_bytes();
+        if let Phase::Uploading(lane) = connection.phase {
+            self.uploading_bytes[lane as usize] -= connection.reserved_bytes;
+        }
         self.metrics.connections.dec();
         self.start_uploads(now);
     }
@@ -170,12 +190,13 @@ impl Table {
     pub(super) fn queue_upload(
         &mut self,
         id: ConnectionId,
+        lane: Lane,
         bytes: usize,
         hold: oneshot::Sender<()>,
         now: Instant,
     ) {
         self.update(id, |connection| {
-            connection.enter(Phase::Queued, now);
+            connection.enter(Phase::Queued(lane), now);
             connection.reserved_bytes = bytes.min(MAX_RESERVATION_BYTES);
             connection.hold_upload = Some(hold);
         });
@@ -184,27 +205,35 @@ impl Table {
 
     /// Closes the connections that missed a deadline.
     pub(super) fn expire(&mut self, now: Instant) {
-        let is_contended = !self.queues[Phase::Queued as usize].is_empty();
-        let max_lag = if is_contended { MAX_LAG_WHILE_OTHERS_WAIT } else { min_rate::MAX_LAG };
-        for (phase, timeout, reason) in [
-            (Phase::Receiving, REQUEST_TIMEOUT, "slow_request"),
-            (Phase::Uploading, max_lag, "slow_request"),
-            (Phase::Queued, REQUEST_TIMEOUT, "too_many_uploads"),
-            (Phase::Delivering, min_rate::MAX_PAUSE, "unread_response"),
-            (Phase::Sending, REQUEST_TIMEOUT, "unread_response"),
-        ] {
-            while let Some((since, id)) = self.oldest(phase) {
-                if now < since + timeout {
-                    break;
-                }
-                self.close(id, reason, now);
+        self.close_overdue(Phase::Receiving, REQUEST_TIMEOUT, "slow_request", now);
+        for lane in Lane::ALL {
+            let is_contended = self.oldest(Phase::Queued(lane)).is_some();
+            let max_lag = if is_contended { MAX_LAG_WHILE_OTHERS_WAIT } else { min_rate::MAX_LAG };
+            self.close_overdue(Phase::Uploading(lane), max_lag, "slow_request", now);
+            self.close_overdue(Phase::Queued(lane), REQUEST_TIMEOUT, "too_many_uploads", now);
+        }
+        self.close_overdue(Phase::Delivering, min_rate::MAX_PAUSE, "unread_response", now);
+        self.close_overdue(Phase::Sending, REQUEST_TIMEOUT, "unread_response", now);
+    }
+
+    fn close_overdue(
+        &mut self,
+        phase: Phase,
+        timeout: Duration,
+        reason: &'static str,
+        now: Instant,
+    ) {
+        while let Some((since, id)) = self.oldest(phase) {
+            if now < since + timeout {
+                break;
             }
+            self.close(id, reason, now);
         }
     }
 
     /// Closes one connection, so that a new one can be accepted.
     pub(super) fn evict(&mut self, now: Instant) {
-        let count = |phase| self.queues[phase as usize].len();
+        let count = |phase: Phase| self.queues[phase.index()].len();
         let expendable: usize = EXPENDABLE.into_iter().map(count).sum();
         let victim = if expendable * RESERVE_RATIO < self.connections.len() {
             self.least_valuable_busy(now)
@@ -219,7 +248,7 @@ impl Table {
     /// A very old request is a watch, which loses nothing. Otherwise the oldest requests are the commands that were
     /// already proposed, whereas the newest one probably still waits in a queue.
     fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
-        let working = &self.queues[Phase::Working as usize];
+        let working = &self.queues[Phase::Working.index()];
         match working.first() {
             Some(&(since, id)) if now >= since + REQUEST_TIMEOUT => Some((since, id)),
             Some(_) => working.last().copied(),
@@ -230,12 +259,14 @@ impl Table {
     /// Lets queued uploads proceed, newest first. Under overload, the clients of the oldest ones are about to give up,
     /// and an attacker could fill the queue with uploads that never come.
     fn start_uploads(&mut self, now: Instant) {
-        while self.uploading_bytes < MAX_UPLOADING_BYTES {
-            let newest = self.queues[Phase::Queued as usize].last().copied();
-            let Some((_, id)) = newest else {
-                return;
-            };
-            self.update(id, |connection| connection.enter(Phase::Uploading, now));
+        for lane in Lane::ALL {
+            while self.uploading_bytes[lane as usize] < MAX_UPLOADING_BYTES {
+                let newest = self.queues[Phase::Queued(lane).index()].last().copied();
+                let Some((_, id)) = newest else {
+                    break;
+                };
+                self.update(id, |connection| connection.enter(Phase::Uploading(lane), now));
+            }
         }
     }
 
@@ -249,7 +280,7 @@ impl Table {
     }
 
     fn oldest(&self, phase: Phase) -> Option<(Instant, ConnectionId)> {
-        self.queues[phase as usize].first().copied()
+        self.queues[phase.index()].first().copied()
     }
 
     fn oldest_in(&self, phases: &[Phase]) -> Option<(Instant, ConnectionId)> {
@@ -270,24 +301,46 @@ impl Table {
         let old_phase = connection.phase;
         let old_since = connection.since;
         self.receiving_bytes -= connection.receiving_bytes();
-        self.uploading_bytes -= connection.uploading_bytes();
+        if let Phase::Uploading(lane) = connection.phase {
+            self.uploading_bytes[lane as usize] -= connection.reserved_bytes;
+        }
         change(connection);
         self.receiving_bytes += connection.receiving_bytes();
-        self.uploading_bytes += connection.uploading_bytes();
+        if let Phase::Uploading(lane) = connection.phase {
+            self.uploading_bytes[lane as usize] += connection.reserved_bytes;
+        }
         if connection.phase != old_phase || connection.since != old_since {
-            self.queues[old_phase as usize].remove(&(old_since, id));
-            self.queues[connection.phase as usize].insert((connection.since, id));
+            self.queues[old_phase.index()].remove(&(old_since, id));
+            self.queues[connection.phase.index()].insert((connection.since, id));
         }
     }
+}
+
+impl Phase {
+    const COUNT: usize = EXPENDABLE.len() + BUSY.len();
+
+    fn index(self) -> usize {
+        match self {
+            Self::Receiving => 0,
+            Self::Queued(Lane::Commands) => 1,
+            Self::Queued(Lane::Others) => 2,
+            Self::Uploading(Lane::Commands) => 3,
+            Self::Uploading(Lane::Others) => 4,
+            Self::Working => 5,
+            Self::Delivering => 6,
+            Self::Sending => 7,
+            Self::Idle => 8,
+        }
+    }
+}
+
+impl Lane {
+    const ALL: [Self; 2] = [Self::Commands, Self::Others];
 }
 
 impl Connection {
     fn receiving_bytes(&self) -> usize {
         if self.phase == Phase::Receiving { self.received_bytes } else { 0 }
-    }
-
-    fn uploading_bytes(&self) -> usize {
-        if self.phase == Phase::Uploading { self.reserved_bytes } else { 0 }
     }
 
     fn record(&mut self, activity: Activity, now: Instant) {
@@ -307,7 +360,7 @@ impl Connection {
                 self.received_bytes = bytes;
             }
             (Phase::Receiving, Activity::Received { bytes }) => self.received_bytes += bytes,
-            (Phase::Uploading, Activity::Received { bytes }) => self.record_upload(bytes, now),
+            (Phase::Uploading(_), Activity::Received { bytes }) => self.record_upload(bytes, now),
             _ => {}
         }
     }
@@ -360,10 +413,20 @@ mod tests {
             id
         }
 
-        /// Opens a connection that asks to upload a body of the largest size.
         fn upload(&mut self) -> ConnectionId {
+            self.upload_in(Lane::Others)
+        }
+
+        /// Opens a connection that asks to upload a body of the largest size.
+        fn upload_in(&mut self, lane: Lane) -> ConnectionId {
             let id = self.connect(&[BYTE]);
-            self.table.queue_upload(id, MAX_RESERVATION_BYTES, oneshot::channel().0, self.now);
+            self.table.queue_upload(
+                id,
+                lane,
+                MAX_RESERVATION_BYTES,
+                oneshot::channel().0,
+                self.now,
+            );
             id
         }
 
@@ -515,6 +578,15 @@ mod tests {
     }
 
     #[test]
+    fn other_uploads_do_not_hold_up_a_command() {
+        let mut trial = Trial::new();
+        trial.fill_with_uploads();
+        let query = trial.upload();
+        let command = trial.upload_in(Lane::Commands);
+        assert!(trial.is_held(query) && !trial.is_held(command));
+    }
+
+    #[test]
     fn stalled_uploads_soon_give_way_to_a_waiting_one() {
         let mut trial = Trial::new();
         let stalled = trial.fill_with_uploads();
@@ -534,6 +606,6 @@ mod tests {
         assert_eq!(trial.are_open([endless]), [true]);
         trial.receive_for_a_second(&[endless], 1);
         assert_eq!(trial.are_open([endless]), [false]);
-        assert_eq!(trial.table.uploading_bytes, 0);
+        assert_eq!(trial.table.uploading_bytes, [0, 0]);
     }
 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-use super::table::{Activity, ConnectionId, MAX_RESERVATION_BYTES, Table};
+use super::table::{Activity, ConnectionId, Lane, MAX_RESERVATION_BYTES, Table};
 
 /// A larger body is an upload, which must wait in a queue.
 const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
@@ -72,9 +72,9 @@ impl Tracker {
     }
 
     /// Returns a channel that disconnects when the upload may proceed.
-    fn queue_upload(&self, bytes: usize) -> oneshot::Receiver<()> {
+    fn queue_upload(&self, lane: Lane, bytes: usize) -> oneshot::Receiver<()> {
         let (hold, released) = oneshot::channel();
-        self.table.lock().queue_upload(self.id, bytes, hold, Instant::now());
+        self.table.lock().queue_upload(self.id, lane, bytes, hold, Instant::now());
         released
     }
 }
@@ -165,6 +165,7 @@ impl AsyncWrite for TrackedSocket {
 pub(super) struct TrackedBody {
     body: Incoming,
     tracker: Arc<Tracker>,
+    lane: Lane,
     progress: Progress,
 }
 
@@ -178,20 +179,20 @@ enum Progress {
 }
 
 impl TrackedBody {
-    pub(super) fn new(body: Incoming, tracker: Arc<Tracker>) -> Self {
+    pub(super) fn new(body: Incoming, lane: Lane, tracker: Arc<Tracker>) -> Self {
         let is_empty = body.is_end_stream();
         tracker.has_unread_body.store(!is_empty, Ordering::Relaxed);
         // A pipelined request arrived during an earlier one, so its deadline is not running yet.
         let activity =
             if is_empty { Activity::RequestComplete } else { Activity::Received { bytes: 0 } };
         tracker.record(activity);
-        Self { body, tracker, progress: Progress::Small { received_bytes: 0 } }
+        Self { body, tracker, lane, progress: Progress::Small { received_bytes: 0 } }
     }
 
     fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Progress::Small { received_bytes } = self.progress {
             if let Some(bytes) = self.upload_size(received_bytes) {
-                self.progress = Progress::Queued(self.tracker.queue_upload(bytes));
+                self.progress = Progress::Queued(self.tracker.queue_upload(self.lane, bytes));
             }
         }
         if let Progress::Queued(released) = &mut self.progress {

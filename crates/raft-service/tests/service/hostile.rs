@@ -115,6 +115,21 @@ fn stalled_uploads_give_way_to_a_new_one() {
 }
 
 #[test]
+fn stalled_queries_do_not_delay_a_large_command() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    let large = query(&json!({"Get": "x".repeat(MEBIBYTE - 10)})).header("expect", "100-continue");
+    let large = large.to_bytes();
+    let head = &large[..large.len() - MEBIBYTE];
+    let mut stalled = stall(&server.url, 16, head);
+    for connection in &mut stalled {
+        assert_eq!(connection.response_head().unwrap().status, 100);
+    }
+    command(&add(&"x".repeat(20_000), 1)).send(&server.url).ok();
+    assert_eq!(disconnects(&server.url, "slow_request"), 0, "the command waited for a query");
+}
+
+#[test]
 fn unread_answers_make_a_server_busy_for_large_ones_only() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);

@@ -94,9 +94,10 @@ async fn a_line_under_three_times_its_load_delivers_each_response_well_before_it
         let line = Arc::clone(&line);
         clients.spawn(async move {
             let begun = Instant::now();
-            let _content = server.execute().await.ok()?;
+            let content = server.execute().await.ok()?;
             let _turn = line.lock().await;
             sleep(transfer).await;
+            Body::from(content).collect().await.expect("the response was dropped");
             Some(begun.elapsed())
         });
         sleep(transfer / 3).await;
