@@ -26,7 +26,7 @@ pub enum Receipt {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Refusal {
-    /// The team has too many jobs, or too many notifications wait for the webhook.
+    /// The team has too many jobs, or too many of its notifications wait for the webhook.
     Full,
     /// No job is ready. Watch `HasWork`, and then try again.
     NoWork,

@@ -11,7 +11,7 @@ use super::api::{Answer, AuditRecord, Change, Command, Job, Query, Receipt, Refu
 
 const MAX_TEXT_BYTES: usize = 200;
 const MAX_JOBS_PER_TEAM: usize = 1_000;
-const MAX_NOTIFICATIONS: usize = 100_000;
+pub const MAX_NOTIFICATIONS_PER_TEAM: usize = 10_000;
 const KEPT_FINISHED_JOBS: usize = 20;
 pub const KEPT_CHANGES: usize = 20_000;
 const AUDIT_PAGE: usize = 500;
@@ -31,6 +31,8 @@ pub struct Team {
     pub jobs: BTreeMap<String, Job>,
     /// The ids of the finished jobs, in order of completion.
     finished: VecDeque<String>,
+    /// How many entries of the outbox are this team's. With a shared limit, one team could block the others.
+    pub notifications: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,7 +60,7 @@ impl StateMachine for Queues {
                 self.finish(entry, &team, &job, &lease, result)
             }
             Command::Notified { through } => {
-                self.outbox.drop_through(through);
+                self.drop_notifications(through);
                 Ok(Receipt::Accepted)
             }
         }
@@ -129,7 +131,7 @@ impl Service for Queues {
 
 impl Queues {
     fn enqueue(&mut self, entry: &Entry, team: &str, task: String, delay_seconds: u32) -> Response {
-        if self.jobs(team).count() >= MAX_JOBS_PER_TEAM || self.outbox.len() >= MAX_NOTIFICATIONS {
+        if self.teams.get(team).is_some_and(Team::is_full) {
             return Err(Refusal::Full);
         }
         let status = match delay_seconds {
@@ -171,6 +173,18 @@ impl Queues {
         Ok(Receipt::Accepted)
     }
 
+    fn drop_notifications(&mut self, through: EventId) {
+        let Some(last) = self.outbox.iter().position(|(id, _)| id == through) else {
+            return;
+        };
+        for (_, change) in self.outbox.iter().take(last + 1) {
+            if let Some(team) = self.teams.get_mut(&change.team) {
+                team.notifications -= 1;
+            }
+        }
+        self.outbox.drop_through(through);
+    }
+
     /// Adds or replaces a job. Every change passes through here, so the timers and the audit feed miss none.
     fn store(&mut self, entry: &Entry, team: &str, job: Job) {
         let jobs = &mut self.teams.entry(team.to_owned()).or_default().jobs;
@@ -207,7 +221,12 @@ impl Queues {
 }
 
 impl Team {
+    fn is_full(&self) -> bool {
+        self.jobs.len() >= MAX_JOBS_PER_TEAM || self.notifications >= MAX_NOTIFICATIONS_PER_TEAM
+    }
+
     fn record_finished(&mut self, id: &str) {
+        self.notifications += 1;
         self.finished.push_back(id.to_owned());
         let surplus = self.finished.len().saturating_sub(KEPT_FINISHED_JOBS);
         for id in self.finished.drain(..surplus) {

@@ -8,7 +8,7 @@ use raft_service::{Caller, Entry, Service, StateMachine};
 
 use super::Options;
 use super::api::{Answer, Command, Query, Receipt, Refusal, Status};
-use super::queues::{KEPT_CHANGES, Queues, Timer};
+use super::queues::{KEPT_CHANGES, MAX_NOTIFICATIONS_PER_TEAM, Queues, Timer};
 
 fn random_command(queues: &Queues, random: &mut Rng) -> Command {
     let team = if random.bool() { "red" } else { "blue" }.to_owned();
@@ -32,10 +32,18 @@ fn timers_match_the_jobs(queues: &Queues) -> bool {
     timers.collect::<BTreeSet<_>>() == queues.timers
 }
 
+fn counts_match_the_outbox(queues: &Queues) -> bool {
+    queues.teams.iter().all(|(name, team)| {
+        let waiting = queues.outbox.iter().filter(|(_, change)| change.team == *name);
+        waiting.count() == team.notifications
+    })
+}
+
 #[test]
 fn all_copies_agree_and_no_command_panics() -> Result<(), Failure> {
     simulation(Queues::default, random_command)
         .invariant("each delay and each lease has one timer", timers_match_the_jobs)
+        .invariant("each team counts its notifications", counts_match_the_outbox)
         .seeds(0..5)
         .entries(50)
         .run()
@@ -73,6 +81,34 @@ fn a_job_passes_to_the_next_worker_when_its_lease_ends() {
     assert_eq!(queues.outbox.len(), 1);
     let Answer::Audit(records) = queues.query(&Query::Audit { after: None }) else { panic!() };
     assert_eq!(records.len(), 6, "delayed, ready, claimed, ready, claimed and done");
+}
+
+#[test]
+fn the_notifications_of_a_team_block_only_that_team() {
+    let mut queues = Queues::default();
+    let mut entry = Entry::default();
+    let mut apply = |queues: &mut Queues, command| {
+        entry.index += 1;
+        queues.apply(command, &entry)
+    };
+    let enqueue = |team: &str| Command::Enqueue {
+        team: team.into(),
+        task: "resize".into(),
+        delay_seconds: 0,
+    };
+    for _ in 0..MAX_NOTIFICATIONS_PER_TEAM {
+        apply(&mut queues, enqueue("blue")).unwrap();
+        let claim = Command::Claim { team: "blue".into(), worker: "ada".into(), lease_seconds: 30 };
+        let Ok(Receipt::Claimed { job, lease, .. }) = apply(&mut queues, claim) else { panic!() };
+        let finish = Command::Finish { team: "blue".into(), job, lease, result: "ok".into() };
+        apply(&mut queues, finish).unwrap();
+    }
+    assert_eq!(apply(&mut queues, enqueue("blue")), Err(Refusal::Full));
+    apply(&mut queues, enqueue("red")).unwrap();
+
+    let (through, _) = queues.outbox.iter().next().unwrap();
+    apply(&mut queues, Command::Notified { through }).unwrap();
+    apply(&mut queues, enqueue("blue")).unwrap();
 }
 
 #[test]
