@@ -109,9 +109,22 @@ fn listen(address: &str, options: &ClientOptions) -> Result<TcpListener> {
 }
 
 fn start_replica(settings: ReplicaSettings) -> Result<Replica<Store>> {
-    let ReplicaSettings { config, pid, directory, is_join_only, leader_priority, secret_key } =
-        settings;
-    let mut builder = Replica::builder(&config, pid, &directory).leader_priority(leader_priority);
+    let ReplicaSettings {
+        config,
+        pid,
+        directory,
+        is_join_only,
+        leader_priority,
+        election_timeout,
+        secret_key,
+    } = settings;
+    let mut builder = Replica::builder(&config, pid, &directory);
+    if let Some(priority) = leader_priority {
+        builder = builder.leader_priority(priority);
+    }
+    if let Some(timeout) = election_timeout {
+        builder = builder.election_timeout(timeout);
+    }
     if is_join_only {
         builder = builder.join_only();
     }

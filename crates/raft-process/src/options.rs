@@ -1,6 +1,7 @@
 //! The options that select a server of a replicated cluster, and the settings that follow from them.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use raft_cluster::{Config, ConfigError, KeyFileError, Pid, SecretKey};
 use serde::Deserialize;
@@ -21,7 +22,8 @@ pub struct ServerOptions {
     ///
     /// Each server needs an `info` with its address for clients and its data directory:
     /// `{"clients": "127.0.0.1:8081", "folder": "/var/lib/NAME/data"}`. An optional `metrics` is a second address for
-    /// monitoring, and an optional `leader_priority` from 0 to 255 makes the server a preferred leader.
+    /// monitoring, and an optional `leader_priority` from 0 to 255 makes the server a preferred leader. An optional
+    /// `election_timeout_ms` replaces the default of 500, and should be the same on all servers.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
     /// Never help to bootstrap a cluster. Use this for a server that you add
@@ -61,7 +63,9 @@ pub struct ReplicaSettings {
     /// Whether the server must never help to bootstrap a cluster.
     pub is_join_only: bool,
     /// The healthy voter with the highest priority becomes the leader.
-    pub leader_priority: u8,
+    pub leader_priority: Option<u8>,
+    /// How long a follower waits for a silent leader.
+    pub election_timeout: Option<Duration>,
     /// The key for connections to the other servers.
     pub secret_key: Option<SecretKey>,
 }
@@ -101,8 +105,8 @@ struct Info {
     clients: String,
     folder: PathBuf,
     metrics: Option<String>,
-    #[serde(default)]
-    leader_priority: u8,
+    leader_priority: Option<u8>,
+    election_timeout_ms: Option<u64>,
     #[serde(flatten)]
     other: Map<String, Value>,
 }
@@ -131,6 +135,7 @@ impl ServerOptions {
             directory: info.folder,
             is_join_only: self.join_only,
             leader_priority: info.leader_priority,
+            election_timeout: info.election_timeout_ms.map(Duration::from_millis),
             secret_key,
         };
         let addresses = Addresses { clients: info.clients, metrics: info.metrics };

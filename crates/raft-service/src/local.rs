@@ -66,7 +66,7 @@ pub(crate) fn run<S: AnyService>(
     }
     let mut servers = Vec::new();
     for settings in plan {
-        servers.push(Server::with_settings(settings, &extensions.api, new_state())?);
+        servers.push(Server::with_settings(settings, &extensions, new_state())?);
     }
 
     let urls: Vec<_> = servers.iter().map(Server::url).collect();
@@ -163,7 +163,8 @@ fn settings(
         pid,
         directory: directory.join(pid.to_string()),
         is_join_only: false,
-        leader_priority: 0,
+        leader_priority: None,
+        election_timeout: None,
         secret_key: Some(key),
     };
     let access = Access::Loopback;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use clap::Parser;
 use raft_process::{BoxError, LogOptions};
+use raft_replica::Builder;
 #[cfg(feature = "openapi")]
 use schemars::JsonSchema;
 
@@ -120,6 +121,17 @@ impl<S: AnyService> Program<S> {
         self
     }
 
+    /// Sets options of each server's replica, as in `.replica(|builder| builder.skip_snapshot_check())`.
+    ///
+    /// The operator's settings take precedence, such as an `election_timeout_ms` in the server's `info`.
+    pub fn replica(
+        mut self,
+        configure: impl Fn(Builder<S>) -> Builder<S> + Send + Sync + 'static,
+    ) -> Self {
+        self.extensions.builder_steps.push(Box::new(configure));
+        self
+    }
+
     /// Lets web pages of an origin, such as `https://shop.example.com`, call the API through CORS. They still need a
     /// token if the server requires one. The origins of the servers' `public_url`s are always allowed.
     ///
@@ -184,7 +196,7 @@ impl<S: AnyService> Program<S> {
         match (server, local) {
             (Some(options), _) => {
                 let settings = options.settings()?;
-                Server::with_settings(settings, &extensions.api, new_state())?.serve(&extensions)
+                Server::with_settings(settings, &extensions, new_state())?.serve(&extensions)
             }
             (None, Some(options)) => local::run(&options, new_state, extensions),
             (None, None) => Err(Error::new("pass --pid and --config, or --local")),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use raft_process::{Reloader, ReplicaSettings};
 use raft_replica::backup::Rehearsal;
-use raft_replica::{Pid, Replica};
+use raft_replica::{Builder, Pid, Replica};
 
 use crate::any_service::AnyService;
 use crate::api::{Api, ApiSettings};
@@ -64,10 +64,12 @@ struct HttpServer {
 pub(crate) struct Extensions<S: AnyService> {
     pub workers: Vec<WorkerSpec<S>>,
     pub routes: Vec<Box<Routes<S>>>,
+    pub builder_steps: Vec<Box<BuilderStep<S>>>,
     pub api: ApiSettings,
 }
 
 type Routes<S> = dyn Fn(&Server<S>) -> Router + Send + Sync;
+type BuilderStep<S> = dyn Fn(Builder<S>) -> Builder<S> + Send + Sync;
 
 impl<S: AnyService> Server<S> {
     /// Takes the address for clients, and starts the replica. `state` is the state before the first command, or
@@ -82,19 +84,19 @@ impl<S: AnyService> Server<S> {
     /// protection.
     pub fn start(options: &Options, state: S) -> Result<Self, Error> {
         raft_process::survive_sighup().context("cannot handle SIGHUP")?;
-        Self::with_settings(options.settings()?, &ApiSettings::default(), state)
+        Self::with_settings(options.settings()?, &Extensions::default(), state)
     }
 
     pub(crate) fn with_settings(
         settings: Settings,
-        api: &ApiSettings,
+        extensions: &Extensions<S>,
         state: S,
     ) -> Result<Self, Error> {
         let Settings { replica: own, http, rehearsal } = settings;
         let credentials = Credentials::new(http.certificate.as_ref(), &http.access);
         let frontend = Frontend::new(http.socket, http.certificate, http.monitoring_socket)?;
-        let replica = Arc::new(start_replica(&own, rehearsal.as_ref(), state)?);
-        let api = Api::start(Arc::clone(&replica) as _, &own.config, http.access, api)?;
+        let replica = Arc::new(start_replica(&own, rehearsal.as_ref(), extensions, state)?);
+        let api = Api::start(Arc::clone(&replica) as _, &own.config, http.access, &extensions.api)?;
         let reloader = credentials.follow(api.metrics().clone())?;
         let http =
             HttpServer { pid: own.pid, api, frontend, drain: http.drain, _reloader: reloader };
@@ -190,7 +192,12 @@ impl HttpServer {
 
 impl<S: AnyService> Default for Extensions<S> {
     fn default() -> Self {
-        Self { workers: Vec::new(), routes: Vec::new(), api: ApiSettings::default() }
+        Self {
+            workers: Vec::new(),
+            routes: Vec::new(),
+            builder_steps: Vec::new(),
+            api: ApiSettings::default(),
+        }
     }
 }
 
@@ -203,11 +210,28 @@ impl<S: AnyService> fmt::Debug for Server<S> {
 fn start_replica<S: AnyService>(
     settings: &ReplicaSettings,
     rehearsal: Option<&Rehearsal>,
+    extensions: &Extensions<S>,
     state: S,
 ) -> Result<Replica<S>, Error> {
-    let ReplicaSettings { config, pid, directory, is_join_only, leader_priority, secret_key } =
-        settings;
-    let mut builder = Replica::builder(config, *pid, directory).leader_priority(*leader_priority);
+    let ReplicaSettings {
+        config,
+        pid,
+        directory,
+        is_join_only,
+        leader_priority,
+        election_timeout,
+        secret_key,
+    } = settings;
+    let mut builder = Replica::builder(config, *pid, directory);
+    for configure in &extensions.builder_steps {
+        builder = configure(builder);
+    }
+    if let Some(priority) = *leader_priority {
+        builder = builder.leader_priority(priority);
+    }
+    if let Some(timeout) = *election_timeout {
+        builder = builder.election_timeout(timeout);
+    }
     if *is_join_only {
         builder = builder.join_only();
     }

@@ -17,6 +17,12 @@ struct Args {
     /// The address that receives each mail as a line, and acknowledges it with one byte
     #[arg(long)]
     relay: String,
+    /// The election timeout, unless the configuration sets one
+    #[arg(long, default_value_t = 500)]
+    election_millis: u64,
+    /// Where the replica listens for its peers, instead of its url
+    #[arg(long)]
+    listen: Option<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -77,7 +83,13 @@ fn send(relay: &str, mail: &str) -> io::Result<()> {
 
 fn main() -> ExitCode {
     Program::run_with_options(|args: Args| {
+        let election_timeout = Duration::from_millis(args.election_millis);
         let program = Program::new(Outbox::default)
+            .replica(move |builder| builder.election_timeout(election_timeout))
+            .replica(move |builder| match &args.listen {
+                Some(address) => builder.listen(address),
+                None => builder,
+            })
             .worker("mail", move |worker| deliver(worker, &args.relay))
             .routes(|server| Router::new().route("/", get(server.url())))
             .allow_origin("https://shop.test")

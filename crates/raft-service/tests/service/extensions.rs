@@ -5,7 +5,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
 use harness::http::{command, get, query, request};
-use harness::{Process, Server, Signal, Site, example, poll, wait_until, within_bound};
+use harness::{
+    Process, Server, Signal, Site, example, free_address, poll, wait_until, within_bound,
+};
 use raft_replica::admin;
 use serde_json::{Value, json};
 
@@ -224,4 +226,23 @@ fn the_openapi_document_names_each_variant_and_leaves_out_internal_commands() {
     let tags: Vec<_> = variants.unwrap().iter().map(|it| &resolve(it)["required"][0]).collect();
     assert_eq!(tags, ["Send", "Bill"]);
     assert_eq!(document["info"], json!({"title": "mailer", "version": "1.2"}));
+}
+
+#[test]
+fn a_program_sets_the_options_of_its_replica() {
+    let site = Site::with_clients(1);
+    let address = free_address().to_string();
+    let options = ["--listen", &address, &Relay::open().option()];
+    let _servers = site.start_service(example("mailer"), [1], &options);
+    wait_until(|| TcpStream::connect(&address).is_ok());
+}
+
+#[test]
+fn the_operators_election_timeout_replaces_that_of_the_program() {
+    let site = Site::with_clients(2);
+    site.set_info("election_timeout_ms", |_| json!(500));
+    let options = ["--election-millis=3600000", &Relay::open().option()];
+    for server in site.start_service(example("mailer"), [1, 2], &options) {
+        server.await_ready();
+    }
 }
