@@ -2,6 +2,7 @@
 
 mod certificate;
 mod connection;
+mod half_close;
 mod handshake;
 mod table;
 mod tracked;

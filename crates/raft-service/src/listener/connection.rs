@@ -25,6 +25,7 @@ use tokio_rustls::server::TlsStream;
 use tower_service::Service;
 
 use super::ClientAddress;
+use super::half_close::HalfClose;
 use super::handshake::Handshakes;
 use super::table::{Activity, Lane, Recipient};
 use super::tracked::{TrackedBody, TrackedSocket, Tracker};
@@ -105,8 +106,8 @@ impl Protocol {
         };
         let result = {
             let (reader, writer) = split(&mut stream);
-            let replayed = join(Cursor::new(head).chain(reader), writer);
-            Box::pin(self.serve_requests(replayed, tracker)).await
+            let replayed = Cursor::new(head).chain(reader);
+            Box::pin(self.serve_requests(replayed, writer, tracker)).await
         };
         // Closing a socket with unread bytes resets it. A client that still sends its body would lose its error.
         let mut socket = stream.into_socket();
@@ -130,10 +131,16 @@ impl Protocol {
 
     async fn serve_requests(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin,
+        reader: impl AsyncRead + Unpin,
+        writer: impl AsyncWrite + Unpin,
         tracker: &Arc<Tracker>,
     ) -> hyper::Result<()> {
-        let service = service_fn(|request| respond(self.router.clone(), request, tracker));
+        let half_close = HalfClose::default();
+        let stream = join(half_close.wrap(reader), writer);
+        let service = service_fn(|request| {
+            half_close.record(&request);
+            respond(self.router.clone(), request, tracker)
+        });
         let mut connection = pin!(
             http1::Builder::new()
                 .max_buf_size(BUFFER_BYTES)
@@ -144,6 +151,7 @@ impl Protocol {
             biased;
             result = &mut connection => return result,
             () = self.stop.requested() => {}
+            () = half_close.happened() => {}
         }
         connection.as_mut().graceful_shutdown();
         connection.await

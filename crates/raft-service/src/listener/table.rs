@@ -11,8 +11,10 @@
 //! An idle connection never times out. Whatever deadline the server chose, some proxy would keep its connections for
 //! longer, and would now and then send a request just as the server closes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::mem;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -39,6 +41,9 @@ pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 /// If fewer than one in this many connections are [`EXPENDABLE`], a full server closes a [`BUSY`] one. New connections
 /// would otherwise only replace each other.
 const RESERVE_RATIO: usize = 16;
+
+/// Among how many of the oldest connections a full server chooses the one to close.
+const CANDIDATES: usize = 64;
 
 /// The phases of connections that are cheap to close, because the server has not yet done any work for the caller.
 const EXPENDABLE: [Phase; 5] = [
@@ -117,6 +122,7 @@ pub(super) struct Table {
 
 #[derive(Debug)]
 struct Connection {
+    client: IpAddr,
     phase: Phase,
     /// When the phase began. During an upload, this is the last time that the client was known to
     /// meet the minimum rate.
@@ -149,10 +155,16 @@ impl Table {
         self.connections.len()
     }
 
-    pub(super) fn insert(&mut self, keep_open: oneshot::Sender<()>, now: Instant) -> ConnectionId {
+    pub(super) fn insert(
+        &mut self,
+        client: IpAddr,
+        keep_open: oneshot::Sender<()>,
+        now: Instant,
+    ) -> ConnectionId {
         let id = ConnectionId(self.next_id);
         self.next_id += 1;
         let connection = Connection {
+            client,
             phase: Phase::Receiving,
             since: now,
             received_bytes: 0,
@@ -238,11 +250,26 @@ impl Table {
         let victim = if expendable * RESERVE_RATIO < self.connections.len() {
             self.least_valuable_busy(now)
         } else {
-            self.oldest_in(&EXPENDABLE)
+            self.least_valuable_expendable()
         };
         if let Some((_, id)) = victim {
             self.close(id, "too_many_connections", now);
         }
+    }
+
+    /// Chooses the oldest connection of the address that is most frequent among the candidates. The address for
+    /// monitoring allows so few connections that a flood would otherwise displace a probe within milliseconds.
+    fn least_valuable_expendable(&self) -> Option<(Instant, ConnectionId)> {
+        let oldest_of = |phase: Phase| self.queues[phase.index()].iter().take(CANDIDATES).copied();
+        let mut candidates: Vec<_> = EXPENDABLE.into_iter().flat_map(oldest_of).collect();
+        candidates.sort();
+        candidates.truncate(CANDIDATES);
+
+        let mut counts = HashMap::<IpAddr, usize>::new();
+        for (_, id) in &candidates {
+            *counts.entry(self.connections[id].client).or_default() += 1;
+        }
+        candidates.into_iter().min_by_key(|(_, id)| Reverse(counts[&self.connections[id].client]))
     }
 
     /// A very old request is a watch, which loses nothing. Otherwise the oldest requests are the commands that were
@@ -406,7 +433,7 @@ mod tests {
         }
 
         fn connect(&mut self, activities: &[Activity]) -> ConnectionId {
-            let id = self.table.insert(oneshot::channel().0, self.now);
+            let id = self.table.insert([192, 0, 2, 1].into(), oneshot::channel().0, self.now);
             for &activity in activities {
                 self.table.record(id, activity, self.now);
             }
@@ -498,6 +525,21 @@ mod tests {
             trial.table.evict(trial.now);
         }
         assert_eq!(trial.are_open([download, upload]), [true, true]);
+    }
+
+    #[test]
+    fn a_flood_of_connections_does_not_displace_a_probe_from_another_address() {
+        let mut trial = Trial::new();
+        let probe = trial.table.insert([192, 0, 2, 2].into(), oneshot::channel().0, trial.now);
+        for _ in 1..CANDIDATES {
+            trial.connect(&[]);
+        }
+        for _ in 0..2 * CANDIDATES {
+            trial.table.evict(trial.now);
+            trial.connect(&[]);
+        }
+        assert_eq!(trial.are_open([probe]), [true]);
+        assert_eq!(trial.table.len(), CANDIDATES);
     }
 
     #[test]

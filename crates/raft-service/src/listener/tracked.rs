@@ -40,7 +40,7 @@ impl Tracker {
         address: SocketAddr,
         keep_open: oneshot::Sender<()>,
     ) -> Self {
-        let id = table.lock().insert(keep_open, Instant::now());
+        let id = table.lock().insert(address.ip(), keep_open, Instant::now());
         Self {
             address,
             table,

@@ -1,11 +1,19 @@
 //! The behaviour that proxies and load balancers rely on. `lab/tests/proxies` runs real ones.
 
+use std::io::{self, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
+
 use harness::http::{Connection, await_watchers, command, get, post, query, request, watch};
-use harness::{Signal, Site, example, wait_until};
+use harness::{BOUND, Signal, Site, example, wait_until};
+use rustls::crypto::ring;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
 
 use crate::hostile::{restock, stock};
-use crate::tally::{add, start};
+use crate::tally::{add, create_certificate, start};
 
 #[test]
 fn a_response_that_leaves_a_body_unread_announces_the_end_of_its_connection() {
@@ -92,4 +100,63 @@ fn after_sigterm_a_server_drains_until_a_second_signal() {
 
     server.process.signal(Signal::TERM);
     assert_eq!(server.process.finish().code, Some(0));
+}
+
+fn connect(url: &str) -> TcpStream {
+    let (_scheme, address) = url.split_once("://").unwrap();
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(BOUND)).unwrap();
+    socket
+}
+
+#[test]
+fn a_checker_that_closes_its_sending_side_gets_its_response() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    for (path, end) in [("/live", "live\n"), ("/ready", "ready\n"), ("/metrics", "# EOF\n")] {
+        let mut socket = connect(&server.url);
+        socket.write_all(&get(path).to_bytes()).unwrap();
+        socket.shutdown(Shutdown::Write).unwrap();
+        let response = io::read_to_string(socket).unwrap();
+        assert!(response.ends_with(end), "{path}: {response}");
+    }
+}
+
+#[test]
+fn a_watch_ends_with_a_connection_that_began_with_a_probe() {
+    let site = Site::with_clients(1);
+    let [server] = start(&site, [1]);
+    let all = json!("All");
+    let first = query(&all).send(&server.url);
+    let mut connection = get("/ready").begin(&server.url);
+    connection.response().unwrap();
+    connection.write(&watch(&all, first.header("etag"), 300).to_bytes()).unwrap();
+    await_watchers(&server.url, 1);
+    drop(connection);
+    await_watchers(&server.url, 0);
+}
+
+#[test]
+#[expect(deprecated, reason = "the server uses `ring` too")]
+fn a_checker_may_offer_only_http_1_0_over_tls() {
+    let site = Site::with_clients(1);
+    create_certificate(&site, "server");
+    let options = ["--tls-cert", "server.pem", "--tls-key", "server.key"];
+    let [server] = site.start_service(example("bookings"), [1], &options);
+
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(site.path("server.pem")).unwrap()).unwrap();
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.0".to_vec()];
+    let socket = connect(&server.url);
+    let name = socket.peer_addr().unwrap().ip().into();
+    let session = ClientConnection::new(Arc::new(config), name).unwrap();
+
+    let mut stream = StreamOwned::new(session, socket);
+    stream.write_all(b"GET /live HTTP/1.0\r\n\r\n").unwrap();
+    stream.sock.shutdown(Shutdown::Write).unwrap();
+    let response = io::read_to_string(stream).unwrap();
+    assert!(response.starts_with("HTTP/1.0 200"), "{response}");
 }
