@@ -27,9 +27,8 @@ const DISTRUST = 10_000;
 // For how long the client counts on from one reading of the cluster's time.
 const MAX_CLOCK_AGE = 10_000;
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
-// Node reports these only before it sends a request.
-const HANDSHAKE_ERRORS = [
-  "UND_ERR_CONNECT_TIMEOUT",
+// Node reports these for a certificate that it refuses. A browser does not reveal why a connection failed.
+const CERTIFICATE_ERRORS = [
   "CERT_HAS_EXPIRED",
   "CERT_NOT_YET_VALID",
   "DEPTH_ZERO_SELF_SIGNED_CERT",
@@ -225,16 +224,19 @@ export class Client {
     // A timer may fire a millisecond early. An attempt in that time could only make the outcome unknown.
     const hasTime = () => deadline - performance.now() > 2;
     for (const pause of pauses(250)) {
+      let trustsNoServer = true;
       for (const server of this.#rankedServers()) {
         if (!hasTime()) return { error: error ?? new Failed("the time ended before the first attempt"), hadNoEffect };
         const reply = await this.#attempt(server, request, timeout, deadline);
         hadNoEffect &&= reply.hadNoEffect;
         if (!reply.isTransient) return { ...reply, hadNoEffect };
+        trustsNoServer &&= reply.isUntrusted;
         // If the deadline cut this attempt short, the error of an earlier one is more informative.
         if (!error || hasTime()) error = reply.error;
         // Repeating a slow request as often as before would add to the load that made it slow.
         if (reply.hasTimedOut) timeout = Math.min(2 * timeout, MAX_RESPONSE_TIMEOUT);
       }
+      if (trustsNoServer) return { error, hadNoEffect };
       await sleep(Math.min(pause, deadline - performance.now()), request.signal);
     }
   }
@@ -313,7 +315,8 @@ async function post(url, request, headers, timeout, deadline) {
     const hasTimedOut = controller.signal.aborted;
     const reason = hasTimedOut ? "timed out" : error.cause?.message || error.cause?.code || error.message;
     const hadNoEffect = precedesSending(error.cause);
-    return { error: new Failed(`${url}: ${reason}`), isTransient: true, hadNoEffect, hasTimedOut };
+    const isUntrusted = CERTIFICATE_ERRORS.includes(error.cause?.code);
+    return { error: new Failed(`${url}: ${reason}`), isTransient: true, isUntrusted, hadNoEffect, hasTimedOut };
   } finally {
     clearTimeout(progressTimer);
     clearTimeout(deadlineTimer);
@@ -343,7 +346,8 @@ async function download(response, noteProgress) {
 function precedesSending(cause) {
   // Node tries each address of a name.
   if (cause instanceof AggregateError) return cause.errors.every(precedesSending);
-  return ["getaddrinfo", "connect"].includes(cause?.syscall) || HANDSHAKE_ERRORS.includes(cause?.code);
+  const isInHandshake = cause?.code === "UND_ERR_CONNECT_TIMEOUT" || CERTIFICATE_ERRORS.includes(cause?.code);
+  return isInHandshake || ["getaddrinfo", "connect"].includes(cause?.syscall);
 }
 
 /** Interprets a response. It counts as lost unless it looks like a response from the service. */

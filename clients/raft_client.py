@@ -204,6 +204,7 @@ class Client:
         had_no_effect = True
         error = None
         for pause in _pauses(0.25):
+            trusts_no_server = True
             for server in self._ranked_servers():
                 if time.monotonic() >= deadline:
                     error = error or Failed("the time ended before the first attempt")
@@ -212,12 +213,15 @@ class Client:
                 had_no_effect = had_no_effect and reply.had_no_effect
                 if not reply.is_transient:
                     return reply._replace(had_no_effect=had_no_effect)
+                trusts_no_server = trusts_no_server and reply.is_untrusted
                 # If the deadline cut this attempt short, the error of an earlier one is more informative.
                 if error is None or time.monotonic() < deadline:
                     error = reply.error
                 # Repeating a slow request as often as before would add to the load that made it slow.
                 if reply.has_timed_out:
                     timeout = min(2 * timeout, _MAX_RESPONSE_TIMEOUT)
+            if trusts_no_server:
+                return _Reply(error=error, had_no_effect=had_no_effect)
             request.sleep(min(pause, deadline - time.monotonic()))
 
     def _ranked_servers(self):
@@ -322,6 +326,7 @@ class _Reply(NamedTuple):
     clock: Optional[_ClockReading] = None
     error: Optional[Failed] = None
     is_transient: bool = False
+    is_untrusted: bool = False
     has_timed_out: bool = False
     had_no_effect: bool = False
 
@@ -439,6 +444,7 @@ class _Attempt:
         return _Reply(
             error=Failed(f"{self._server.url}: {error!r}"),
             is_transient=True,
+            is_untrusted=isinstance(error, ssl.SSLCertVerificationError),
             has_timed_out=self._may_be_sent and isinstance(error, socket.timeout),
             had_no_effect=not self._may_be_sent,
         )

@@ -140,16 +140,21 @@ impl<T: Transport> Caller<T> {
         let mut timer = CallTimer::new(request);
         let mut backoff = Backoff::up_to(MAX_PAUSE);
         let mut tried = Vec::new();
+        let mut untrusted = Vec::new();
         let mut reasons = BTreeMap::new();
 
         while let Some(time_left) = self.time_until(deadline) {
             let endpoints = self.addresses.endpoints(&self.transport);
             let Some(endpoint) = self.routing.lock().choose(&endpoints, &tried) else {
+                if untrusted == tried && self.covers_all_urls(&tried) {
+                    return Err(Error::Untrusted { failures: self.failures(reasons) });
+                }
                 self.addresses.handle_outage(&self.transport);
                 // A new address may end the outage, so the pause ends with a lookup.
                 self.transport.await_lookup(backoff.next_pause().min(time_left));
                 timer.finish_round();
                 tried.clear();
+                untrusted.clear();
                 continue;
             };
             tried.push(endpoint);
@@ -163,13 +168,22 @@ impl<T: Transport> Caller<T> {
                 Reply::Problem(problem) if problem.is_transient() => problem.to_string(),
                 Reply::Problem(problem) => return Err(Error::Service(problem)),
                 Reply::NotSent(reason) | Reply::Lost(reason) => reason,
+                Reply::Untrusted(reason) => {
+                    untrusted.push(endpoint);
+                    reason
+                }
             };
             // If the deadline cut this attempt short, the reason of an earlier one is more informative.
             if self.time_until(deadline).is_some() || !reasons.contains_key(&endpoint) {
                 reasons.insert(endpoint, reason);
             }
         }
-        Err(self.timed_out(reasons))
+        Err(Error::TimedOut { failures: self.failures(reasons) })
+    }
+
+    /// Returns false while a name is still unresolved, since its server may work.
+    fn covers_all_urls(&self, endpoints: &[Endpoint]) -> bool {
+        (0..self.urls.len()).all(|url| endpoints.iter().any(|endpoint| endpoint.url == url))
     }
 
     /// Sends a request to one of the endpoints, and learns from the reply where to send the next one.
@@ -200,7 +214,7 @@ impl<T: Transport> Caller<T> {
             }
             Reply::Problem(problem) if problem.rejects_time_of_id() => *self.clock.lock() = None,
             Reply::Problem(problem) if !problem.is_transient() => {}
-            Reply::Problem(_) | Reply::NotSent(_) | Reply::Lost(_) => {
+            Reply::Problem(_) | Reply::NotSent(_) | Reply::Untrusted(_) | Reply::Lost(_) => {
                 self.routing.lock().handle_failure(endpoint, endpoints, now);
                 self.addresses.handle_failure(endpoint.url);
             }
@@ -208,7 +222,7 @@ impl<T: Transport> Caller<T> {
         attempt
     }
 
-    fn timed_out(&self, reasons: BTreeMap<Endpoint, String>) -> Error {
+    fn failures(&self, reasons: BTreeMap<Endpoint, String>) -> Vec<Failure> {
         let mut failures = self.addresses.failures();
         for (endpoint, reason) in reasons {
             let url = &self.urls[endpoint.url];
@@ -218,7 +232,7 @@ impl<T: Transport> Caller<T> {
             };
             failures.push(Failure { url: url.as_str().to_owned(), reason });
         }
-        Error::TimedOut { failures }
+        failures
     }
 
     /// Finds a url among those of the client. It never uses another one, since each request contains the token.

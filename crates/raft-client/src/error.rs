@@ -16,6 +16,12 @@ pub enum Error {
         /// The last failure at each address that the client tried, and each name that it could not resolve.
         failures: Vec<Failure>,
     },
+    /// The client refused the certificates of all servers, for example because they expired or name another host.
+    #[error("no server has a certificate that this client accepts{}", list(.failures))]
+    Untrusted {
+        /// What is wrong with the certificate at each address.
+        failures: Vec<Failure>,
+    },
     /// The service responded with an error that an immediate retry does not cure.
     #[error(transparent)]
     Service(Problem),

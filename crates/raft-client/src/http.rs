@@ -143,7 +143,13 @@ impl Transport for Http {
             self.pools.discard(address);
         }
         let reason = error.to_string();
-        let reply = if body.was_read { Reply::Lost(reason) } else { Reply::NotSent(reason) };
+        let reply = if body.was_read {
+            Reply::Lost(reason)
+        } else if is_about_certificate(&error) {
+            Reply::Untrusted(reason)
+        } else {
+            Reply::NotSent(reason)
+        };
         Attempt { reply, timing }
     }
 
@@ -178,6 +184,15 @@ impl Read for OneShotBody<'_> {
         self.was_read = true;
         self.unread.read(buffer)
     }
+}
+
+fn is_about_certificate(error: &ureq::Error) -> bool {
+    let cause = match error {
+        ureq::Error::Rustls(cause) => Some(cause),
+        ureq::Error::Io(error) => error.get_ref().and_then(|cause| cause.downcast_ref()),
+        _ => None,
+    };
+    matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// Returns the type of the request's body, and of a successful response.

@@ -50,7 +50,7 @@ impl Proposal {
 
     pub(crate) fn record(&mut self, reply: &Reply) {
         let had_no_effect = match reply {
-            Reply::NotSent(_) => true,
+            Reply::NotSent(_) | Reply::Untrusted(_) => true,
             Reply::Problem(problem) => problem.rules_out_effect(),
             // The call can still fail after a success, when it decodes the response.
             Reply::Success(_) | Reply::Lost(_) => false,

@@ -115,6 +115,8 @@ pub(crate) enum Reply {
     Problem(Problem),
     /// The body never left this process, for the given reason.
     NotSent(String),
+    /// The same, because the client refused the server's certificate.
+    Untrusted(String),
     /// The request may have arrived, but no response came from the service. A proxy may have responded instead.
     Lost(String),
 }

@@ -187,7 +187,7 @@ impl Transport for World {
         let reply = state.reply(behaviour, request);
         let timing = match reply {
             Reply::Success(_) | Reply::Problem(_) => Timing::Responded(state.now - started),
-            Reply::NotSent(_) | Reply::Lost(_) => Timing::Failed,
+            Reply::NotSent(_) | Reply::Untrusted(_) | Reply::Lost(_) => Timing::Failed,
         };
         state.advance(delays.download);
         Attempt { reply, timing }

@@ -1,7 +1,5 @@
 //! The client and the service agree on the protocol.
 
-use std::time::Duration;
-
 use raft_client::{Error, ProposeError, RequestId};
 
 use crate::cluster::{Client, Cluster, READ_TOKEN, WRITE_TOKEN};
@@ -73,13 +71,7 @@ fn a_server_with_an_unknown_certificate_is_not_trusted() {
     let cluster = Cluster::start();
     let stranger = rcgen::generate_simple_self_signed(["stranger".to_owned()]).unwrap();
     let builder = Client::builder(&cluster.urls).root_certificate(stranger.cert.pem());
-    let client = builder.timeout(Duration::from_millis(200)).build().unwrap();
-    loop {
-        let error = client.query(&()).unwrap_err();
-        // On a busy machine, the short timeout can end the handshake.
-        if error.to_string().contains("invalid peer certificate") {
-            break;
-        }
-        assert!(error.to_string().contains("timeout"), "{error}");
-    }
+    let error = builder.build().unwrap().query(&()).unwrap_err();
+    assert!(matches!(error, Error::Untrusted { .. }), "{error}");
+    assert!(error.to_string().contains("invalid peer certificate"), "{error}");
 }

@@ -2,11 +2,11 @@
 
 mod server;
 
-use harness::{free_address, wait_until};
+use harness::{free_address, wait_until, within_bound};
 use serde_json::{Value, json};
 
 use self::server::Step::{self, Freeze, Send, SendAndClose, SendEarly, SendForever};
-use self::server::{ID, Server, new_id, problem, response, success, success_with};
+use self::server::{ID, Server, new_id, problem, response, success, success_with, untrusted_url};
 use crate::drivers::{Driver, Language, tests};
 
 const COMMAND: &str = "/v1/command";
@@ -17,6 +17,7 @@ tests!([rust, python, javascript]:
     a_refusal_after_any_other_attempt_is_unknown,
     a_frozen_server_is_abandoned,
     only_transient_errors_are_retried,
+    refused_certificates_end_a_call_unless_another_server_may_work,
     an_undecodable_response_is_unknown,
     every_error_of_a_continued_command_is_unknown,
     a_refusal_is_read_before_the_upload_ends,
@@ -99,6 +100,18 @@ fn assert_is_retried_and_unknown(client: &mut Driver, first_step: &Step) {
 
     assert_eq!(result, json!({"Unknown": "forbidden", "id": ID}), "after {first_step:?}");
     assert_eq!(keys(&server), [ID, ID], "after {first_step:?}");
+}
+
+fn refused_certificates_end_a_call_unless_another_server_may_work(language: Language) {
+    let settings = json!({"urls": [untrusted_url(), untrusted_url()], "seconds": null});
+    let result = within_bound("the call ends without a timeout", move || {
+        Driver::with_client(language, settings).propose(&json!(0))
+    });
+    assert_eq!(result, json!({"Failed": null}));
+
+    let server = Server::start([new_id(), Send(problem(503, "busy", "no")), success(1)]);
+    let mut client = Driver::with_client(language, json!({"urls": [untrusted_url(), server.url]}));
+    assert_eq!(client.propose(&json!(0)), 1);
 }
 
 fn only_transient_errors_are_retried(language: Language) {

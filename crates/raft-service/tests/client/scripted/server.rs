@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::thread;
 
 use parking_lot::Mutex;
+use rustls::crypto::ring;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ServerConfig, ServerConnection};
 use serde_json::{Value, json};
 
 /// The id that [`new_id`] returns.
@@ -74,6 +77,28 @@ impl Server {
         let state = self.state.lock();
         state.requests.iter().filter(|request| request.head.starts_with(&start)).cloned().collect()
     }
+}
+
+/// Starts a server with a certificate that no client trusts, and returns its url.
+#[expect(deprecated, reason = "the service uses `ring` too")]
+pub fn untrusted_url() -> String {
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = PrivateKeyDer::try_from(identity.signing_key.serialize_der()).unwrap();
+    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config =
+        Arc::new(builder.with_single_cert(vec![identity.cert.der().clone()], key).unwrap());
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut session = ServerConnection::new(Arc::clone(&config)).unwrap();
+            // An error means that the client refused the certificate.
+            thread::spawn(move || session.complete_io(&mut stream?));
+        }
+    });
+    url
 }
 
 impl State {
