@@ -68,7 +68,6 @@ enum Change {
     AddSkippedField,
     AddEarlyTime,
     AddFlattenedNumber,
-    AddTaggedAddress,
     AddNestedOption,
     AddUnusualValues,
     Forget,
@@ -92,12 +91,12 @@ where
             Change::AddFlattenedNumber => {
                 values.accounts.push(Account { money: Money { balance: 1 } });
             }
-            Change::AddTaggedAddress => values.rules.push(Rule::From { address }),
             Change::AddNestedOption => values.nested = Some(None),
             Change::AddUnusualValues => {
                 values.floats = vec![f64::NAN, -0.0, f64::INFINITY, 5e-324];
                 values.wide = (u128::MAX, i128::MIN);
                 values.keys.insert((-1, Some('\0')), address);
+                values.rules.push(Rule::From { address });
             }
             Change::Forget => {
                 self.users.clear();
@@ -170,7 +169,6 @@ fn a_state_that_cannot_be_written_or_read_keeps_its_log_until_a_command_repairs_
     let cases = [
         (Change::AddSkippedField, "cannot be read back: missing field `groups`"),
         (Change::AddFlattenedNumber, "cannot be read back"),
-        (Change::AddTaggedAddress, "cannot be read back"),
         (Change::AddEarlyTime, "cannot be encoded: SystemTime must be later than UNIX_EPOCH"),
     ];
     for (first, cause) in cases {
