@@ -201,7 +201,8 @@ pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
 /// must be open for reading and writing.
 ///
 /// The file contains the state at the last checkpoint. Applying later commands would need your types, so this function
-/// only counts them.
+/// only counts them. The file also contains the secret behind [`Entry::seed`](crate::Entry::seed), so protect it like a
+/// backup.
 ///
 /// ```no_run
 /// use std::fs::File;

@@ -84,7 +84,7 @@ use crate::request_id::RequestId;
 /// [`State`] lists the other limits of a state.
 ///
 /// A command is also refused if an attribute of serde makes it decode as another value. Only `Simulation` finds the
-/// changes that `Serialize` hides: a field with `skip` or `skip_serializing`, and `untagged` variants that look alike.
+/// changes that `Serialize` hides, such as a skipped or redacted field, and `untagged` variants that look alike.
 pub trait StateMachine: State + Send + Sync + 'static {
     /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;

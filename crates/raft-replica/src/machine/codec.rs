@@ -75,7 +75,8 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
     to: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let bytes = append(response, to)?;
-    // Only a nil can silently decode as another value. The proposer notices all other errors.
+    // Without attributes, only a nil can silently decode as another value. The proposer notices all errors, and
+    // `Simulation` finds such attributes.
     if size_of::<T>() > 0 && bytes.contains(&NIL) {
         compare(response, &decode_response(bytes)?)?;
     }
@@ -127,7 +128,8 @@ fn serializer<W: Write>(to: W) -> rmp_serde::Serializer<W, Config> {
     rmp_serde::Serializer::new(to).with_struct_map().with_human_readable()
 }
 
-fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
+/// Fails unless both values serialize alike, apart from their order.
+pub(crate) fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
     if Fingerprint::of(original)? != Fingerprint::of(decoded)? {
         return Err(CodecError::Changed);
     }

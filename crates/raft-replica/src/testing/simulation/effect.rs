@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::difference::{difference, is_alike};
 use super::failure::{Check, Finding};
 use super::log::Step;
 use crate::machine::{Entry, Snapshot, State, StateMachine, codec};
@@ -38,7 +39,11 @@ impl Response {
         let invalid = |error| Check::Encoding.failed(format_args!("{text}: {error}"));
         let mut bytes = Vec::new();
         codec::encode_response(response, &mut bytes).map_err(invalid)?;
-        codec::decode_response::<R>(&bytes).map_err(invalid)?;
+        let decoded: R = codec::decode_response(&bytes).map_err(invalid)?;
+        if !is_alike(response, &decoded) {
+            let difference = difference(response, &decoded);
+            return Err(Check::Encoding.failed(format_args!("{text}:\n{difference}")));
+        }
         Ok(Self { bytes, text })
     }
 }

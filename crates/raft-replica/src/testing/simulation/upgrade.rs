@@ -29,11 +29,18 @@ pub(super) fn check_command<New: Machine, Old: Machine>(request: &Request) -> Re
 
     let from_new = encode_again::<New>(&from_old)
         .map_err(|error| failed(format!("the new version cannot decode its old form: {error}")))?;
-    if digest(&from_new)? != original {
+    // A digest ignores nil, but in a patch that clears a field.
+    let is_unchanged = compare::<New>(request.bytes(), &from_new).is_ok();
+    if digest(&from_new)? != original || !is_unchanged {
         let command = TextExcerpt::of_command(&from_new);
         return Err(failed(format!("the new version reads its old form as {command}")));
     }
     Ok(())
+}
+
+fn compare<M: Machine>(one: &[u8], other: &[u8]) -> Result<(), CodecError> {
+    let one: M::Command = codec::decode_command(one)?;
+    codec::compare(&one, &codec::decode_command(other)?)
 }
 
 fn encode_again<M: Machine>(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {

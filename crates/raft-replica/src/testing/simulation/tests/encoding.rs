@@ -67,6 +67,12 @@ fn finds_a_response_of_some_null_although_the_generator_sends_no_null() {
 }
 
 #[test]
+fn finds_a_response_that_decodes_as_another() {
+    let finding = effect::Response::new(&Account::Supplier(7)).unwrap_err();
+    assert_eq!(finding.check, Check::Encoding);
+}
+
+#[test]
 fn the_order_of_a_set_is_no_change() {
     run(|| Command::Tag((0..8).collect())).unwrap();
 }

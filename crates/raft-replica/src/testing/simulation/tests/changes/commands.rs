@@ -55,6 +55,23 @@ fn a_new_field_must_be_an_option_even_if_it_has_a_default() {
 }
 
 #[test]
+fn clearing_a_new_field_needs_the_new_version() {
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    struct Patch {
+        job: u32,
+        #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+        label: Option<Option<u8>>,
+    }
+
+    fn present<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Option<u8>>, D::Error> {
+        Option::deserialize(from).map(Some)
+    }
+
+    let command = Patch { job: 1, label: Some(None) };
+    assert_old_version_refuses::<Plain, _>(&command, "the new version reads its old form as");
+}
+
+#[test]
 fn an_absent_field_must_decode_as_none() {
     #[derive(Clone, Debug, Serialize, Deserialize)]
     struct Retried {
