@@ -10,7 +10,7 @@ from servers import REPOSITORY, Servers
 
 TYPESCRIPT = """
 import createClient from "openapi-fetch";
-import { Client } from "./raft-client.mjs";
+import { Client } from "./raft-service-client.mjs";
 import type { components, paths } from "./schema.js";
 
 type Types = components["schemas"];
@@ -90,7 +90,7 @@ class OpenApi(unittest.TestCase):
 
     def test_generated_types_check_both_typescript_clients(self):
         with Servers("jobs") as servers:
-            shutil.copy(REPOSITORY / "clients/raft-client.mjs", servers.folder)
+            shutil.copy(REPOSITORY / "clients/raft-service-client.mjs", servers.folder)
             (servers.folder / "main.mts").write_text(TYPESCRIPT)
             self.succeed(servers, "npm", "install", "--prefix=.", "openapi-fetch", "openapi-typescript", "typescript@5")
             self.succeed(servers, "npx", "openapi-typescript", document(servers), "-o", "schema.d.ts")

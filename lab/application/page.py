@@ -5,7 +5,7 @@ import sys
 
 from playwright.sync_api import expect, sync_playwright
 from servers import BOUND, Servers, token
-from raft_client import Client
+from raft_service_client import Client
 
 expect.set_options(timeout=BOUND * 1000)
 

@@ -14,7 +14,7 @@ import threading
 import time
 
 from servers import Servers, token, wait_until
-from raft_client import Client
+from raft_service_client import Client
 
 TEAMS = ["red", "blue"]
 

@@ -5,7 +5,7 @@
 //! cargo run -p raft-service --example bookings_client -- http://127.0.0.1:808{1,2,3}
 //! ```
 //!
-//! It uses only `raft-client` and `serde`.
+//! It uses only `raft-service-client` and `serde`.
 
 use std::env;
 use std::error::Error;
@@ -40,7 +40,7 @@ enum Answer {
     Stock(u64),
 }
 
-type Client = raft_client::Client<Command, Result<Receipt, Refusal>, Query, Answer>;
+type Client = raft_service_client::Client<Command, Result<Receipt, Refusal>, Query, Answer>;
 
 const ITEM: &str = "seat";
 

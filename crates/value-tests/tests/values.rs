@@ -19,7 +19,7 @@ use serde_json::value::RawValue;
 
 use crate::sample::{Sample, Seen};
 
-type Client = raft_client::Client<Sample, Seen, (), Vec<Seen>>;
+type Client = raft_service_client::Client<Sample, Seen, (), Vec<Seen>>;
 
 const SERVICE: &str = env!("CARGO_BIN_EXE_samples");
 

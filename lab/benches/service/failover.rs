@@ -1,4 +1,4 @@
-//! Measures the time from SIGKILL of the leader to the response of `raft-client`.
+//! Measures the time from SIGKILL of the leader to the response of `raft-service-client`.
 
 use std::fmt;
 use std::thread;
@@ -28,7 +28,7 @@ impl Failover {
     pub fn run_round(&mut self) -> Result<()> {
         for _ in 0..KILLS_PER_ROUND {
             let time = Sample::Time(self.kill_leader()?);
-            self.table.record("from SIGKILL of the leader to the response", "raft-client", time);
+            self.table.record("from SIGKILL of the leader to the response", "raft-service-client", time);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Measures `raft-service` and `raft-client`. `lab/README.md` describes the method.
+//! Measures `raft-service` and `raft-service-client`. `lab/README.md` describes the method.
 
 mod etcd;
 mod failover;
@@ -24,7 +24,7 @@ use watches::Watches;
 use writes::Writes;
 use wrk::Wrk;
 
-/// Measures raft-service and raft-client. Needs `wrk` and `etcd`.
+/// Measures raft-service and raft-service-client. Needs `wrk` and `etcd`.
 #[derive(Parser)]
 struct Args {
     /// What to measure
@@ -51,7 +51,7 @@ enum Part {
     Log,
     /// Threads, memory and writes per second with 10,000 watchers
     Watches,
-    /// The time from SIGKILL of the leader to the response of raft-client
+    /// The time from SIGKILL of the leader to the response of raft-service-client
     Failover,
     /// The rate at three times the load that saturates the line, the disk or the CPU. Needs root, and has no rounds
     Overload,

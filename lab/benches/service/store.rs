@@ -6,7 +6,7 @@ use raft_replica::{Entry, StateMachine};
 use raft_service::Service;
 use serde::{Deserialize, Serialize};
 
-pub type Client = raft_client::Client<Put, u64, Query, Answer>;
+pub type Client = raft_service_client::Client<Put, u64, Query, Answer>;
 
 /// The role of a worker process.
 #[derive(Serialize, Deserialize)]

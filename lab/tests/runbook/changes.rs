@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use harness::poll;
 use lab::jobs::Command;
-use raft_client::{Error, ProposeError};
+use raft_service_client::{Error, ProposeError};
 
 use crate::queue::{
     CORRECTED, Client, ON_DISK, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue,

@@ -6,7 +6,7 @@ use lab::jobs::{Command, Jobs};
 
 use crate::site::Site;
 
-pub type Client = raft_client::Client<Command, u64, (), Jobs>;
+pub type Client = raft_service_client::Client<Command, u64, (), Jobs>;
 
 pub const SHOP: &str = "the-token-of-the-shop";
 pub const SCRIPT: &str = "the-token-of-a-faulty-script";

@@ -53,6 +53,9 @@ fn page(server: &Server<Queues>) -> Router {
     let urls = serde_json::json!(server.public_urls());
     Router::new()
         .route("/", get(Html(include_str!("page.html"))))
-        .route("/raft-client.mjs", get((script.clone(), include_str!("raft-client.mjs"))))
+        .route(
+            "/raft-service-client.mjs",
+            get((script.clone(), include_str!("raft-service-client.mjs"))),
+        )
         .route("/servers.mjs", get((script, format!("export default {urls};"))))
 }

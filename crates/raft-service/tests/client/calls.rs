@@ -1,6 +1,6 @@
 //! The client and the service agree on the protocol.
 
-use raft_client::{Error, ProposeError, RequestId};
+use raft_service_client::{Error, ProposeError, RequestId};
 
 use crate::cluster::{Client, Cluster, READ_TOKEN, WRITE_TOKEN};
 

@@ -9,8 +9,8 @@ use raft_service::raft_replica::Replica;
 use raft_service::{Entry, Options, Server, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
-pub type Client = raft_client::Client<u64, u64, (), u64>;
-pub type Builder = raft_client::Builder<u64, u64, (), u64>;
+pub type Client = raft_service_client::Client<u64, u64, (), u64>;
+pub type Builder = raft_service_client::Builder<u64, u64, (), u64>;
 
 pub const WRITE_TOKEN: &str = "the-token-of-a-writer";
 pub const READ_TOKEN: &str = "the-token-of-a-reader";

@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use harness::{BOUND, Process, Site};
-use raft_client::{Error, ProposeError, Watch};
+use raft_service_client::{Error, ProposeError, Watch};
 use serde_json::{Value, json};
 
 /// Makes a test for each of these languages from each of these functions, which take a [`Language`].
@@ -60,10 +60,10 @@ impl Language {
     /// Returns the command that runs this code beside a copy of the client.
     pub fn script(self, site: &Site, code: &str) -> Command {
         let (interpreter, option, library, script) = match self {
-            Self::Python => ("python3", "-B", "raft_client.py", "script.py"),
+            Self::Python => ("python3", "-B", "raft_service_client.py", "script.py"),
             // Debian 12 ships Node 18, which otherwise lacks the global `crypto`.
             Self::JavaScript => {
-                ("node", "--experimental-global-webcrypto", "raft-client.mjs", "script.mjs")
+                ("node", "--experimental-global-webcrypto", "raft-service-client.mjs", "script.mjs")
             }
             Self::Rust => panic!("Rust runs in the process of the test"),
         };
@@ -83,7 +83,7 @@ pub enum Driver {
 }
 
 pub struct RustClient {
-    client: raft_client::Client<Value, Value, Value, Value>,
+    client: raft_service_client::Client<Value, Value, Value, Value>,
     watch: Watch<Value>,
 }
 
@@ -161,7 +161,7 @@ impl RustClient {
     fn new(settings: &Value) -> Option<Self> {
         let urls = settings["urls"].as_array().unwrap().iter().map(|url| url.as_str().unwrap());
         let timeout = settings["seconds"].as_f64().map_or(Duration::MAX, Duration::from_secs_f64);
-        let mut builder = raft_client::Client::builder(urls).timeout(timeout);
+        let mut builder = raft_service_client::Client::builder(urls).timeout(timeout);
         if let Some(token) = settings["token"].as_str() {
             builder = builder.token(token);
         }

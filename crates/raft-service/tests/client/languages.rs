@@ -22,7 +22,7 @@ fn the_example_in_the_book_works(language: Language) {
     let (_, from_code) = page.split_once(fence).unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
     // `.ci/client-packages` tests the installed packages. This script runs beside a copy.
-    let code = code.replace(r#"from "raft-service-client""#, r#"from "./raft-client.mjs""#);
+    let code = code.replace(r#"from "raft-service-client""#, r#"from "./raft-service-client.mjs""#);
 
     let finished = Process::spawn(language.script(&site, &code).arg(&server.url)).finish();
 

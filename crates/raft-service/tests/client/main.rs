@@ -1,4 +1,4 @@
-//! Tests `raft-client`, the example `bookings_client` and the files in `clients/`, with real and scripted servers.
+//! Tests `raft-service-client`, the example `bookings_client` and the files in `clients/`, with real and scripted servers.
 
 mod calls;
 mod cluster;

@@ -2,7 +2,7 @@
 
 use harness::Site;
 use harness::http::{command, query};
-use raft_client::Client;
+use raft_service_client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

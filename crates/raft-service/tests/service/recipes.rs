@@ -103,8 +103,9 @@ fn start_reader(cluster: &Cluster) -> Process {
     let (_, from_code) = include_str!("../docs/feeds.md").split_once("```python\n").unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
     let urls = json!(cluster.urls());
-    let script =
-        format!("from raft_client import Client\nclient = Client({urls}, timeout=60)\n{code}");
+    let script = format!(
+        "from raft_service_client import Client\nclient = Client({urls}, timeout=60)\n{code}"
+    );
     let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients");
     let mut python = harness::command("python3");
     Process::spawn(python.args(["-B", "-u", "-c", &script]).env("PYTHONPATH", clients))

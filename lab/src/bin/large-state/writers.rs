@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-type Client = raft_client::Client<Value, Value, Value, Value>;
+type Client = raft_service_client::Client<Value, Value, Value, Value>;
 
 const WRITERS: u64 = 16;
 

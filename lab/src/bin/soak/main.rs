@@ -44,7 +44,7 @@ enum Workload {
     Messages,
     /// The writes and reads of raft-replica are linearizable
     Replica,
-    /// The calls of raft-client to raft-service are linearizable
+    /// The calls of raft-service-client to raft-service are linearizable
     Service,
     /// They are also linearizable with a machine on disk
     Disk,

@@ -2,7 +2,7 @@
 
 import { createInterface } from "node:readline";
 
-import { Client, Failed, Unknown } from "./raft-client.mjs";
+import { Client, Failed, Unknown } from "./raft-service-client.mjs";
 
 // The local clock is an hour ahead.
 const correctNow = Date.now;

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 
-from raft_client import Client, Failed, Unknown
+from raft_service_client import Client, Failed, Unknown
 
 # The local clock is an hour ahead.
 correct_time = time.time

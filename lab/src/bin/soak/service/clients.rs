@@ -1,4 +1,4 @@
-//! Threads that call the service with `raft-client`, and record the results.
+//! Threads that call the service with `raft-service-client`, and record the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use lab::BOUND;
 use parking_lot::Mutex;
-use raft_client::{Error, ProposeError};
+use raft_service_client::{Error, ProposeError};
 use raft_replica::Bytes;
 
 use crate::console::log;
 use crate::counters::{Add, Added, Key, Query};
 use crate::history::{History, Record, now};
 
-type Client = raft_client::Client<(Add, Bytes), Added, Query, BTreeMap<Key, u64>>;
+type Client = raft_service_client::Client<(Add, Bytes), Added, Query, BTreeMap<Key, u64>>;
 
 /// Many faults last longer, so calls fail in all the ways that they can.
 const TIMEOUT: Duration = Duration::from_millis(1_500);

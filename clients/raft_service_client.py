@@ -351,7 +351,7 @@ class _Attempt:
     def run(self, deadline):
         self._request.raise_if_stopped()
         reply = futures.Future()
-        thread = threading.Thread(target=self._work, args=(reply,), name="raft-client", daemon=True)
+        thread = threading.Thread(target=self._work, args=(reply,), name="raft-service-client", daemon=True)
         try:
             thread.start()
         except RuntimeError as error:  # The process cannot start a thread.

@@ -71,7 +71,7 @@ pub struct Client<Command, Response, Query, Answer> {
 ///
 /// ```no_run
 /// # use std::time::Duration;
-/// # type Client = raft_client::Client<u64, u64, (), u64>;
+/// # type Client = raft_service_client::Client<u64, u64, (), u64>;
 /// let client = Client::builder(["https://one.example.com:8443", "https://two.example.com:8443"])
 ///     .token(std::env::var("TOKEN")?)
 ///     .root_certificate(std::fs::read("ca.pem")?)

@@ -13,9 +13,9 @@ use uuid::{NoContext, Timestamp, Uuid, Version};
 /// returns a new one. Store it as text or with `serde`.
 ///
 /// ```
-/// let id: raft_client::RequestId = "019b7851-5a00-7cc3-98c4-dc0c0c07398f".parse()?;
+/// let id: raft_service_client::RequestId = "019b7851-5a00-7cc3-98c4-dc0c0c07398f".parse()?;
 /// assert_eq!(id.to_string(), "019b7851-5a00-7cc3-98c4-dc0c0c07398f");
-/// # Ok::<(), raft_client::InvalidRequestId>(())
+/// # Ok::<(), raft_service_client::InvalidRequestId>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Uuid", into = "Uuid")]

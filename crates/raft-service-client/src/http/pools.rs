@@ -63,7 +63,7 @@ impl Pools {
             .max_idle_age(MAX_IDLE_TIME)
             .input_buffer_size(BUFFER_BYTES)
             .output_buffer_size(BUFFER_BYTES)
-            .user_agent(concat!("raft-client/", env!("CARGO_PKG_VERSION")))
+            .user_agent(concat!("raft-service-client/", env!("CARGO_PKG_VERSION")))
             .build();
         Self { config, tls: SharedTls::default(), pools: Mutex::default() }
     }

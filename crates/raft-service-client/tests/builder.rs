@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raft_client::BuildError;
+use raft_service_client::BuildError;
 
-type Client = raft_client::Client<u8, u8, u8, u8>;
+type Client = raft_service_client::Client<u8, u8, u8, u8>;
 
 #[test]
 fn the_error_names_the_invalid_option() {

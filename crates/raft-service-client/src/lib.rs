@@ -19,7 +19,7 @@
 //! type Answer = Vec<u32>;
 //!
 //! let urls = ["http://10.0.0.1:8080", "http://10.0.0.2:8080", "http://10.0.0.3:8080"];
-//! let client = raft_client::Client::<Command, Response, Query, Answer>::new(urls)?;
+//! let client = raft_service_client::Client::<Command, Response, Query, Answer>::new(urls)?;
 //!
 //! let response = client.propose(&Command::Book { seat: 7 })?;
 //! let free_seats = client.query(&Query::FreeSeats)?;

@@ -22,7 +22,7 @@ impl Lookups {
     /// Starts a thread that ends with its lookup. Nothing joins it, so a dead name server cannot block a drop.
     pub(super) fn start(self: &Arc<Self>, index: usize, url: Url) -> io::Result<()> {
         let lookups = Arc::clone(self);
-        thread::Builder::new().name("raft-client-dns".to_owned()).spawn(move || {
+        thread::Builder::new().name("raft-service-client-dns".to_owned()).spawn(move || {
             let result = look_up(&url);
             lookups.finished.lock().push(FinishedLookup { url: index, result });
             lookups.has_finished.notify_all();

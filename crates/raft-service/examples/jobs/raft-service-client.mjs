@@ -1,0 +1,1 @@
+../../../../clients/raft-service-client.mjs
