@@ -28,7 +28,11 @@ impl Failover {
     pub fn run_round(&mut self) -> Result<()> {
         for _ in 0..KILLS_PER_ROUND {
             let time = Sample::Time(self.kill_leader()?);
-            self.table.record("from SIGKILL of the leader to the response", "raft-service-client", time);
+            self.table.record(
+                "from SIGKILL of the leader to the response",
+                "raft-service-client",
+                time,
+            );
         }
         Ok(())
     }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use lab::BOUND;
 use parking_lot::Mutex;
-use raft_service_client::{Error, ProposeError};
 use raft_replica::Bytes;
+use raft_service_client::{Error, ProposeError};
 
 use crate::console::log;
 use crate::counters::{Add, Added, Key, Query};
