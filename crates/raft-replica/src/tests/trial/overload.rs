@@ -30,8 +30,9 @@ pub(super) fn slow_down_commands(site: &mut Site, random: &mut Rng) {
     let mut failed_rounds = 0;
     let end = site.cluster.now() + site.cluster.settings.election_timeouts(40);
     while site.cluster.now() < end {
+        let committed = site.checks.borrow().model.index;
         site.cluster.run(site.cluster.settings.election_timeouts(1));
-        if has_ready_server(site, &members) || !commits(site) {
+        if has_ready_server(site, &members) || !commits(site, committed) {
             failed_rounds = 0;
         } else {
             failed_rounds += 1;
@@ -115,10 +116,14 @@ fn has_ready_server(site: &mut Site, members: &[Pid]) -> bool {
     answers.any(|answer| answer.verdict.is_ok())
 }
 
-/// Returns whether the leader commits what it gets. A backlog can fill the small logs of a trial, reserve included.
-fn commits(site: &Site) -> bool {
-    let status = site.cluster.leader().and_then(|leader| site.cluster.status(leader));
-    status.is_some_and(|status| !status.has(ConditionKind::LogFull))
+/// Returns whether the leader commits what it gets, since `committed` was the last committed entry.
+///
+/// A backlog can fill the small logs of a trial, reserve included: that of the leader, or of a voter that it needs.
+fn commits(site: &Site, committed: Index) -> bool {
+    let Some(leader) = site.cluster.leader() else { return false };
+    let raft = site.cluster.raft(leader).unwrap();
+    let is_stuck = raft.commit() <= committed && raft.commit() < raft.log().last().index;
+    !is_stuck && !site.cluster.status(leader).unwrap().has(ConditionKind::LogFull)
 }
 
 fn end_overload(site: &mut Site) {
