@@ -77,6 +77,7 @@ pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
         }
     }
 
+    replica.announce_shutdown();
     if let Err(error) = clients.drain(DRAIN_TIMEOUT) {
         tracing::warn!("{error}");
     }

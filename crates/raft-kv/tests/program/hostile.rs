@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use harness::{Server, Signal, Site, free_address, loopback_host, wait_until};
 use serde_json::json;
 
-use crate::support::{connect, refusal, start};
+use crate::support::{PROGRAM, connect, refusal, start};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
@@ -197,4 +197,17 @@ fn clients_that_never_read_take_bounded_memory_and_stop_nobody() {
     }
     let growth = server.process.peak_mebibytes() - before;
     assert!(growth < 512, "the server has grown by {growth} MiB");
+}
+
+#[test]
+fn a_server_announces_its_stop_while_a_slow_client_delays_it() {
+    let site = Site::with_clients(1);
+    let mut command = site.server_command(PROGRAM, 1, &[]);
+    command.env("RUST_LOG", "info");
+    let server = Server::start(command);
+    let mut client = connect(&server);
+    client.send(CREATE_BIG);
+    assert_eq!(client.first_line(&["GET big"; 8].join(";")), "$8000000");
+    server.process.signal(Signal::TERM);
+    server.process.stdout.until("the server is about to stop");
 }
