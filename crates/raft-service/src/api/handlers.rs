@@ -167,7 +167,7 @@ impl Handlers {
         if self.drain.is_requested() {
             return Err(Failure::stopping());
         }
-        if !self.readiness.is_ready() || self.leader.is_cut_off() {
+        if !self.readiness.is_ready(&*self.backend) || self.leader.is_cut_off() {
             // The cause may name files and addresses, and the client presented no token.
             let detail = "this server is not ready; `raftctl ready` says why";
             return Err(Failure::new(Code::Unavailable, detail));

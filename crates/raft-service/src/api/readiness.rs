@@ -1,12 +1,12 @@
 //! Checks in the background whether the server is ready, so that a probe never waits for the cluster.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use parking_lot::Mutex;
-use raft_replica::{CheckError, Event};
+use raft_replica::Event;
 
 use crate::backend::Backend;
 use crate::error::{Context, Error};
@@ -15,85 +15,42 @@ use crate::error::{Context, Error};
 const PAUSE_WHILE_READY: Duration = Duration::from_secs(1);
 const PAUSE_WHILE_NOT_READY: Duration = Duration::from_millis(100);
 
-/// For how long a successful check counts if the next one hangs.
-const MAX_AGE: Duration = Duration::from_secs(4);
-
+/// The result of the last check. It does not expire, since a check takes up to four election timeouts of any length.
 #[derive(Debug)]
-pub(super) struct Readiness(Arc<Mutex<Checks>>);
-
-#[derive(Debug, Default)]
-struct Checks {
-    ready_until: Option<Instant>,
-}
+pub(super) struct Readiness(Arc<AtomicBool>);
 
 impl Readiness {
     /// Starts a thread, which ends when the replica stops or the result is dropped.
     pub(super) fn follow(backend: &Arc<dyn Backend>) -> Result<Self, Error> {
         let readiness = Self(Arc::default());
-        let checks = Arc::downgrade(&readiness.0);
+        let result = Arc::downgrade(&readiness.0);
         let events = backend.events();
         let backend = Arc::downgrade(backend);
         let builder = thread::Builder::new().name("service-ready".to_owned());
-        let thread = builder.spawn(move || keep_checking(&backend, &events, &checks));
+        let thread = builder.spawn(move || keep_checking(&backend, &events, &result));
         thread.context("cannot start a thread")?;
         Ok(readiness)
     }
 
-    pub(super) fn is_ready(&self) -> bool {
-        self.0.lock().is_ready(Instant::now())
+    /// Returns whether the last check succeeded. A hung engine completes no further check, so it must also be live.
+    pub(super) fn is_ready(&self, backend: &dyn Backend) -> bool {
+        self.0.load(Ordering::Relaxed) && backend.is_live()
     }
 }
 
-impl Checks {
-    fn record(&mut self, result: &Result<(), CheckError>, now: Instant) {
-        self.ready_until = result.is_ok().then(|| now + MAX_AGE);
-    }
-
-    fn is_ready(&self, now: Instant) -> bool {
-        self.ready_until.is_some_and(|end| now < end)
-    }
-}
-
-fn keep_checking(
-    backend: &Weak<dyn Backend>,
-    events: &Receiver<Event>,
-    checks: &Weak<Mutex<Checks>>,
-) {
-    while let Some(checks) = checks.upgrade() {
-        let Some(result) = backend.upgrade().map(|backend| backend.ready()) else {
+fn keep_checking(backend: &Weak<dyn Backend>, events: &Receiver<Event>, result: &Weak<AtomicBool>) {
+    while let Some(result) = result.upgrade() {
+        let Some(is_ready) = backend.upgrade().map(|backend| backend.ready().is_ok()) else {
             return;
         };
-        checks.lock().record(&result, Instant::now());
+        result.store(is_ready, Ordering::Relaxed);
 
-        let pause = if result.is_ok() { PAUSE_WHILE_READY } else { PAUSE_WHILE_NOT_READY };
+        let pause = if is_ready { PAUSE_WHILE_READY } else { PAUSE_WHILE_NOT_READY };
         if events.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
-            *checks.lock() = Checks::default();
+            result.store(false, Ordering::Relaxed);
             return;
         }
         // One check covers all events received so far.
         while events.try_recv().is_ok() {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_check_counts_at_once() {
-        let now = Instant::now();
-        let mut checks = Checks::default();
-        checks.record(&Ok(()), now);
-        checks.record(&Err(CheckError::Unconfirmed), now);
-        assert!(!checks.is_ready(now));
-    }
-
-    #[test]
-    fn a_success_expires_if_the_next_check_hangs() {
-        let now = Instant::now();
-        let mut checks = Checks::default();
-        checks.record(&Ok(()), now);
-        assert!(checks.is_ready(now + PAUSE_WHILE_READY));
-        assert!(!checks.is_ready(now + MAX_AGE));
     }
 }
