@@ -149,7 +149,8 @@ pub trait DiskMachine: 'static {
 ///
 /// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a
 /// [`ReadTransaction`], and run beside `apply`. Keep none of its tables after the closure: the file grows for as long as
-/// a transaction is open. If the disk is about to fill up, the server ends long reads, whose tables then return errors.
+/// a transaction is open. If the disk is about to fill up, a long read makes the server end all reads in
+/// progress, even short ones. Their tables then return errors.
 #[must_use = "pass it to `Replica::start`"]
 pub struct OnDisk<D> {
     tables: Vec<Arc<dyn Table>>,
@@ -321,8 +322,15 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         read: impl FnOnce(&ReadTransaction) -> R,
     ) -> Result<R, Unreadable> {
         let _inside = Inside::enter();
+        // The lock keeps `end_reads` from abandoning this instance before the transaction has begun.
+        let current = self.current.read();
+        let database = Arc::clone(&current);
+        let result = database.read(|transaction| {
+            drop(current);
+            read(transaction)
+        });
         // redb refuses a read only after a panic of its own, which already stopped the server.
-        self.database().read(read).map_err(|_| Unreadable::Poisoned)
+        result.map_err(|_| Unreadable::Poisoned)
     }
 }
 

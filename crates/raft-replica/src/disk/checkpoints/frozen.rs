@@ -130,6 +130,10 @@ impl CheckedPieces<'_> {
             self.unchecked = self.checkpoint.verify_part(position, length)?;
         }
         self.offset += length;
+        // As in `tree::check`, the pages are larger than the database.
+        if self.offset == self.checkpoint.id.size && self.unchecked.is_some() {
+            return Err(self.checkpoint.view.invalid_block(0));
+        }
         Ok(piece)
     }
 }
