@@ -273,6 +273,7 @@ impl Engine {
         self.proposer.tick(elapsed);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
+        self.problems.forget_unreachable(&self.router);
         self.problems.tick(
             elapsed,
             &self.raft,
@@ -386,8 +387,10 @@ impl Engine {
         let Packet { cluster, from, clock, applied, fitness, unlinked, content, .. } = packet;
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
+            // An unhealthy member, such as one that is about to stop, neither gains a vote nor sets the pace.
+            let applied = if fitness.is_unhealthy() { Index::ZERO } else { applied };
             self.members.handle_applied(from.member, applied, &self.raft);
-            self.problems.handle_applied_elsewhere(applied);
+            self.problems.handle_applied_elsewhere(from.member, applied);
             self.leadership.handle_fitness(from.member, fitness, &self.raft);
             self.router.handle_unlinked(from.member, &unlinked);
         }
@@ -761,7 +764,8 @@ impl Engine {
     fn poll_leadership(&mut self) {
         let fitness = self.fitness();
         self.router.handle_fitness(fitness);
-        if let Some(successor) = self.leadership.poll_successor(fitness, &self.raft) {
+        let free_space = self.space.own_free_space();
+        if let Some(successor) = self.leadership.poll(fitness, free_space, &self.raft) {
             self.raft.transfer_leadership(successor);
         }
     }

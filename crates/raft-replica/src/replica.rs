@@ -578,7 +578,7 @@ impl<M: Machine> Replica<M> {
 
     /// Checks that the cluster keeps working without this server: a majority of the voters stays healthy and connected,
     /// and still accepts the commands that the cluster accepts now. During a membership change, the check fails unless
-    /// that change is stuck.
+    /// that change is stuck, and leads from several voters to at least three.
     ///
     /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that failed
     /// within the last two election timeouts.

@@ -14,12 +14,13 @@
 //!
 //! An unhealthy leader doubles its pause too. It usually still commits the commands of the others, and the cause may
 //! move with the leadership: clients send their slow queries to the leader, where these block the state machine. The
-//! handovers end once the pause is longer than such a query.
+//! handovers end once the pause is longer than such a query. Likewise, slow snapshots fill the log of each leader in
+//! turn, so a lack of space is urgent only if the disk is full or snapshots fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::packet::Fitness;
+use super::packet::{Fitness, FreeSpace};
 use super::settings::Settings;
 use super::timer::Timer;
 use crate::consensus::{Progress, Raft};
@@ -34,7 +35,7 @@ const PROBATION: u32 = 20;
 /// The maximum number of times that the pause doubles before a handover that is not urgent.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// How long a follower must follow one leader before it forgets its own attempts, in election timeouts.
+/// How long the leadership must be stable before a server forgets its own attempts, in election timeouts.
 const STABLE: u32 = 1_200;
 
 #[derive(Debug)]
@@ -47,8 +48,8 @@ pub(super) struct Leadership {
     asked: BTreeSet<MemberId>,
     /// How long a reason to hand over has existed, counted from the end of this leader's last attempt.
     waited: Duration,
-    /// How long this server has been fit, while following a leader without a break.
-    followed: Duration,
+    /// How long this server has been fit under one leader, which may be itself, without a reason to hand over.
+    stable_for: Duration,
     /// How many handovers this server attempted without urgency since the cluster was last stable.
     patient_attempts: u32,
     /// The commit index at the last two expiries of `next_sample`, the older one first.
@@ -64,7 +65,7 @@ impl Leadership {
             members: BTreeMap::new(),
             asked: BTreeSet::new(),
             waited: Duration::ZERO,
-            followed: Duration::ZERO,
+            stable_for: Duration::ZERO,
             patient_attempts: 0,
             commits: [Index::ZERO; 2],
             next_sample: Timer::default(),
@@ -73,13 +74,13 @@ impl Leadership {
 
     /// Returns the priority that counts for this server now, provided that it is fit.
     pub(super) fn priority(&self, raft: &Raft) -> u8 {
-        let has_passed_probation = self.followed >= self.settings.election_timeouts(PROBATION);
+        let has_passed_probation = self.stable_for >= self.settings.election_timeouts(PROBATION);
         if raft.is_leader() || has_passed_probation { self.priority } else { 0 }
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.waited += elapsed;
-        self.followed += elapsed;
+        self.stable_for += elapsed;
         self.next_sample.tick(elapsed);
     }
 
@@ -92,13 +93,18 @@ impl Leadership {
     }
 
     /// Returns the voter that should take over the leadership from this server now.
-    pub(super) fn poll_successor(&mut self, own: Fitness, raft: &Raft) -> Option<MemberId> {
-        self.track_stability(own, raft);
+    pub(super) fn poll(&mut self, own: Fitness, space: FreeSpace, raft: &Raft) -> Option<MemberId> {
         if self.next_sample.fire(self.settings.election_timeouts(1) / 2) {
             self.commits = [self.commits[1], raft.commit()];
         }
         let candidate = self.best_candidate(own, raft);
-        if !raft.is_leader() || own.is_fit() && candidate.is_none() {
+        let is_content = own.is_fit() && candidate.is_none();
+        if !is_content || raft.leader().is_none() {
+            self.stable_for = Duration::ZERO;
+        } else if self.stable_for >= self.settings.election_timeouts(STABLE) {
+            self.patient_attempts = 0;
+        }
+        if !raft.is_leader() || is_content {
             self.asked.clear();
             self.waited = Duration::ZERO;
             return None;
@@ -108,40 +114,43 @@ impl Leadership {
             self.waited = Duration::ZERO;
             return None;
         }
-        if self.waited < self.pause(own) {
+        let successor = candidate?;
+        let is_urgent = match own {
+            Fitness::Stopping | Fitness::Diverged => true,
+            Fitness::Unhealthy { has_space } => !has_space && self.members[&successor].is_fit(),
+            _ => space == FreeSpace::Exhausted,
+        };
+        let pause = if is_urgent { self.urgent_pause(own) } else { self.patient_pause(own) };
+        if self.waited < pause {
             return None;
         }
-        let successor = candidate?;
         if self.asked.contains(&successor) {
             self.asked.clear();
         }
         self.asked.insert(successor);
-        if matches!(own, Fitness::Fit { .. } | Fitness::Unhealthy { has_space: true }) {
+        if !is_urgent {
             self.patient_attempts = self.patient_attempts.saturating_add(1);
         }
         Some(successor)
     }
 
-    fn track_stability(&mut self, own: Fitness, raft: &Raft) {
-        let follows = raft.leader().is_some() && !raft.is_leader();
-        if !follows || !own.is_fit() {
-            self.followed = Duration::ZERO;
-        }
-        if self.followed >= self.settings.election_timeouts(STABLE) {
-            self.patient_attempts = 0;
-        }
+    /// Returns how long a leader waits before an attempt that is not urgent.
+    fn patient_pause(&self, own: Fitness) -> Duration {
+        let first = match own {
+            Fitness::Fit { .. } if self.patient_attempts == 0 => return self.urgent_pause(own),
+            // Commands wait meanwhile, or soon will.
+            Fitness::LogFull | Fitness::LowOnSpace => self.settings.peer_timeout(),
+            _ => self.settings.election_timeouts(RETRY_PAUSE),
+        };
+        first * (1 << self.patient_attempts.min(MAX_DOUBLINGS))
     }
 
-    /// Returns how long a leader waits before its next attempt.
-    fn pause(&self, own: Fitness) -> Duration {
-        let doublings = self.patient_attempts.min(MAX_DOUBLINGS);
-        let backoff = self.settings.election_timeouts(RETRY_PAUSE << doublings);
+    /// Returns how long a leader waits before an urgent attempt.
+    fn urgent_pause(&self, own: Fitness) -> Duration {
         match own {
             Fitness::Stopping => Duration::ZERO,
-            // A burst of commands can fill the log for a moment. If it stays full, an attempt delays no command further.
+            // The next snapshot may succeed. If the log stays full, an attempt delays no command further.
             Fitness::LogFull => self.settings.peer_timeout(),
-            Fitness::Unhealthy { has_space: true } => backoff,
-            Fitness::Fit { .. } if self.patient_attempts > 0 => backoff,
             // The same cause, such as a growing state, often hits the other voters a moment later.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
@@ -190,6 +199,8 @@ mod tests {
     struct Leader {
         raft: Raft,
         leadership: Leadership,
+        /// Why it lacks space, at the levels of fitness that say so.
+        shortage: FreeSpace,
     }
 
     impl Leader {
@@ -207,13 +218,15 @@ mod tests {
                 }
                 leadership.handle_fitness(id, fitness, &raft);
             }
-            Self { raft, leadership }
+            Self { raft, leadership, shortage: FreeSpace::Exhausted }
         }
 
         /// Lets election timeouts pass after a failed attempt. Returns the member that the leader then asks.
         fn asks_after(&mut self, timeouts: u32, own: Fitness) -> Option<u64> {
             self.leadership.waited = election_timeouts(timeouts);
-            self.leadership.poll_successor(own, &self.raft).map(|id| id.0)
+            let lacks_space = matches!(own, LogFull | LowOnSpace | Unhealthy { has_space: false });
+            let free_space = if lacks_space { self.shortage } else { FreeSpace::Enough };
+            self.leadership.poll(own, free_space, &self.raft).map(|id| id.0)
         }
     }
 
@@ -279,6 +292,40 @@ mod tests {
         for pause in [10, 20, 40] {
             assert_eq!(leader.asks_after(pause - 1, Unhealthy { has_space: true }), None);
             assert_eq!(leader.asks_after(pause, Unhealthy { has_space: true }), Some(2));
+        }
+    }
+
+    #[test]
+    fn an_unhealthy_leader_doubles_its_pause_if_its_successor_is_low_on_space_too() {
+        let mut leader = Leader::of(&[LowOnSpace]);
+        for pause in [10, 20, 40] {
+            assert_eq!(leader.asks_after(pause - 1, Unhealthy { has_space: false }), None);
+            assert_eq!(leader.asks_after(pause, Unhealthy { has_space: false }), Some(2));
+        }
+    }
+
+    #[test]
+    fn a_leader_with_slow_snapshots_doubles_its_pause_until_they_fail() {
+        for own in [LogFull, LowOnSpace] {
+            let mut leader = Leader { shortage: FreeSpace::Overloaded, ..Leader::of(&[FIT]) };
+            for pause in [2, 4, 8, 16, 32] {
+                assert_eq!(leader.asks_after(pause - 1, own), None);
+                assert_eq!(leader.asks_after(pause, own), Some(2));
+            }
+            leader.shortage = FreeSpace::Exhausted;
+            assert_eq!(leader.asks_after(RETRY_PAUSE, own), Some(2));
+        }
+    }
+
+    #[test]
+    fn a_leader_forgets_its_attempts_after_a_long_time_without_a_reason_to_hand_over() {
+        for (follower, forgets) in [(FIT, true), (Fit { priority: 1 }, false)] {
+            let mut leader = Leader::of(&[follower]);
+            leader.leadership.patient_attempts = MAX_DOUBLINGS;
+            leader.leadership.tick(election_timeouts(STABLE));
+            assert_eq!(leader.asks_after(0, FIT), None);
+            let asked = leader.asks_after(RETRY_PAUSE, Unhealthy { has_space: true });
+            assert_eq!(asked.is_some(), forgets);
         }
     }
 

@@ -130,9 +130,14 @@ impl Members {
         notices
     }
 
-    /// Returns whether this leader may soon take a step that rests on evidence from before the call.
+    /// Returns whether this leader may soon take a step that forbids a stop.
+    ///
+    /// A stuck change can resume at any moment. It still counts if it leads to or through fewer than three voters, since
+    /// each of those is needed. No rollout could complete in such a cluster anyway.
     pub(super) fn are_changing(&self, raft: &Raft) -> bool {
-        !raft.log().membership().has_reached_target() && !self.reconfigurer.is_stuck(raft)
+        let current = raft.log().membership();
+        let needs_all = current.voters().count() == 1 || listed_voters(&current.target).count() < 3;
+        !current.has_reached_target() && (needs_all || !self.reconfigurer.is_stuck(raft))
     }
 
     /// Returns why the next step of a change must wait.

@@ -102,6 +102,11 @@ impl Fitness {
         self > Self::LogFull
     }
 
+    /// Returns whether the level implies a problem. A lack of space alone is only a warning.
+    pub(super) fn is_unhealthy(self) -> bool {
+        matches!(self, Self::Stopping | Self::Diverged | Self::Unhealthy { .. })
+    }
+
     pub(super) fn is_fit(self) -> bool {
         matches!(self, Self::Fit { .. })
     }
@@ -283,7 +288,7 @@ pub(crate) struct Baseline {
     pub term: Term,
     pub index: Index,
     pub voters: BTreeMap<Pid, MemberId>,
-    /// A membership change is under way, and is not stuck.
+    /// A membership change may soon take a step that forbids a stop.
     pub is_changing: bool,
 }
 

@@ -4,8 +4,9 @@
 //! all follow from that, whatever its role is.
 //!
 //! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
-//! with those of the other members, and the one that is furthest ahead stays healthy as long as it advances.
+//! with those of the healthy members in reach, and the one that is furthest ahead stays healthy as long as it advances.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -66,9 +67,9 @@ impl Stall {
 /// Measures how much later than the fastest member this server applies an entry.
 #[derive(Debug, Default)]
 struct Lag {
-    /// The last entry that any other member is known to have applied.
-    furthest: Index,
-    /// The value of `furthest` when the current measurement began.
+    /// The last entry that each other member is known to have applied.
+    applied: BTreeMap<MemberId, Index>,
+    /// How far the fastest member was when the current measurement began.
     goal: Index,
     current: Duration,
     /// The result of the previous measurement, or zero if the server caught up with it.
@@ -77,10 +78,13 @@ struct Lag {
 
 impl Lag {
     fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
+        let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
+        // The member that set the goal may have failed since.
+        self.goal = self.goal.min(furthest);
         self.current += elapsed;
         if progress >= self.goal {
             // The state machine is not to blame for entries that it did not receive yet.
-            self.goal = self.furthest.min(commit);
+            self.goal = furthest.min(commit);
             self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
             self.current = Duration::ZERO;
         }
@@ -119,8 +123,13 @@ impl Problems {
     }
 
     /// Records how far another member applied the log.
-    pub(super) fn handle_applied_elsewhere(&mut self, index: Index) {
-        self.lag.furthest = self.lag.furthest.max(index);
+    pub(super) fn handle_applied_elsewhere(&mut self, member: MemberId, index: Index) {
+        self.lag.applied.insert(member, index);
+    }
+
+    /// Forgets the progress of members that are out of reach. It would otherwise take all survivors out.
+    pub(super) fn forget_unreachable(&mut self, router: &Router) {
+        self.lag.applied.retain(|&id, _| router.reaches_member(id));
     }
 
     pub(super) fn handle_entries_dropped(&mut self) {

@@ -307,7 +307,7 @@ impl Space {
         self.reports.get(&id).map(|report| report.free_space)
     }
 
-    fn own_free_space(&self) -> FreeSpace {
+    pub(super) fn own_free_space(&self) -> FreeSpace {
         if self.is_disk_almost_full() { FreeSpace::Exhausted } else { self.log_free_space }
     }
 }

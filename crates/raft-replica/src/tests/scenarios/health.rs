@@ -3,7 +3,13 @@
 use super::*;
 use crate::engine::output::JobResult;
 use crate::id::Term;
-use crate::status::{CheckError, Condition};
+use crate::status::{CheckError, Condition, Role};
+
+fn announce_shutdown(cluster: &mut Scenario, pid: Pid) {
+    let engine = &mut cluster.server(pid).process.as_mut().unwrap().parts.engine;
+    let problem = Condition::problem(Kind::Stopping, "the program drains its clients");
+    engine.handle_report(JobResult::Conditions(Kind::Stopping, vec![problem]));
+}
 
 #[test]
 fn slow_commands_leave_all_servers_ready() {
@@ -21,6 +27,24 @@ fn slow_commands_leave_all_servers_ready() {
         }
         assert!(cluster.now() > seconds(20));
         assert_eq!(cluster.term(ONE), Term(1));
+    }
+}
+
+#[test]
+fn slow_servers_become_ready_when_the_fast_one_crashes_or_drains() {
+    let crash: fn(&mut Scenario) = |cluster| cluster.kill_all(&[ONE]);
+    for take_out in [crash, |cluster| announce_shutdown(cluster, ONE)] {
+        let mut cluster = Scenario::new(3);
+        for pid in [TWO, THREE] {
+            cluster.server(pid).command_delay = millis(300);
+        }
+        cluster.submit_all(ONE, 0..200);
+        cluster.run(seconds(10));
+        assert_eq!([TWO, THREE].map(|pid| cluster.unready(pid).kind), [Kind::ApplyLagging; 2]);
+
+        take_out(&mut cluster);
+        cluster.run(seconds(4));
+        assert_eq!([TWO, THREE].map(|pid| cluster.ready(pid)), [Ok(()), Ok(())], "{cluster:#?}");
     }
 }
 
@@ -128,9 +152,7 @@ fn the_leader_cannot_stop_if_the_others_exchange_only_small_packets() {
 #[test]
 fn no_server_can_stop_while_another_one_is_about_to() {
     let mut cluster = Scenario::new(3);
-    let engine = &mut cluster.server(THREE).process.as_mut().unwrap().parts.engine;
-    let problem = Condition::problem(Kind::Stopping, "the program drains its clients");
-    engine.handle_report(JobResult::Conditions(Kind::Stopping, vec![problem]));
+    announce_shutdown(&mut cluster, THREE);
     assert_eq!(cluster.can_stop(TWO), Err(CheckError::Unhealthy(vec![THREE])));
 
     cluster.shutdown(ONE);
@@ -151,4 +173,42 @@ fn a_membership_change_forbids_a_stop_until_it_is_stuck() {
         assert_eq!(cluster.can_stop(pid), Ok(()), "{cluster:#?}");
         cluster.restart(&[pid]);
     }
+}
+
+#[test]
+fn a_stuck_change_to_two_voters_forbids_a_stop() {
+    let mut cluster = Scenario::new(3);
+    let end_of_backlog = cluster.now() + seconds(4);
+    for pid in ALL {
+        cluster.server(pid).blocked_until = end_of_backlog;
+    }
+    cluster.reconfigure(ONE, [ONE, TWO]);
+    cluster.run(seconds(3));
+    assert_eq!(cluster.members(), ALL);
+    // The backlog ends during the inquiry, and with it the wait of the change.
+    assert_eq!(cluster.can_stop(ONE), Err(CheckError::MembershipChange));
+}
+
+#[test]
+fn the_learner_of_a_single_voter_cannot_stop_before_its_promotion() {
+    let mut cluster = Scenario::new(1);
+    cluster.reconfigure(ONE, ALL);
+    cluster.add(&[TWO], &ALL);
+    cluster.server(TWO).blocked_until = FOREVER;
+    cluster.run(seconds(5));
+    assert_eq!(cluster.status(TWO).unwrap().role, Role::Learner);
+    assert_eq!(cluster.can_stop(TWO), Err(CheckError::MembershipChange));
+}
+
+#[test]
+fn a_learner_that_is_about_to_stop_is_not_promoted() {
+    let mut cluster = Scenario::new(1);
+    cluster.reconfigure(ONE, [ONE, TWO]);
+    cluster.add(&[TWO], &[ONE, TWO]);
+    announce_shutdown(&mut cluster, TWO);
+    cluster.run(seconds(5));
+    assert_eq!(cluster.status(TWO).unwrap().role, Role::Learner);
+
+    cluster.restart(&[TWO]);
+    cluster.wait_for_promotion(TWO);
 }
