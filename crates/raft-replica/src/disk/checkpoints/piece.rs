@@ -9,6 +9,11 @@ use crate::disk::volume::blocks::{BLOCK, BLOCK_BYTES};
 use crate::encoding::Slice;
 use crate::storage::piece::{Piece, Run};
 
+impl Piece {
+    /// The size of a chunk. It bounds what a single piece can make its receiver write.
+    pub(in crate::disk) const MAX_BYTES: u64 = 256 << 10;
+}
+
 /// The bytes of a [`Run`], with their offset in the plain file.
 pub(in crate::disk) struct PlacedRun<'a> {
     pub offset: u64,

@@ -25,9 +25,6 @@ pub(crate) struct Run {
 }
 
 impl Piece {
-    /// The size of a chunk. It bounds what a single piece can make its receiver write.
-    pub(crate) const MAX_BYTES: u64 = 256 << 10;
-
     /// Returns the piece as the data of a chunk.
     pub(crate) fn to_chunk(&self) -> Bytes {
         let mut data = Vec::new();
