@@ -261,6 +261,10 @@ impl SimulatedDisk {
         self.state.lock().space = space;
     }
 
+    pub(crate) fn has_space_limit(&self) -> bool {
+        self.state.lock().space.is_some()
+    }
+
     /// Makes the limit a quota: the file system no longer reports how much space is free.
     pub(crate) fn hide_space(&self) {
         self.state.lock().is_space_hidden = true;
