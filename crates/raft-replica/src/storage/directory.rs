@@ -251,7 +251,7 @@ impl File for DirectoryFile {
     fn drop_cache(&self, bytes: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
         let length = std::num::NonZero::new(bytes.end - bytes.start);
-        // If this fails, the kernel frees the pages when it needs them.
+        // If this fails, the kernel frees the pages when it needs them. Until then, a scrub checks them instead of the device.
         let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
     }
 
