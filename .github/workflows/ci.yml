@@ -56,6 +56,8 @@ jobs:
         with:
           tool: mdbook@0.5
       - run: mdbook build docs
+        env:
+          MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/book
