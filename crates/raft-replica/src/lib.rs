@@ -46,7 +46,7 @@
 //! | run a server, wait for changes, and retry safely | [`Replica`], [`Builder`], [`RequestId`] | `writing/embedding.md` |
 //! | let leases expire | [`StateMachine::deadline`] | `writing/time.md` |
 //! | follow every change | [`Feed`] | `writing/feeds.md` |
-//! | keep a state larger than memory | `DiskMachine`, with the feature `redb` | `writing/on-disk.md` |
+//! | keep a state larger than memory | `DiskMachine`, with the experimental feature `redb` | `writing/on-disk.md` |
 //! | find mistakes in a state machine | the module and feature `testing` | `writing/testing.md` |
 //! | upgrade a running cluster | [`StateMachine::VERSION`] | `writing/changing.md` |
 //! | monitor it | [`Status`], and the features `prometheus` and `tracing` | `operating/monitoring.md` |

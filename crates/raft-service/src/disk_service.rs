@@ -11,6 +11,8 @@ use crate::caller::Caller;
 ///
 /// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). See `docs/writing/on-disk.md` in the repository for an
 /// example. All methods run on ordinary threads, several at a time. A panic in one of them fails only its request.
+///
+/// **This is experimental**, as [`DiskMachine`] explains.
 pub trait DiskService: DiskMachine {
     /// A question about the state, usually an enum.
     type Query: Serialize + DeserializeOwned;

@@ -43,7 +43,7 @@
 //! | your program has | it uses |
 //! |---|---|
 //! | only business logic | [`Service`] and [`run`] |
-//! | a state that is larger than memory | `DiskService` and [`run`], with the feature `redb` |
+//! | a state that is larger than memory | `DiskService` and [`run`], with the experimental feature `redb` |
 //! | workers, routes, allowed origins or options of its own | [`Program`] and [`Worker`] |
 //! | its own log, panic hook or subcommands | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |

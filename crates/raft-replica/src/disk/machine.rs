@@ -41,6 +41,9 @@ const RESERVE_PER_CACHE: u64 = 8;
 /// takes effect exactly once, even if the server crashes. `docs/writing/on-disk.md` in the repository compares this with a
 /// state in memory.
 ///
+/// **This is experimental.** A later release may be unable to read the data directories and backups of such a machine. It
+/// then refuses them, and changes nothing.
+///
 /// ```no_run
 /// use raft_replica::redb::{self, ReadableTable, TableDefinition, WriteTransaction};
 /// use raft_replica::{Config, DiskMachine, Entry, OnDisk, Pid, Replica};
