@@ -1,6 +1,6 @@
 //! Collects samples, and prints them as a Markdown table.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -72,6 +72,29 @@ impl Table {
 
     pub fn is_empty(&self) -> bool {
         self.samples.is_empty()
+    }
+
+    /// Replaces these columns with the baseline, which gets the samples of the one with the best median in each row.
+    pub fn keep_fastest_as_baseline(&mut self, candidates: &[&str]) {
+        let baseline = self.baseline.expect("the table has a baseline");
+        let mut fastest = HashMap::new();
+        for row in self.rows() {
+            fastest.insert(row.to_owned(), self.fastest(row, candidates));
+        }
+        for recorded in &mut self.samples {
+            if fastest[&recorded.row] == Some(recorded.column.as_str()) {
+                recorded.column = baseline.to_owned();
+            }
+        }
+        self.samples.retain(|recorded| !candidates.contains(&recorded.column.as_str()));
+    }
+
+    fn fastest<'a>(&self, row: &str, columns: &[&'a str]) -> Option<&'a str> {
+        let with_median = |&column| Some((column, self.cell(row, column)?.median));
+        let medians = columns.iter().filter_map(with_median);
+        let (column, _) =
+            medians.max_by(|(_, a), (_, b)| a.times_as_fast_as(*b).total_cmp(&1.0))?;
+        Some(column)
     }
 
     /// Returns for each row how many times as fast as the baseline the first column is, in the median round.
@@ -188,5 +211,19 @@ mod tests {
         assert_eq!(table.ratios(), [("rate", 2.0), ("time", 0.5)]);
         let row = "| rate | 4.00, **2.00** (1.00 to 4.00) | 2.00 (1.00 to 3.00) |";
         assert_eq!(table.to_string().lines().nth(2), Some(row));
+    }
+
+    #[test]
+    fn each_row_is_compared_with_the_candidate_that_has_the_best_median() {
+        let mut table = Table::with_baseline("theirs");
+        for (column, values) in [("ours", [4, 4, 4]), ("low", [2, 2, 90]), ("high", [8, 8, 1])] {
+            for value in values {
+                table.record("rate", column, Sample::PerSecond(value as f64));
+                table.record("time", column, Sample::Time(Duration::from_secs(value)));
+            }
+        }
+        table.keep_fastest_as_baseline(&["low", "high"]);
+        assert_eq!(table.columns(), ["ours", "theirs"]);
+        assert_eq!(table.ratios(), [("rate", 0.5), ("time", 0.5)]);
     }
 }

@@ -115,6 +115,11 @@ fn main() -> Result<()> {
             }
         }
     }
+    let settings: Vec<_> = openraft_contenders().iter().map(|it| it.name).collect();
+    if !table.is_empty() && !settings.is_empty() {
+        println!("All settings of openraft:\n\n{table}");
+        table.keep_fastest_as_baseline(&settings);
+    }
     if !table.is_empty() {
         println!("{table}");
     }
@@ -146,12 +151,25 @@ fn compare(
 
 fn contenders() -> Vec<Contender> {
     let ours = |name, options| Contender { name, library: Library::RaftReplica, options };
-    vec![
-        ours("no keys", Options::default()),
-        ours("keys", Options { keys: true }),
-        #[cfg(feature = "openraft")]
-        Contender { name: "openraft", library: Library::Openraft, options: Options::default() },
-    ]
+    let mut contenders =
+        vec![ours("no keys", Options::default()), ours("keys", Options { keys: true })];
+    contenders.extend(openraft_contenders());
+    contenders
+}
+
+#[cfg(feature = "openraft")]
+fn openraft_contenders() -> Vec<Contender> {
+    let contender = |(name, concurrency)| Contender {
+        name,
+        library: Library::Openraft(concurrency),
+        options: Options::default(),
+    };
+    openraft::SETTINGS.map(contender).into()
+}
+
+#[cfg(not(feature = "openraft"))]
+fn openraft_contenders() -> Vec<Contender> {
+    Vec::new()
 }
 
 fn small_commands(contender: Contender, duration: Duration) -> Result<Figures> {

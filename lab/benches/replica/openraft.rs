@@ -24,8 +24,21 @@ use log::Log;
 use machine::Counter;
 use network::Network;
 
-/// How many tasks share the outstanding commands. Each passes its part to one call of `client_write_many`.
-const WRITING_TASKS: usize = 2;
+/// No setting is the best for every load, so each takes its own turns.
+pub const SETTINGS: [(&str, Concurrency); 4] = [
+    ("1 worker, 1 batch", Concurrency { workers: 1, batches: 1 }),
+    ("1 worker, 2 batches", Concurrency { workers: 1, batches: 2 }),
+    ("2 workers, 1 batch", Concurrency { workers: 2, batches: 1 }),
+    ("2 workers, 2 batches", Concurrency { workers: 2, batches: 2 }),
+];
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Concurrency {
+    /// The threads of Tokio.
+    workers: usize,
+    /// How many tasks share the outstanding commands. Each passes its part to one call of `client_write_many`.
+    batches: usize,
+}
 
 openraft::declare_raft_types!(pub Types: D = Command, R = (), Node = ());
 
@@ -60,12 +73,20 @@ pub struct Server {
     runtime: Runtime,
     raft: Raft,
     counter: Counter,
+    batches: usize,
 }
 
 impl Server {
-    pub fn start(config: Config, servers: &Servers, pid: u32, directory: &Path) -> Result<Self> {
+    pub fn start(
+        config: Config,
+        concurrency: Concurrency,
+        servers: &Servers,
+        pid: u32,
+        directory: &Path,
+    ) -> Result<Self> {
+        let Concurrency { workers, batches } = concurrency;
         let runtime =
-            runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+            runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
         let log = Log::create(directory)?;
         let counter = Counter::new(directory);
         let config = Arc::new(config.validate()?);
@@ -77,7 +98,7 @@ impl Server {
         if pid == 1 {
             runtime.block_on(raft.initialize(BTreeSet::from([1, 2, 3])))?;
         }
-        Ok(Self { runtime, raft, counter })
+        Ok(Self { runtime, raft, counter, batches })
     }
 }
 
@@ -101,10 +122,10 @@ impl Service for Server {
     }
 
     fn pipeline(&self, command: &[u8], outstanding: usize, end: Instant) -> Result<Vec<Duration>> {
-        let size = outstanding / WRITING_TASKS;
+        let size = outstanding / self.batches;
         let spawn =
             |_| self.runtime.spawn(write_batches(self.raft.clone(), command.to_vec(), size, end));
-        let tasks: Vec<_> = (0..WRITING_TASKS).map(spawn).collect();
+        let tasks: Vec<_> = (0..self.batches).map(spawn).collect();
         let latencies = tasks.into_iter().map(|task| self.runtime.block_on(task)?);
         Ok(latencies.collect::<Result<Vec<_>>>()?.concat())
     }

@@ -18,7 +18,7 @@ use crate::load::{Load, Service};
 pub enum Library {
     RaftReplica,
     #[cfg(feature = "openraft")]
-    Openraft,
+    Openraft(crate::openraft::Concurrency),
 }
 
 /// The options of `raft-replica`. They do not change openraft.
@@ -60,13 +60,15 @@ pub fn run(setup: &Setup) -> Result<()> {
     match setup.library {
         Library::RaftReplica => serve(&start_replica(setup)?, &command),
         #[cfg(feature = "openraft")]
-        Library::Openraft => {
+        Library::Openraft(concurrency) => {
             let config = match setup.tuning {
                 Tuning::Defaults => ::openraft::Config::default(),
                 Tuning::Load => crate::openraft::config_for_load(setup.command_bytes),
             };
             let Setup { servers, pid, directory, .. } = setup;
-            serve(&crate::openraft::Server::start(config, servers, *pid, directory)?, &command)
+            let server =
+                crate::openraft::Server::start(config, concurrency, servers, *pid, directory)?;
+            serve(&server, &command)
         }
     }
 }

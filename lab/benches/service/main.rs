@@ -1,8 +1,10 @@
 //! Measures `raft-service` and `raft-service-client`. `lab/README.md` describes the method.
 
+mod bookings;
 mod etcd;
 mod failover;
 mod overload;
+mod postgres;
 mod request_log;
 mod store;
 mod watchers;
@@ -18,6 +20,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use lab::worker;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+use bookings::Bookings;
 use failover::Failover;
 use store::{Role, Store};
 use watches::Watches;
@@ -47,6 +50,8 @@ struct Args {
 enum Part {
     /// Writes per second, beside the JSON gateway of etcd
     Writes,
+    /// Bookings per second, beside a stored function in Postgres. Needs the programs of its server in the PATH
+    Postgres,
     /// Writes per second with and without the request log
     Log,
     /// Threads, memory and writes per second with 10,000 watchers
@@ -58,8 +63,10 @@ enum Part {
 }
 
 fn main() -> Result<ExitCode> {
-    if let Some(Role::Store) = worker::role()? {
-        return Ok(raft_service::run(Store::default));
+    match worker::role()? {
+        Some(Role::Store) => return Ok(raft_service::run(Store::default)),
+        Some(Role::Bookings) => return Err(bookings::exec_example()),
+        None => {}
     }
     let args = Args::parse();
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
@@ -68,6 +75,7 @@ fn main() -> Result<ExitCode> {
     for part in &args.parts {
         match part {
             Part::Writes => repeat(args.rounds, Writes::start(wrk)?, Writes::run_round)?,
+            Part::Postgres => repeat(args.rounds, Bookings::start(wrk)?, Bookings::run_round)?,
             Part::Log => println!("{}", request_log::measure(wrk, args.rounds)?),
             Part::Watches => repeat(args.rounds, Watches::start(wrk)?, Watches::run_round)?,
             Part::Failover => repeat(args.rounds, Failover::start()?, Failover::run_round)?,

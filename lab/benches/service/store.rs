@@ -12,6 +12,8 @@ pub type Client = raft_service_client::Client<Put, u64, Query, Answer>;
 #[derive(Serialize, Deserialize)]
 pub enum Role {
     Store,
+    /// The example `bookings` of `raft-service`.
+    Bookings,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Writes with `wrk`, over 64 connections.
+//! Sends commands with `wrk`.
 
 use std::ops::Range;
 use std::process::Command;
@@ -8,7 +8,7 @@ use lab::process::run;
 use lab::table::Sample;
 use serde::Deserialize;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/service/put.lua");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/service/commands.lua");
 
 #[derive(Clone, Copy)]
 pub struct Wrk {
@@ -25,12 +25,34 @@ pub struct Outcome {
 }
 
 impl Wrk {
-    /// Posts new values for random keys to the url.
+    /// Posts new values for random keys to the url, over 64 connections.
     pub fn put(self, url: &str, keys: Range<usize>) -> Result<Outcome> {
+        self.post(url, 64, "put", keys)
+    }
+
+    /// Books random items among the first ones. Their names are [keys](key).
+    pub fn book(self, url: &str, connections: usize, items: usize) -> Result<Outcome> {
+        self.post(url, connections, "book", 0..items)
+    }
+
+    fn post(
+        self,
+        url: &str,
+        connections: usize,
+        kind: &str,
+        keys: Range<usize>,
+    ) -> Result<Outcome> {
         let seed = fastrand::usize(..100_000_000);
         let mut command = Command::new("wrk");
-        command.args(["--threads", "1", "--connections", "64", "--script", SCRIPT]);
-        command.args(["--duration", &self.seconds.to_string(), url, "--"]);
+        command.args([
+            "--threads",
+            "1",
+            "--connections",
+            &connections.to_string(),
+            "--script",
+            SCRIPT,
+        ]);
+        command.args(["--duration", &self.seconds.to_string(), url, "--", kind]);
         command.args([keys.start, keys.len(), seed].map(|number| number.to_string()));
 
         let output = run(&mut command)?;

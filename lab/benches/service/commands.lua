@@ -1,5 +1,5 @@
--- A script for wrk. Each request puts a new value, with a new UUIDv7 as its id.
--- The arguments are the first key, the number of keys, and a random seed.
+-- A script for wrk. Each request is a command for a random key, with a new UUIDv7 as its id.
+-- The arguments are the kind of command, the first key, the number of keys, and a random seed.
 
 local ffi = require("ffi")
 ffi.cdef([[
@@ -9,20 +9,31 @@ ffi.cdef([[
 local CLOCK_REALTIME = 0
 local time = ffi.new("timespec")
 
-local first_key, key_count, seed
+local body, first_key, key_count, seed
 local sent = 0
 local threads = {}
 successes = 0
 failures = 0
+
+local bodies = {
+    -- For etcd, these digits are Base64.
+    put = function(key)
+        return string.format('{"key":"%08d","value":"%08d%08d"}', key, seed, sent)
+    end,
+    book = function(key)
+        return string.format('{"Book":{"item":"%08d","customer":"Ada"}}', key)
+    end,
+}
 
 function setup(thread)
     table.insert(threads, thread)
 end
 
 function init(arguments)
-    first_key = tonumber(arguments[1])
-    key_count = tonumber(arguments[2])
-    seed = tonumber(arguments[3])
+    body = bodies[arguments[1]]
+    first_key = tonumber(arguments[2])
+    key_count = tonumber(arguments[3])
+    seed = tonumber(arguments[4])
     math.randomseed(seed)
 end
 
@@ -37,11 +48,9 @@ end
 
 function request()
     sent = sent + 1
-    -- For etcd, these digits are Base64.
     local key = first_key + math.random(0, key_count - 1)
-    local body = string.format('{"key":"%08d","value":"%08d%08d"}', key, seed, sent)
     local headers = { ["Content-Type"] = "application/json", ["Idempotency-Key"] = new_id() }
-    return wrk.format("POST", nil, headers, body)
+    return wrk.format("POST", nil, headers, body(key))
 end
 
 function response(status)
