@@ -241,7 +241,9 @@ impl Widths {
     /// Returns how many bytes of a page are in use. Its head suffices for that. The rest can contain remains of deleted
     /// rows.
     pub(super) fn used_length(self, page: &[u8]) -> Option<usize> {
-        if is_leaf(page) { self.value_end(page, count(page)? - 1) } else { self.keys_end(page) }
+        let last = count(page)? - 1;
+        let end = if is_leaf(page) { self.value_end(page, last)? } else { self.keys_end(page)? };
+        (end >= self.head_length(page)?).then_some(end)
     }
 
     fn values(self, leaf: &[u8]) -> Option<Vec<&[u8]>> {
@@ -307,6 +309,15 @@ mod tests {
     use fastrand::Rng;
 
     use super::*;
+
+    /// The checksum of such a page would not cover its head, and a copy would lack a part of the head.
+    #[test]
+    fn a_page_that_ends_within_its_head_is_malformed() {
+        let widths = Widths { key: Some(0), value: None };
+        let leaf_ending_at = |end| [LEAF, 0, 1, 0, end, 0, 0, 0];
+        assert_eq!(widths.used_length(&leaf_ending_at(8)), Some(8));
+        assert_eq!(widths.used_length(&leaf_ending_at(7)), None);
+    }
 
     #[test]
     fn no_page_makes_the_decoder_panic() {
