@@ -4,7 +4,7 @@
 
 mod database;
 mod files;
-mod packets;
+pub(super) mod packets;
 mod requests;
 
 use std::collections::HashSet;

@@ -49,7 +49,8 @@ fn packets_keep_their_encoding() {
     assert_frozen("packets.hex", lines);
 }
 
-fn contents() -> Vec<Content> {
+/// Returns each variant of the content of a packet.
+pub(in crate::tests) fn contents() -> Vec<Content> {
     use JoinResponse::*;
     let chunk =
         Chunk { snapshot: SnapshotId { last: ID, size: 1, nonce: Some(4) }, attempt: 2, offset: 3 };

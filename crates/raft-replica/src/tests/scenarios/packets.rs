@@ -15,6 +15,7 @@ use crate::machine::{SpaceUse, encode_command};
 use crate::status::ConditionKind;
 use crate::testing::process::{Input, Process, Worker};
 use crate::testing::server::EPOCH;
+use crate::tests::formats::packets::contents;
 use crate::tests::{run_all, setting};
 use crate::timestamp::Timestamp;
 
@@ -66,7 +67,8 @@ fn request(process: &mut Process, step: u64, random: &mut Rng) {
         _ if random.bool() => _ = process.reads.submit(),
         _ => {
             for _ in 0..=step % 3 {
-                process.commands.submit(command(), SpaceUse::MayGrow).unwrap();
+                // A forged report of a full disk makes the server refuse commands.
+                _ = process.commands.submit(command(), SpaceUse::MayGrow);
             }
         }
     }
@@ -141,6 +143,26 @@ fn forged_packets_of_members_cause_no_panic() {
             *count += 1;
             let copies = if random.u32(..rarity + count.isqrt()) == 0 { 3 } else { 0 };
             (0..copies).map(|_| mutate(&packet, &mut random)).chain([packet.clone()]).collect()
+        });
+    });
+}
+
+/// The servers in [`run_tampered`] never send some kinds of packets, so this test takes them from the samples of the format.
+/// Each seed forges only one kind, because an eviction would stop the servers before the others arrive.
+#[test]
+#[ignore = "slow; `.ci/run` runs it"]
+fn forged_packets_of_each_kind_cause_no_panic() {
+    let seeds = setting("SIMULATION_FORGERIES").unwrap_or(contents().len() as u64);
+    run_all(0..seeds, |seed| {
+        let mut random = Rng::with_seed(seed);
+        let content = contents().into_iter().cycle().nth(seed as usize).unwrap();
+        run_tampered(seed, |packet| {
+            // A forged request causes a response, so forging each packet would flood the network.
+            if random.u8(..8) != 0 {
+                return vec![packet];
+            }
+            let forged = Packet { content: content.clone(), ..packet.clone() };
+            vec![mutate(&forged, &mut random), packet]
         });
     });
 }
