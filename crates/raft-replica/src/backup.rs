@@ -54,9 +54,11 @@ pub use self::error::BackupError;
 pub use self::export::ExportInfo;
 pub(crate) use self::format::Reader;
 pub use self::info::{BackupInfo, BackupMember};
-pub use self::new_cluster::RestoreTime;
+#[cfg(any(all(test, feature = "testing"), feature = "internals"))]
+pub(crate) use self::new_cluster::NewCluster;
 #[cfg(all(test, feature = "testing"))]
-pub(crate) use self::new_cluster::{NewCluster, Prepared};
+pub(crate) use self::new_cluster::Prepared;
+pub use self::new_cluster::RestoreTime;
 pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
 use crate::data_directory;
@@ -161,7 +163,7 @@ pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.
 ///
 /// This function does not know your types, so only starting a server shows whether your program can
-/// decode the state and the commands. A restore also checks the new configuration and the
+/// decode the state and the commands. A restore also checks the pages of a database, the new configuration and the
 /// [time](BackupInfo::is_in_the_future).
 ///
 /// # Errors

@@ -9,8 +9,8 @@
 //! | [`tree`] | walks the pages of a checkpoint, to verify and to copy them |
 //! | [`volume`] | adds checksums and frozen views to a plain file |
 //!
-//! A running server reaches its database only through `Host` and `SnapshotStore`. The module `simulation` belongs to the
-//! layer of `testing`, which exports it. Nothing else in this folder depends on it.
+//! A running server reaches its database only through `Host` and `SnapshotStore`. The modules `simulation` and `internals`
+//! belong to the layer of `testing`. Nothing else in this folder depends on them.
 
 mod adapter;
 mod checkpoints;
@@ -19,6 +19,8 @@ mod encoded;
 pub(crate) mod export;
 mod feed;
 mod file;
+#[cfg(feature = "internals")]
+pub(crate) mod internals;
 mod machine;
 #[cfg(feature = "testing")]
 mod simulation;

@@ -79,6 +79,9 @@ mod engine;
 mod entry;
 mod event;
 mod id;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod internals;
 mod machine;
 mod membership;
 #[cfg(feature = "prometheus")]

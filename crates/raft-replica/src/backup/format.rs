@@ -103,7 +103,8 @@ impl<W: Write> Writer<W> {
 
 /// Reads a backup: first the blocks, then the pieces, then the entries. It returns only verified data.
 ///
-/// `verify` and `restore` both read through this type, so they accept the same backups.
+/// `verify` and `restore` both read through this type, so they accept the same backups. Only the pages of a database are
+/// left to the restore.
 pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,

@@ -3,6 +3,8 @@
 //! redb cannot tell which pages a commit reaches, and it can verify them only all at once. This module therefore reads its
 //! [file format](format), which is part of our own format anyway. It never changes a page.
 
+#[cfg(feature = "internals")]
+pub(super) mod forgery;
 mod format;
 mod map;
 

@@ -20,7 +20,12 @@ pub(in crate::disk) struct PlacedRun<'a> {
     pub bytes: &'a [u8],
 }
 
-pub(super) fn read(view: &View, pages: &PageMap, offset: u64, length: u64) -> io::Result<Piece> {
+pub(in crate::disk) fn read(
+    view: &View,
+    pages: &PageMap,
+    offset: u64,
+    length: u64,
+) -> io::Result<Piece> {
     let blocks = blocks_ending_within(offset, length);
     let mut runs = Vec::new();
     if blocks.contains(&0) {
