@@ -247,6 +247,11 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state.bytes)?;
+        // The engine decides by the id, but continues from the header. The sender of a snapshot chooses both.
+        if header.last != id.last {
+            let message = "the header of the snapshot names another entry than its file";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
         Ok(Self { id, header, state })
     }
 
@@ -269,5 +274,34 @@ impl StoredSnapshot {
         let header = SnapshotHeader { last, ..SnapshotHeader::default() };
         let state = SnapshotContent { bytes: Box::new(state), pieces: None };
         Self { id: SnapshotId::of_file(last, 0), header, state }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_cluster::Pid;
+
+    use super::*;
+    use crate::data_directory;
+    use crate::id::{MachineKind, MemberId, Term};
+    use crate::storage::{Owner, SimulatedDisk};
+
+    #[test]
+    fn a_snapshot_whose_header_contradicts_its_id_is_refused() {
+        let owner = Owner {
+            pid: Pid::new(1),
+            cluster_name: None,
+            machine: MachineKind::InMemory,
+            new_member: MemberId(1),
+            listed_servers: 1,
+        };
+        let files = SimulatedDisk::new(4_096).start_process();
+        let snapshots = data_directory::open(files, &owner).unwrap().snapshots;
+        let mut file = snapshots.create(LogId { term: Term(1), index: Index(9) }).unwrap();
+        file.write_all(&SnapshotHeader::default().encode()).unwrap();
+        let id = file.finish_with_check(|_, _| Ok(())).unwrap();
+
+        let error = StoredSnapshot::open(&snapshots, id).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }
