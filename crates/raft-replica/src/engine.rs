@@ -5,6 +5,15 @@
 //!
 //! Each part owns its fields, and borrows from the others only what a call needs. No part appends to the log: it returns
 //! the entries, and [`Engine::append`] appends them.
+//!
+//! # Invariants
+//!
+//! Each part states its invariants, and checks them in one of three ways:
+//!
+//! - `assert!` stops the server. It guards data against a defect of this process, and no input can make it fail.
+//! - `debug_assert!` checks bookkeeping that endangers no data, or a rule that one cause could break on every server.
+//! - `check_invariants` relates several fields or parts. Only the simulation calls it, after each turn. `tests/audit.rs`
+//!   also compares the parts with the jobs and reports of all earlier turns.
 
 mod apply_queue;
 mod availability;
@@ -663,6 +672,18 @@ impl Engine {
         }
     }
 
+    /// Lets each part act on the input of this turn. The order matters:
+    ///
+    /// 1. The committed entries come first, because later steps read the sessions and the sizes that they update.
+    /// 2. Only one membership can be uncommitted, so the calls precede the members. Otherwise a new target could wait
+    ///    behind every step towards the old one.
+    /// 3. The retention, the refusal and the fitness all depend on the free space.
+    /// 4. The gate closes before proposals leave, because a batch that was sent can no longer be refused.
+    /// 5. The deadlines follow the other sources of entries, since any new entry saves the empty one.
+    /// 6. A leader accepts no entries during a transfer, so it decides to hand over only after it appended them.
+    /// 7. The flush follows all appends and the new fitness, which its packets carry. `Space` then counts its write.
+    /// 8. The lifecycle comes last. It takes a stopping leader that began no transfer for one without a successor, and
+    ///    no job may follow the decision to retire or to drop the jobs of the state machine.
     fn poll_parts(&mut self) {
         self.apply_committed();
         self.poll_calls();
@@ -893,6 +914,7 @@ impl Engine {
     }
 
     fn retire(&mut self, eviction: Eviction) {
+        debug_assert!(self.lifecycle.takes_part(), "a server retires twice, or after it stopped");
         let timer = Timer::after(self.settings.election_timeouts(MAX_RETIREMENT));
         self.lifecycle = Lifecycle::Retiring(eviction, timer);
         self.output.log.push(LogJob::Retire);
@@ -903,8 +925,10 @@ impl Engine {
 impl Engine {
     /// Appends entries with the current time. All new entries go through here, except the first of a cluster or a term.
     ///
-    /// This server must lead. For a membership, it must be [able to change it](Raft::can_change_membership).
+    /// This server must [accept proposals](Raft::accepts_proposals), or its successor might never catch up. For a
+    /// membership, it must be [able to change it](Raft::can_change_membership).
     fn append(&mut self, entries: impl IntoIterator<Item = Payload>) {
+        debug_assert!(self.raft.accepts_proposals(), "a leader appends while it hands over");
         let now = self.clock.entry_time(self.raft.log().membership());
         for payload in entries {
             if let Payload::Membership(next) = payload {

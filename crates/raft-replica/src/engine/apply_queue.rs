@@ -1,4 +1,8 @@
 //! Tracks the committed entries on their way to the state machine, and the reads that wait for them.
+//!
+//! - `applied <= dispatched <= commit`, and none of them falls. The state machine runs its jobs in order, and the engine
+//!   installs a snapshot only if it is beyond the commit index.
+//! - The log contains all entries after `dispatched`, because a snapshot of this server includes none of them.
 
 use std::collections::VecDeque;
 
@@ -49,22 +53,29 @@ impl ApplyQueue {
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
+        // Reads rely on this index, so a wrong one would make them stale.
+        assert!(index >= self.applied, "the state machine went back to entry {index}");
+        assert!(index <= self.dispatched, "the state machine never received entry {index}");
         self.applied = index;
     }
 
     pub(super) fn handle_progress(&mut self, index: Index) {
+        debug_assert!(index <= self.dispatched, "the state machine never received command {index}");
         self.progress = index;
     }
 
     /// Continues after a snapshot. The caller passes it to the state machine.
     pub(super) fn handle_snapshot(&mut self, snapshot: &StoredSnapshot) {
         self.snapshot = snapshot.id.last.index;
+        assert!(self.snapshot >= self.dispatched, "a snapshot would roll the state back");
         self.dispatched = self.snapshot;
         self.sessions = snapshot.header.sessions.clone();
     }
 
     /// Returns the entries that were committed since the last call.
     pub(super) fn poll_entries(&mut self, raft: &Raft) -> Option<Vec<LogEntry>> {
+        assert!(self.dispatched <= raft.commit(), "an uncommitted entry was dispatched");
+        assert!(self.dispatched >= raft.log().start().index, "an entry was compacted too early");
         let entries = raft.log().entries_from(self.dispatched.next());
         let entries: Vec<LogEntry> =
             entries.take_while(|entry| entry.id.index <= raft.commit()).cloned().collect();
@@ -91,12 +102,30 @@ impl ApplyQueue {
 }
 
 #[cfg(test)]
+impl ApplyQueue {
+    pub(super) fn check_invariants(&self, raft: &Raft) {
+        assert!(self.reads.len() <= MAX_READS + 1, "the confirmed reads are unbounded");
+        if let Some(oldest) = self.reads.front() {
+            assert!(oldest.number > self.ready_reads, "a read that ran still waits");
+        }
+        let confirmed = raft.confirmed_read();
+        assert!(self.ready_reads <= confirmed.number, "an unconfirmed read runs");
+        if self.ready_reads == confirmed.number {
+            assert!(confirmed.index <= self.applied, "a read runs before its index is applied");
+        } else if !raft.committed_membership().awaits_voters {
+            assert!(confirmed.index > self.applied, "a read waits although its index is applied");
+            assert_eq!(self.reads.back(), Some(&confirmed), "a confirmed read is lost");
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_read_waits_for_its_own_index_and_not_for_later_ones() {
-        let mut queue = ApplyQueue::default();
+        let mut queue = ApplyQueue { dispatched: Index(9), ..ApplyQueue::default() };
         queue.handle_applied(Index(6));
         let read = |number, index| ConfirmedRead { number: ReadNumber(number), index };
         assert_eq!(queue.poll_reads(read(1, Index(7))), ReadNumber(0));

@@ -1,4 +1,7 @@
 //! Tracks the calls of an operator until they complete.
+//!
+//! Each call gets exactly one reply, at its timeout at the latest, because only [`Calls::poll`] removes a call, and
+//! replies whenever it does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -237,6 +240,17 @@ fn is_complete(current: &Membership, own: MemberId) -> bool {
     // A leader that removed itself does not see the last step.
     let is_removed = current.removed.contains(&own);
     current.has_reached_target() && (is_tidy || is_removed)
+}
+
+#[cfg(test)]
+impl Calls {
+    /// `replies` is the number of calls that got their reply.
+    pub(super) fn check_invariants(&self, replies: usize) {
+        assert_eq!((replies + self.open.len()) as u64, self.last.0, "a call ended without a reply");
+        for open in &self.open {
+            assert!(!open.deadline.has_expired(), "{open:?} outlives its timeout");
+        }
+    }
 }
 
 #[cfg(test)]

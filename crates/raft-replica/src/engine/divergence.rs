@@ -22,7 +22,7 @@ const KEPT: usize = 64;
 #[derive(Debug)]
 pub(super) struct Divergence {
     session: SessionId,
-    /// The checksums of this process, and of the current session of each other member.
+    /// The checksums of this process, which are always present, and of the current session of each other member.
     histories: BTreeMap<SessionId, ChecksumHistory>,
     next_report: Timer,
 }

@@ -183,6 +183,15 @@ impl Leadership {
 }
 
 #[cfg(test)]
+impl Leadership {
+    /// Checks a server that does not lead. Its next term as a leader must begin a new round of attempts.
+    pub(super) fn check_invariants_of_follower(&self) {
+        assert!(self.asked.is_empty(), "the attempts of an earlier term remain");
+        assert_eq!(self.waited, Duration::ZERO, "a follower waits to hand over");
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::Fitness::*;
     use super::*;

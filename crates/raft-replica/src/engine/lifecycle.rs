@@ -1,4 +1,7 @@
 //! Decides when and how a server stops.
+//!
+//! A server never returns to an earlier state of [`Lifecycle`]. Once it no longer takes part, the engine ignores packets
+//! and polls no part, so it sends nothing and begins no job.
 
 use std::time::Duration;
 

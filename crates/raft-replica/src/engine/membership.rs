@@ -385,3 +385,10 @@ fn entry_of(mut next: Membership) -> Payload {
     }
     Payload::Membership(next.into())
 }
+
+#[cfg(test)]
+impl Members {
+    pub(super) fn check_invariants(&self, raft: &Raft) {
+        self.reconfigurer.check_invariants(raft);
+    }
+}

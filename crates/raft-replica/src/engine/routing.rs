@@ -22,7 +22,8 @@ pub(super) struct Router {
     me: PeerIdentity,
     /// The cluster in the log. While the log is empty, it is that of the current leader or candidate.
     cluster: Option<ClusterId>,
-    /// This member stores entries of the cluster, or may be receiving its snapshot.
+    /// This member stores entries of the cluster, or may be receiving its snapshot. From then on `cluster` never
+    /// changes, so one data directory cannot mix two clusters.
     has_data: bool,
     wall_clock: Timestamp,
     applied: Index,
@@ -298,6 +299,17 @@ fn proves_membership(content: &Content) -> bool {
             ..
         }) | Content::Evict(_)
     )
+}
+
+#[cfg(test)]
+impl Router {
+    pub(super) fn check_invariants(&self, packets: &[(Pid, Packet)]) {
+        assert!(self.cluster.is_some() || !self.has_data, "a member with data left its cluster");
+        for (hop, packet) in packets {
+            assert_ne!(*hop, self.me.pid, "a server sends to itself: {packet:?}");
+        }
+        self.routes.check_invariants();
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,10 @@
 //! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, a follower gets old entries from the
 //! history instead.
+//!
+//! - Entries leave the log and the disk only after a worker reports a durable snapshot that includes them.
+//! - At most one snapshot of this server is under way. It passes through three workers, which prepare, capture and
+//!   write it, and each job begins with the report of the one before.
+//! - Each part counts its jobs in flight. The counts stay right because a worker reports every job, even a failed one.
 
 mod compaction;
 mod history;
@@ -261,6 +266,7 @@ impl SnapshotCoordinator {
 
     /// Captures the state even after an error, because the snapshot itself shows whether the error lasts.
     pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
+        debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
         if let Err(error) = result {
             let message = format!("cannot prepare a snapshot: {error}");
             output.incidents.push(Condition::warning(ConditionKind::SnapshotFailed, message));
@@ -319,6 +325,7 @@ impl SnapshotCoordinator {
         raft: &mut Raft,
         output: &mut Output,
     ) {
+        debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
         let written = match result {
             Ok(written) => written,
             Err(error) => return self.handle_failure(&error, output),
@@ -327,6 +334,8 @@ impl SnapshotCoordinator {
         self.failure = None;
 
         let last = written.id.last;
+        // The log thread deletes the segments up to this entry.
+        assert!(last.index <= dispatched, "a snapshot claims entries that were never applied");
         let later = raft.log().entries_from(last.index.next());
         let committed = later.take_while(|entry| entry.id.index <= dispatched);
         self.compaction.handle_written(written.id, committed.map(LogEntry::size).sum());
@@ -424,5 +433,17 @@ impl SnapshotCoordinator {
         for (to, chunk) in self.sender.poll_probes() {
             router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
         }
+    }
+}
+
+#[cfg(test)]
+impl SnapshotCoordinator {
+    pub(super) fn check_invariants(&self, jobs: &super::tests::audit::JobsInFlight, raft: &Raft) {
+        self.compaction.check_invariants(jobs.snapshots, raft.log());
+        self.sender.check_invariants(jobs.chunk_reads, &jobs.open_files, raft);
+        self.receiver.check_invariants(jobs.chunk_writes);
+        self.scrub.check_invariants(jobs.verifications);
+        self.history.check_invariants(jobs.entry_reads);
+        self.trim.check_invariants(jobs.trims);
     }
 }

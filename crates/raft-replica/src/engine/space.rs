@@ -313,6 +313,15 @@ impl Space {
 }
 
 #[cfg(test)]
+impl Space {
+    pub(super) fn check_invariants(&self) {
+        assert_eq!(self.reported, self.own_free_space(), "the others were not told of a change");
+        let is_log_full = self.log_free_space != FreeSpace::Enough;
+        assert!(!is_log_full || self.awaits_snapshot(), "a shortage outlasts the full log");
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use raft_cluster::Pid;
 

@@ -1,5 +1,6 @@
 //! Fixtures for the tests of the engine's parts. The id of each member is its pid.
 
+pub(crate) mod audit;
 mod turns;
 
 use std::time::Duration;

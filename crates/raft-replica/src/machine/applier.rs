@@ -429,6 +429,8 @@ impl Applier {
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, state, .. } = snapshot;
+        // Callers have seen the present state, and its batches would be answered a second time.
+        assert!(header.last.index >= self.header.last.index, "a snapshot rolls the state back");
         header.sessions.check_version(self.machine.version())?;
         self.machine.load(state)?;
         let answered = self.applied().answered;
@@ -450,6 +452,17 @@ impl Applier {
         entries: &[LogEntry],
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         Ok(self.transact(entries, u64::MAX)?.outcomes)
+    }
+
+    /// Checks the header between two jobs. Forged entries and snapshots can break these invariants.
+    pub(crate) fn check_invariants(&self) {
+        let SnapshotHeader { last, sessions, responses, requests, terms, .. } = &self.header;
+        assert!(self.header.is_consistent(), "a restore would refuse this state");
+        assert_eq!(terms.last(), last.index, "the terms do not end with the last entry");
+        let checked = self.checksums.current.last;
+        assert_eq!(checked, self.header.last_applied(), "the checksum covers other entries");
+        responses.check_invariants(sessions);
+        requests.check_invariants(self.request_limits);
     }
 }
 

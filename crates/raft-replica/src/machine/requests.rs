@@ -364,6 +364,22 @@ where
 }
 
 #[cfg(test)]
+impl Requests {
+    pub(super) fn check_invariants(&self, limits: RequestLimits) {
+        let Self { records, responses, summary } = self;
+        assert!(summary.response_bytes <= limits.max_response_bytes, "the responses are unbounded");
+        // A machine on disk keeps the maps elsewhere.
+        let Some((greatest, _)) = records.get_max() else { return };
+        assert!(Some(*greatest) <= self.greatest(), "a restore would not refuse {greatest:?}");
+        // The table evicts before it records.
+        assert!(records.len() <= limits.max_ids + 1, "the ids are unbounded");
+        assert!(responses.len() <= records.len(), "a response outlives its id");
+        let bytes: usize = responses.values().map(Response::size).sum();
+        assert_eq!(summary.response_bytes, bytes, "the size of the responses is miscounted");
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -3,6 +3,9 @@
 //! A proposer normally gets a response from its own copy of the state machine. A proposer that
 //! catches up from a snapshot never applies the command, which is why snapshots include these
 //! responses.
+//!
+//! A response stores no sequence number. Its position implies that, because each batch of a session adds exactly one
+//! response, and only the oldest ones are dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -64,6 +67,18 @@ impl Kept {
             let Some(outcomes) = self.responses.pop_front() else { break };
             self.bytes -= outcomes.size();
             self.dropped += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+impl Responses {
+    pub(super) fn check_invariants(&self, sessions: &Sessions) {
+        for (id, kept) in &self.0 {
+            let session = sessions.get(*id).expect("responses end with their session");
+            let last = kept.dropped + kept.responses.len() as u64;
+            assert_eq!(last, session.last, "the responses of {id:?} belong to other batches");
+            assert!(session.acknowledged <= kept.dropped, "an acknowledged response is kept");
         }
     }
 }

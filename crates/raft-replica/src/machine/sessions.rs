@@ -47,7 +47,7 @@ pub(crate) struct Session {
     pub protocol: u8,
     /// The sequence number of the last batch.
     pub last: u64,
-    /// The process received the responses up to this sequence number.
+    /// The process received the responses up to this sequence number. It never exceeds `last`, whatever an entry claims.
     pub acknowledged: u64,
     /// A quorum responded differently from the process, so its state is probably wrong.
     pub has_diverged: bool,

@@ -347,6 +347,13 @@ impl<F: Files> ApplyWorker<F> {
     }
 }
 
+#[cfg(test)]
+impl<F: Files> ApplyWorker<F> {
+    pub(crate) fn applier(&self) -> &Applier {
+        &self.applier
+    }
+}
+
 impl<F: Files> Drop for ApplyWorker<F> {
     /// The application may keep its handle, and read through it, while the next process owns the directory.
     fn drop(&mut self) {

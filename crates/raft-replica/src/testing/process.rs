@@ -15,6 +15,8 @@ use raft_cluster::Pid;
 use crate::data_directory;
 use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
+#[cfg(test)]
+use crate::engine::tests::audit::Audit;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Settings, Setup, Stop};
 use crate::entry::Terms;
 use crate::id::{Index, MachineKind, MemberId};
@@ -100,6 +102,8 @@ pub(crate) struct Process {
     snapshot_jobs: VecDeque<SnapshotJob>,
     read_jobs: VecDeque<ReadJob>,
     is_busy: [bool; Worker::ALL.len()],
+    #[cfg(test)]
+    pub audit: Audit,
 }
 
 /// The result of a job.
@@ -164,6 +168,8 @@ impl Process {
             url: file.get(&pid).expect("the file lists its server").url.clone(),
             key,
             file,
+            #[cfg(test)]
+            audit: Audit::new(&parts.engine),
             parts,
             machine: readable,
             peers: Servers::new(),
@@ -205,6 +211,8 @@ impl Process {
         }
         self.reads.poll(now - self.last_turn, || engine.read());
         for report in self.reports.drain(..) {
+            #[cfg(test)]
+            self.audit.handle_report(&report);
             engine.handle_report(report);
         }
         for input in self.inputs.drain(..) {
@@ -219,6 +227,8 @@ impl Process {
             }
         }
         let mut output = engine.poll_output();
+        #[cfg(test)]
+        self.audit.check_turn(engine, &output);
         if let Some(change) = output.gate.take() {
             self.reads.change_gate(&change);
             for batch in self.commands.change_gate(change) {
@@ -324,6 +334,12 @@ impl Process {
             Worker::Apply => {
                 let Some(job) = self.apply_jobs.pop_front() else { return Ok(None) };
                 let applied = self.parts.apply.run(job).map_err(machine_failed)?;
+                #[cfg(test)]
+                self.audit.check_job(
+                    self.parts.apply.applier(),
+                    &applied.report,
+                    &applied.outcomes,
+                );
                 report = applied.report;
                 work.outcomes = applied.outcomes;
             }

@@ -22,6 +22,8 @@ const MAX_LIFETIME: u32 = 128;
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
+    /// It names its entry before the engine appends that. It may be left over from an earlier term, and then counts for
+    /// no step.
     canary: Option<Canary>,
     /// The applied index that each member last reported since the canary. It falls if the member restarts.
     applied: BTreeMap<MemberId, Index>,
@@ -164,6 +166,18 @@ impl Reconfigurer {
             }
         }
         survey
+    }
+}
+
+#[cfg(test)]
+impl Reconfigurer {
+    pub(super) fn check_invariants(&self, raft: &Raft) {
+        let Some(Canary { entry, .. }) = self.canary else {
+            return assert!(self.applied.is_empty(), "evidence outlives its canary");
+        };
+        if raft.is_leader() && entry.term == raft.term() && entry.index > raft.log().start().index {
+            assert_eq!(raft.log().term(entry.index), Some(entry.term), "the log lacks the canary");
+        }
     }
 }
 

@@ -1,4 +1,7 @@
 //! The leader's side of proposals.
+//!
+//! Within one term, `sessions` is the result of the log up to `index`, because a leader never removes an entry, and the
+//! engine appends each admitted one at once. Another leader may replace entries, so each term starts over.
 
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
@@ -103,6 +106,19 @@ impl ProposalFilter {
             self.index = self.index + payload.width();
         }
         takes_effect
+    }
+}
+
+#[cfg(test)]
+impl ProposalFilter {
+    pub(in crate::engine) fn check_invariants(&self, raft: &Raft, committed: &ApplyQueue) {
+        if !raft.is_leader() || self.term != raft.term() {
+            return;
+        }
+        assert!(self.index <= raft.log().last().index, "an admitted entry was not appended");
+        if self.index == committed.dispatched() {
+            assert_eq!(&self.sessions, committed.sessions(), "the filter predicted other sessions");
+        }
     }
 }
 

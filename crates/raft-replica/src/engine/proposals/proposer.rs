@@ -1,4 +1,9 @@
 //! Opens the session of this process, and tracks its commands until they are committed.
+//!
+//! - The batch at position `n` of `pending` has the sequence number `committed + n + 1`. A batch leaves at the front when
+//!   it is committed, or at the back if it was never sent, so no number that a leader saw changes its batch.
+//! - `sent <= ever_sent <= pending.len()`, because a retransmission lowers only `sent`.
+//! - `answered <= committed`, because the state machine applies only committed batches.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,6 +112,7 @@ impl Proposer {
         self.refusal = refusal;
         let mut withdrawn = Vec::new();
         if refusal.is_some() {
+            assert!(self.sent <= self.ever_sent, "a refused command could still be applied");
             withdrawn.extend(self.pending.drain(self.ever_sent..));
         }
         for batch in &withdrawn {
@@ -212,6 +218,33 @@ impl Proposer {
         self.ever_sent = self.ever_sent.max(self.sent);
         let Self { session, attempt, answered: acknowledged, .. } = *self;
         ProposedCommands { session, attempt, previous, acknowledged, commands }
+    }
+}
+
+#[cfg(test)]
+impl Proposer {
+    pub(in crate::engine) fn check_invariants(&self) {
+        assert!(self.sent <= self.ever_sent, "a batch in flight counts as never sent");
+        assert!(self.ever_sent <= self.pending.len(), "a batch that was sent is lost");
+        let commands: usize = self.pending.iter().map(|batch| usize::from(batch.count())).sum();
+        assert_eq!(self.pending_commands, commands, "the count of pending commands is wrong");
+        let bytes: usize = self.pending.range(..self.sent).map(CommandBatch::size).sum();
+        assert_eq!(self.in_flight_bytes, bytes, "the window leaks");
+        let fits = bytes <= self.settings.raft.max_inflight_bytes;
+        assert!(fits || self.sent == 1, "{} batches exceed the window", self.sent);
+        if self.is_opening() {
+            assert_eq!(self.ever_sent, 0, "a batch was sent before its session was open");
+        }
+    }
+
+    /// Compares with the sessions after the last committed entry. A forged proposal can break these invariants.
+    pub(in crate::engine) fn check_session(&self, sessions: &Sessions) {
+        let last = sessions.get(self.session).map_or(0, |session| session.last);
+        assert_eq!(self.committed, last, "the proposer and the log count different batches");
+        assert!(self.answered <= self.committed, "an uncommitted batch was answered");
+        if let State::Open { acknowledged } = self.state {
+            assert!(acknowledged <= self.answered, "the others may drop an awaited response");
+        }
     }
 }
 

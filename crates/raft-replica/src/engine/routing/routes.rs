@@ -22,7 +22,7 @@ pub(super) struct Routes {
 /// A route to a server through other servers.
 #[derive(Clone, Copy, Debug)]
 struct Detour {
-    /// The connected server that forwards packets.
+    /// The server that forwards packets. It is always connected, because a disconnection removes its detours.
     neighbor: Pid,
     /// How many servers forward a packet.
     length: usize,
@@ -116,6 +116,16 @@ impl Routes {
             hops.push(to);
         }
         hops
+    }
+}
+
+#[cfg(test)]
+impl Routes {
+    pub(super) fn check_invariants(&self) {
+        for (to, Detour { neighbor, .. }) in &self.detours {
+            assert!(self.is_connected(*neighbor), "the detour to {to} begins with a broken link");
+            assert_ne!(neighbor, to, "a detour takes the link that it avoids");
+        }
     }
 }
 

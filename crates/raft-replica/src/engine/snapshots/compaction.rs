@@ -13,7 +13,7 @@ const RETRY: u32 = 10;
 pub(in crate::engine) struct Compaction {
     settings: Settings,
     state: State,
-    /// The only snapshot that the disk keeps.
+    /// The only snapshot that the disk keeps. Its index never falls, because the disk deletes only older ones.
     latest: Option<SnapshotId>,
     /// The next snapshot does not wait for more entries.
     is_requested: bool,
@@ -153,6 +153,17 @@ impl Compaction {
     pub(in crate::engine) fn snapshot_bytes(&self) -> usize {
         let bytes = self.latest.map_or(0, SnapshotId::successor_bytes);
         usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+impl Compaction {
+    pub(super) fn check_invariants(&self, jobs: usize, log: &crate::consensus::Log) {
+        assert_eq!(usize::from(self.is_writing()), jobs, "the snapshots under way are miscounted");
+        assert!(log.start().index <= self.latest_index(), "no snapshot has the compacted entries");
+        assert!(self.committed_bytes <= log.size(), "entries that left the log still count");
+        let may_begin = self.state == State::Idle(Timer::default());
+        assert!(!(may_begin && self.is_due()), "a snapshot is due, but does not begin");
     }
 }
 

@@ -27,6 +27,7 @@ impl HistoryReader {
     }
 
     pub(super) fn handle_read(&mut self, follower: MemberId) {
+        debug_assert!(self.reading.contains(&follower), "no read is in flight for {follower}");
         self.reading.remove(&follower);
         self.completed += 1;
     }
@@ -40,5 +41,12 @@ impl HistoryReader {
             }
         }
         jobs
+    }
+}
+
+#[cfg(test)]
+impl HistoryReader {
+    pub(super) fn check_invariants(&self, jobs: usize) {
+        assert_eq!(self.reading.len(), jobs, "the reads of old entries are miscounted");
     }
 }

@@ -40,3 +40,11 @@ impl SnapshotReceiver {
         self.pause = Timer::after(time);
     }
 }
+
+#[cfg(test)]
+impl SnapshotReceiver {
+    pub(super) fn check_invariants(&self, jobs: usize) {
+        assert_eq!(self.queued, jobs, "the queued chunks are miscounted");
+        assert!(jobs <= MAX_QUEUED_CHUNKS, "the queued chunks are unbounded");
+    }
+}

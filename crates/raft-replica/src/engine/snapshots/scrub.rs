@@ -86,6 +86,7 @@ impl Scrub {
         result: Verified,
         latest: Option<SnapshotId>,
     ) {
+        debug_assert!(self.is_reading, "no verification is in flight");
         self.is_reading = false;
         let is_replaced = latest.is_none_or(|latest| !latest.shares_file_with(snapshot));
         if is_replaced || offset != self.offset {
@@ -104,5 +105,12 @@ impl Scrub {
             Verified::Corrupt(cause) => self.integrity = Integrity::Corrupt(cause),
             Verified::Postponed => {}
         }
+    }
+}
+
+#[cfg(test)]
+impl Scrub {
+    pub(super) fn check_invariants(&self, jobs: usize) {
+        assert_eq!(usize::from(self.is_reading), jobs, "the verifications are miscounted");
     }
 }

@@ -1,4 +1,8 @@
 //! Sends snapshots to followers.
+//!
+//! - After each turn, transfers exist only for followers that need a snapshot, so none outlives the leadership.
+//! - A file stays open only while a transfer uses it, because it keeps its space even after it is deleted.
+//! - `received <= next.offset <= size` holds for each transfer, whatever its follower claims.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -202,6 +206,30 @@ impl SnapshotTransfer {
             self.next.offset = bytes;
         } else {
             self.next.offset = self.next.offset.max(bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+impl SnapshotSender {
+    /// `open_files` are the files that the read worker was asked to read, and not yet to close.
+    pub(super) fn check_invariants(
+        &self,
+        jobs: usize,
+        open_files: &[SnapshotId],
+        raft: &crate::consensus::Raft,
+    ) {
+        let reading = self.chunks_requested - self.chunks_read;
+        assert_eq!(reading, jobs as u64, "the reads of chunks are miscounted");
+        for (follower, SnapshotTransfer { next, received, .. }) in &self.transfers {
+            let is_needed = raft.progress().any(|(id, it)| id == *follower && it.needs_snapshot());
+            assert!(is_needed, "{follower} receives a snapshot that it does not need");
+            assert!(*received <= Some(next.offset), "{follower} receives a chunk that it stored");
+            assert!(next.offset <= next.snapshot.size, "{next:?} is beyond its file");
+        }
+        for file in open_files {
+            let is_used = self.transfers.values().any(|transfer| transfer.next.snapshot == *file);
+            assert!(is_used, "{file:?} stays open without a transfer");
         }
     }
 }

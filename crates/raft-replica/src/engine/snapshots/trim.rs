@@ -69,3 +69,10 @@ impl Trim {
         *self = Self { retry, ..Self::default() };
     }
 }
+
+#[cfg(test)]
+impl Trim {
+    pub(super) fn check_invariants(&self, jobs: usize) {
+        assert_eq!(usize::from(self.is_running), jobs, "the trims are miscounted");
+    }
+}

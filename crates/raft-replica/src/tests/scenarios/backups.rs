@@ -129,6 +129,9 @@ fn a_forged_backup_is_refused_by_verify_and_restore_alike_or_starts_a_cluster() 
             return assert!(cluster.disk(ONE).names().is_empty());
         }
         cluster.start(ONE);
+        for pid in [ONE, TWO] {
+            cluster.server(pid).process.as_mut().unwrap().audit.expect_forgeries();
+        }
         cluster.write(TWO, [5]);
         cluster.write(ONE, [6]);
         let entries = cluster.read_local(ONE, |recorder| recorder.entries.clone()).unwrap();

@@ -88,7 +88,9 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
     cluster.run(millis(90));
     let mut processes = BTreeMap::new();
     for (&pid, server) in &mut cluster.servers {
-        processes.insert(pid, server.process.take().unwrap());
+        let mut process = server.process.take().unwrap();
+        process.audit.expect_forgeries();
+        processes.insert(pid, process);
     }
     for step in 0..250 {
         if let Some(process) = processes.get_mut(&TWO) {
