@@ -49,12 +49,14 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let ballast = (settings.reserve_bytes_per_member
         + settings.database_reserve_bytes as usize / 16)
         / COMMANDS_PER_RESERVE;
-    let is_done = (0..1_000).any(|_| {
+    let is_refused = (0..1_000).any(|_| {
+        if !fails_snapshots {
+            limit_enlarged_disks(&site.cluster, &members, size);
+        }
         let ticket = add_ballast(site, &members, ballast, random);
-        let is_refused = site.cluster.refusal(ticket).is_some();
-        is_refused || !fails_snapshots && has_enlarged_quorum(site)
+        site.cluster.refusal(ticket).is_some()
     });
-    assert!(is_done, "the cluster refuses nothing");
+    assert!(is_refused, "the cluster refuses nothing");
     for &pid in &members {
         if random.u8(..3) == 0 {
             site.cluster.cut_power(pid);
@@ -75,10 +77,13 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     }
 }
 
-/// Returns whether the operator enlarged so many disks for transfers that the cluster has no reason to refuse a command.
-fn has_enlarged_quorum(site: &Site) -> bool {
-    let Some(membership) = site.membership() else { return false };
-    membership.has_quorum(|id| !site.cluster.disk(membership.members[&id].pid).has_space_limit())
+/// Leaves a finite amount of free space on the disks that the operator enlarged, so that they fill up again.
+fn limit_enlarged_disks(cluster: &Journals, members: &[Pid], free_bytes: usize) {
+    for disk in members.iter().map(|pid| cluster.disk(*pid)) {
+        if !disk.has_space_limit() {
+            disk.limit_space(Some(disk.used_space() + free_bytes));
+        }
+    }
 }
 
 /// Helps the followers that a deletion cannot reach. They used up the reserve of their logs while a quorum had space,
