@@ -225,7 +225,6 @@ impl Audit {
         let Engine { raft, router, applying, snapshots, .. } = engine;
         assert_eq!(snapshots.compaction().latest_index(), self.stored, "a snapshot is forgotten");
         assert_eq!(applying.dispatched(), self.dispatched, "a job of the state machine is lost");
-        assert_eq!(self.dispatched, raft.commit(), "a committed entry waits for the next turn");
         if router.cluster().is_some() {
             assert_eq!(self.logged, raft.log().last().index, "an entry missed the turn's write");
         }
@@ -325,6 +324,8 @@ fn check_peers(engine: &Engine, peers: &Servers) {
 
 /// Checks the invariants that hold only while all members follow the protocol.
 fn check_replicated_state(engine: &Engine, sessions: &Sessions) {
+    let dispatched = engine.applying.dispatched();
+    assert_eq!(dispatched, engine.raft.commit(), "a committed entry waits for the next turn");
     engine.proposer.check_session(sessions);
     if engine.has_applied_session {
         assert!(!engine.proposer.is_opening(), "a server serves without a session");
