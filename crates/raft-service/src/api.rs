@@ -30,6 +30,8 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use axum::routing::any;
 use bytes::Bytes;
+use raft_replica::prometheus::prometheus_client::metrics::counter::Counter;
+use raft_replica::prometheus::prometheus_client::metrics::histogram::Histogram;
 use raft_replica::{Config, Replica};
 
 pub use self::access::Access;
@@ -100,6 +102,15 @@ struct Shared {
     metrics: Metrics,
     log: RequestLog,
     openapi: Option<Bytes>,
+}
+
+/// One path of an API, with the series that each request would otherwise look up.
+struct Route {
+    api: Api,
+    endpoint: Endpoint,
+    successes: Counter,
+    /// Only calls are timed.
+    latency_seconds: Option<Histogram>,
 }
 
 impl Api {
@@ -189,15 +200,25 @@ impl Api {
     fn routes(&self, endpoints: &[Endpoint]) -> Router {
         let mut router = Router::new();
         for &endpoint in endpoints {
-            let api = self.clone();
-            router =
-                router.route(endpoint.path(), any(move |request| api.serve(endpoint, request)));
+            let route = Arc::new(Route::new(self.clone(), endpoint));
+            router = router.route(endpoint.path(), any(move |request| route.serve(request)));
         }
         router
     }
+}
 
-    async fn serve(self, endpoint: Endpoint, mut request: Request) -> Response {
-        let Shared { handlers, public_urls, origins, metrics, log, .. } = &*self.shared;
+impl Route {
+    fn new(api: Api, endpoint: Endpoint) -> Self {
+        let metrics = api.metrics();
+        let successes = metrics.responses(endpoint.path(), "ok");
+        let is_call = Endpoint::CALLS.contains(&endpoint);
+        let latency_seconds = is_call.then(|| metrics.latency_seconds(endpoint.path()));
+        Self { api, endpoint, successes, latency_seconds }
+    }
+
+    async fn serve(self: Arc<Self>, mut request: Request) -> Response {
+        let Shared { handlers, public_urls, origins, metrics, log, .. } = &*self.api.shared;
+        let endpoint = self.endpoint;
         let mut line = log.begin(endpoint, &request);
         // A watch waits on purpose, so its time would hide that of the other queries.
         let is_watch = matches!(request::watch(request.uri()), Ok(Some(_)));
@@ -208,16 +229,21 @@ impl Api {
         let result = if is_preflight {
             origins.preflight(request.headers())
         } else {
-            self.dispatch(endpoint, &mut request, &mut line).await
+            self.dispatch(&mut request, &mut line).await
         };
 
         let failure = result.as_ref().err().map(|failure| failure.code);
         let mut response = result.unwrap_or_else(|failure| endpoint.failed(&failure));
         line.status = Some(response.status());
         line.failure = failure;
-        metrics.count_response(endpoint.path(), line.code());
-        if is_call && !is_preflight && !is_watch {
-            metrics.observe_latency(endpoint.path(), line.arrival.elapsed());
+        match failure {
+            None => self.successes.inc(),
+            Some(code) => metrics.responses(endpoint.path(), code.name()).inc(),
+        };
+        if let Some(latency_seconds) = &self.latency_seconds {
+            if !is_preflight && !is_watch {
+                latency_seconds.observe(line.arrival.elapsed().as_secs_f64());
+            }
         }
 
         if let Some(url) = handlers.leader.pid().and_then(|pid| public_urls.get(pid)) {
@@ -243,15 +269,15 @@ impl Api {
 
     async fn dispatch(
         &self,
-        endpoint: Endpoint,
         request: &mut Request,
         line: &mut LogLine<'_>,
     ) -> Result<Response, Failure> {
-        let Shared { handlers, public_urls, origins, openapi, .. } = &*self.shared;
+        let Shared { handlers, public_urls, origins, openapi, .. } = &*self.api.shared;
+        let endpoint = self.endpoint;
         endpoint.check_method(request.method())?;
         let mut grant = Grant::Open;
         if let Some(right) = endpoint.needed_right() {
-            grant = self.access.authenticate(request.headers(), &public_urls.urls, origins)?;
+            grant = self.api.access.authenticate(request.headers(), &public_urls.urls, origins)?;
             line.caller = Some(grant.caller());
             grant.require(right)?;
         }

@@ -37,6 +37,16 @@ impl Digest {
         u128::from_str_radix(digits, 16).ok().map(Self)
     }
 
+    pub(crate) fn to_hex(self) -> [u8; 32] {
+        const DIGITS: &[u8; 16] = b"0123456789abcdef";
+        let mut digits = [0; 32];
+        for (pair, byte) in digits.chunks_exact_mut(2).zip(self.0.to_be_bytes()) {
+            pair[0] = DIGITS[usize::from(byte >> 4)];
+            pair[1] = DIGITS[usize::from(byte & 0xf)];
+        }
+        digits
+    }
+
     fn hash(kind: Kind, bytes: &[u8]) -> Self {
         Self(xxh3_128_with_seed(bytes, kind as u64))
     }
@@ -44,12 +54,6 @@ impl Digest {
     fn followed_by(self, next: Self) -> Self {
         let pair = [self.0.to_le_bytes(), next.0.to_le_bytes()];
         Self::hash(Kind::Pair, pair.as_flattened())
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
     }
 }
 

@@ -94,6 +94,10 @@ fn decode_known_fields<'de, T: Deserialize<'de>>(
 
 /// Counts the brackets outside of strings. The decoder finds all other mistakes.
 fn check_json_depth(json: &[u8]) -> Result<(), Failure> {
+    // Each level takes a byte.
+    if json.len() <= MAX_DEPTH {
+        return Ok(());
+    }
     let mut depth = 0_usize;
     let mut is_in_string = false;
     let mut bytes = json.iter();

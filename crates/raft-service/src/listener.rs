@@ -81,6 +81,8 @@ impl Listener {
     /// Serves until the stop. Then it answers the requests in progress, and returns when all connections are closed.
     pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
         let table = Table::new(metrics.clone());
+        // Otherwise axum builds the service of a route anew for each request.
+        let router = router.with_state(());
         let protocol = Protocol { tls: self.tls, router, metrics, stop: stop.clone() };
         let connections = Connections {
             protocol: Arc::new(protocol),

@@ -1,7 +1,5 @@
 //! The metrics of the HTTP layer. The README lists them, and `docs/grafana.json` shows them.
 
-use std::time::Duration;
-
 use raft_replica::prometheus::prometheus_client::metrics::counter::Counter;
 use raft_replica::prometheus::prometheus_client::metrics::family::Family;
 use raft_replica::prometheus::prometheus_client::metrics::gauge::Gauge;
@@ -71,12 +69,12 @@ impl Metrics {
         );
     }
 
-    pub(crate) fn count_response(&self, path: &'static str, code: &'static str) {
-        self.responses.get_or_create(&[("path", path), ("code", code)]).inc();
+    pub(crate) fn responses(&self, path: &'static str, code: &'static str) -> Counter {
+        self.responses.get_or_create_owned(&[("path", path), ("code", code)])
     }
 
-    pub(crate) fn observe_latency(&self, path: &'static str, latency: Duration) {
-        self.latencies.0.get_or_create(&[("path", path)]).observe(latency.as_secs_f64());
+    pub(crate) fn latency_seconds(&self, path: &'static str) -> Histogram {
+        self.latencies.0.get_or_create_owned(&[("path", path)])
     }
 
     pub(crate) fn undelivered_bytes(&self, path: &'static str) -> Gauge {
@@ -111,8 +109,8 @@ mod tests {
     /// Returns a scrape with a series for each metric.
     fn scrape() -> String {
         let metrics = Metrics::default();
-        metrics.count_response("/v1/query", "ok");
-        metrics.observe_latency("/v1/query", Duration::ZERO);
+        metrics.responses("/v1/query", "ok").inc();
+        metrics.latency_seconds("/v1/query").observe(0.0);
         metrics.undelivered_bytes("/v1/query").set(0);
         metrics.count_disconnect("idle");
         metrics.certificate_expiry.get_or_create(&[]).set(0);

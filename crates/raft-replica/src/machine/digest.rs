@@ -33,6 +33,10 @@ impl Digest {
     /// Matching the digest of another owner takes a second preimage of 128 bits of SHA-256, even for a client that
     /// chooses both its name and its command. The cluster's secret is no help here, because ids outlive a restore.
     pub(super) fn owned_by(self, owner: &str) -> Self {
+        // All callers without a name share this owner. A constant keeps it apart from the others, at no cost.
+        if owner.is_empty() {
+            return Self((u128::from_le_bytes(self.0) | 1 << 127).to_le_bytes());
+        }
         let hash = Sha256::new().chain_update(self.0).chain_update(owner).finalize();
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&hash[..16]);

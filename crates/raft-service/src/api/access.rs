@@ -1,7 +1,7 @@
 //! Decides who may call a service.
 
 use std::future::pending;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
@@ -101,7 +101,7 @@ impl Grant<'_> {
 fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Result<(), Failure> {
     if let Some(host) = headers.get(HOST) {
         // A page can only rebind a name, so each address is safe here.
-        if !is_own(host, public_urls, |_| true) {
+        if !is_socket_address(host) && !is_own(host, public_urls, |_| true) {
             let detail = "the Host must be localhost, an IP address, or that of a `public_url`";
             return Err(Failure::new(Code::Forbidden, detail));
         }
@@ -114,6 +114,11 @@ fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Re
         }
     }
     Ok(())
+}
+
+/// Recognizes the most common `Host` without parsing a URI.
+fn is_socket_address(host: &HeaderValue) -> bool {
+    host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok())
 }
 
 fn is_own(header: &HeaderValue, public_urls: &[Uri], is_own_address: fn(IpAddr) -> bool) -> bool {

@@ -48,7 +48,8 @@ impl Endpoint {
 
     pub(super) fn check_method(self, method: &Method) -> Result<(), Failure> {
         let methods = self.methods();
-        if !methods.split(", ").any(|allowed| allowed == method) {
+        let is_allowed = methods == method || methods.split(", ").any(|allowed| allowed == method);
+        if !is_allowed {
             let detail = format!("{} allows only {methods}", self.path());
             return Err(Failure::new(Code::MethodNotAllowed, detail));
         }

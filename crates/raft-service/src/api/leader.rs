@@ -1,6 +1,6 @@
 //! Follows the events of the replica: who leads, and whether the replica still runs.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::thread;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const MAX_ELECTION_TIME: Duration = Duration::from_secs(3);
 /// The `public_url`s of a configuration.
 #[derive(Debug, Default)]
 pub(super) struct PublicUrls {
-    by_pid: HashMap<Pid, HeaderValue>,
+    by_pid: BTreeMap<Pid, HeaderValue>,
     pub urls: Vec<Uri>,
 }
 

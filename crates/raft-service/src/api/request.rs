@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, HeaderName, Uri};
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use raft_replica::RequestId;
@@ -15,6 +15,8 @@ use super::watches::Watch;
 use crate::digest::Digest;
 use crate::failure::{Code, Failure};
 use crate::format::{Format, Payload};
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 
@@ -28,11 +30,11 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// Returns the `Idempotency-Key`. It may be quoted, as the IETF's draft of that header and `/v1/ids` write it.
 pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failure> {
-    let mut keys = headers.get_all("idempotency-key").iter();
+    let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else {
         return Ok(None);
     };
-    match String::from_utf8_lossy(key.as_bytes()).trim_matches('"').parse() {
+    match key.to_str().unwrap_or_default().trim_matches('"').parse() {
         Ok(id) if keys.next().is_none() => Ok(Some(id)),
         _ => {
             let detail = "the Idempotency-Key must be one UUIDv7; POST /v1/ids returns one";
@@ -43,9 +45,12 @@ pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failu
 
 /// Returns the parameters of a watch, or `None` for a plain query.
 pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
+    let Some(parameters) = uri.query() else {
+        return Ok(None);
+    };
     let mut unless = None;
     let mut wait = DEFAULT_WAIT;
-    for parameter in uri.query().unwrap_or_default().split_terminator('&') {
+    for parameter in parameters.split_terminator('&') {
         match parameter.split_once('=') {
             // A watcher knows no digest before its first answer.
             Some(("unless", "")) => {}

@@ -65,7 +65,7 @@ impl RequestLog {
 
 impl LogLine<'_> {
     /// Returns `ok`, or why the request failed.
-    pub(super) fn code(&self) -> &'static str {
+    fn code(&self) -> &'static str {
         match self.status {
             Some(_) => self.failure.map_or("ok", Code::name),
             None => "disconnected",

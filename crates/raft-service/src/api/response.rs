@@ -18,7 +18,9 @@ pub(super) fn ok(media_type: &'static str, body: impl Into<Body>) -> Response {
 }
 
 pub(super) fn tagged(digest: Digest, response: impl IntoResponse) -> Response {
-    ([(ETAG, format!("\"{digest}\""))], response).into_response()
+    let mut tag = [b'"'; 34];
+    tag[1..33].copy_from_slice(&digest.to_hex());
+    ([(ETAG, &tag[..])], response).into_response()
 }
 
 /// Returns the milliseconds since 1970, as in a UUIDv7.

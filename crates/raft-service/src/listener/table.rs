@@ -17,6 +17,7 @@ use std::mem;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use crate::metrics::Metrics;
@@ -109,7 +110,7 @@ pub(super) enum Recipient {
 
 #[derive(Debug)]
 pub(super) struct Table {
-    connections: HashMap<ConnectionId, Connection>,
+    connections: FxHashMap<ConnectionId, Connection>,
     /// The connections in each phase, oldest first.
     queues: [BTreeSet<(Instant, ConnectionId)>; Phase::COUNT],
     /// The sum of `received_bytes` in the phase `Receiving`.
@@ -142,7 +143,7 @@ struct Connection {
 impl Table {
     pub(super) fn new(metrics: Metrics) -> Self {
         Self {
-            connections: HashMap::new(),
+            connections: FxHashMap::default(),
             queues: Default::default(),
             receiving_bytes: 0,
             uploading_bytes: Default::default(),
