@@ -46,7 +46,7 @@ pub(super) fn verify_part(
 ) -> io::Result<Option<Position>> {
     let forest = Forest::open(view)?;
     let mut walk = Walk { forest: &forest, path: Vec::new(), bytes_left: bytes };
-    let flow = walk.visit(&forest.roots, &from.0)?;
+    let flow = walk.visit(&forest.roots, None, &from.0)?;
     Ok(flow.is_break().then_some(Position(walk.path)))
 }
 
@@ -83,6 +83,18 @@ impl<'a> Forest<'a> {
         Ok(Page { is_leaf: format::is_leaf(used), children })
     }
 
+    /// Returns how many levels lie between a page and the first leaf below it.
+    fn measure_height(&self, root: &PageReference) -> io::Result<usize> {
+        let mut page = self.read(root)?;
+        for height in 0..MAX_DEPTH {
+            match page.children.first() {
+                Some(child) if !page.is_leaf => page = self.read(child)?,
+                _ => return Ok(height),
+            }
+        }
+        Err(self.view.invalid_block(root.blocks.start))
+    }
+
     fn check_bounds(&self, node: &PageReference) -> io::Result<()> {
         if node.blocks.end > self.view.length() / BLOCK_BYTES {
             return Err(self.view.invalid_block(0));
@@ -99,8 +111,13 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Verifies siblings and all pages below them, beginning at a position relative to them.
-    fn visit(&mut self, siblings: &[PageReference], from: &[usize]) -> io::Result<ControlFlow<()>> {
+    /// Verifies siblings and all pages below them, beginning at a position relative to them. Roots have no known height.
+    fn visit(
+        &mut self,
+        siblings: &[PageReference],
+        height: Option<usize>,
+        from: &[usize],
+    ) -> io::Result<ControlFlow<()>> {
         let (&first, mut below) = from.split_first().unwrap_or((&0, &[]));
         for (number, node) in siblings.iter().enumerate().skip(first) {
             self.path.push(number);
@@ -116,7 +133,16 @@ impl Walk<'_> {
                 self.bytes_left = self.bytes_left.saturating_sub(bytes);
             }
             let page = self.forest.read(node)?;
-            if self.visit(&page.children, below)?.is_break() {
+            let height = match height {
+                Some(height) => height,
+                None if page.is_leaf => 0,
+                None => self.forest.measure_height(node)?,
+            };
+            // A `PageMap` would miss the pages below a branch that stands in the place of a leaf.
+            if page.is_leaf != (height == 0) {
+                return Err(self.forest.view.invalid_block(node.blocks.start));
+            }
+            if self.visit(&page.children, height.checked_sub(1), below)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
             below = &[];

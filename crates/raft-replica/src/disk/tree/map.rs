@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use super::Forest;
 use super::format::{PageReference, Widths};
-use super::{Forest, MAX_DEPTH};
 use crate::disk::volume::View;
 use crate::disk::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
 
@@ -32,7 +32,7 @@ impl PageMap {
             }
             let height = match height {
                 Some(height) => height,
-                None => measure_height(&forest, &node)?,
+                None => forest.measure_height(&node)?,
             };
             if height > 0 || node.tree.is_nested() {
                 let children = forest.read(&node)?.children;
@@ -112,16 +112,4 @@ impl Head {
         let used_bytes = widths.used_length(&bytes).ok_or_else(invalid)? as u64;
         Ok(Self { bytes, used_bytes })
     }
-}
-
-/// Returns how many levels lie between a page and the leaves of its tree.
-fn measure_height(forest: &Forest, root: &PageReference) -> io::Result<usize> {
-    let mut page = forest.read(root)?;
-    for height in 0..MAX_DEPTH {
-        match page.children.first() {
-            Some(child) if !page.is_leaf => page = forest.read(child)?,
-            _ => return Ok(height),
-        }
-    }
-    Err(forest.view.invalid_block(root.blocks.start))
 }
