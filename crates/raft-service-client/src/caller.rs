@@ -64,7 +64,7 @@ impl<T: Transport> Caller<T> {
 
     pub(crate) fn propose<R: DeserializeOwned>(
         &self,
-        command: &impl Serialize,
+        command: &(impl Serialize + DeserializeOwned),
     ) -> Result<R, ProposeError> {
         let deadline = self.deadline();
         let id = self.new_id_by(deadline).map_err(ProposeError::NotApplied)?;
@@ -75,7 +75,7 @@ impl<T: Transport> Caller<T> {
     pub(crate) fn propose_once<R: DeserializeOwned>(
         &self,
         id: RequestId,
-        command: &impl Serialize,
+        command: &(impl Serialize + DeserializeOwned),
     ) -> Result<R, ProposeError> {
         let deadline = self.deadline();
         let mut proposal = Proposal::resumed(id);
@@ -104,7 +104,7 @@ impl<T: Transport> Caller<T> {
     fn send_command<R: DeserializeOwned>(
         &self,
         proposal: &mut Proposal,
-        command: &impl Serialize,
+        command: &(impl Serialize + DeserializeOwned),
         deadline: Deadline,
     ) -> Result<R, Error> {
         let body = encode(command)?;

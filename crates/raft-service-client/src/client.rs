@@ -162,7 +162,7 @@ impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer> 
 
 impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer>
 where
-    Command: Serialize,
+    Command: Serialize + DeserializeOwned,
     Response: DeserializeOwned,
 {
     /// Sends a command, which the service applies exactly once, and returns the response.
@@ -192,7 +192,7 @@ where
 
 impl<Command, Response, Query, Answer> Client<Command, Response, Query, Answer>
 where
-    Query: Serialize,
+    Query: Serialize + DeserializeOwned,
     Answer: DeserializeOwned,
 {
     /// Returns the answer to a query. It is linearizable: it reflects all commands that were answered before the call.

@@ -1,8 +1,12 @@
 //! The bodies of requests and responses.
 
+// This file is a link to that of `raft-replica`, so that both refuse the same values.
+mod fingerprint;
+
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
+use self::fingerprint::Fingerprint;
 use crate::error::Error;
 
 /// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not overflow the stack.
@@ -10,16 +14,36 @@ const MAX_DEPTH: usize = 128;
 
 /// Encodes a value in MessagePack. Fields are encoded by name, so a later version of the service can add some.
 /// Like the service, this uses serde's human-readable form, in which a UUID is text.
-pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let mut to = rmp_serde::Serializer::new(Vec::new()).with_struct_map().with_human_readable();
-    value.serialize(&mut to).map_err(|error| Error::Encode(error.into()))?;
-    Ok(to.into_inner())
+///
+/// Refuses a value that would decode as another one, such as `Some(None)`. The service only sees the changed value, so it
+/// cannot notice that.
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
+    serialize_unchanged(value).map_err(Error::Encode)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    check_depth(body).map_err(|error| Error::Decode(error.into()))?;
+    deserialize(body).map_err(|error| Error::Decode(error.into()))
+}
+
+fn serialize_unchanged<T: Serialize + DeserializeOwned>(
+    value: &T,
+) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
+    let mut to = rmp_serde::Serializer::new(Vec::new()).with_struct_map().with_human_readable();
+    value.serialize(&mut to)?;
+    let body = to.into_inner();
+    let decoded: T = deserialize(&body)?;
+    if Fingerprint::of(value)? != Fingerprint::of(&decoded)? {
+        let cause = "it decodes as another value; look for a `Some` around `None`, `()` or null, and for attributes of \
+                     serde that act in one direction only";
+        return Err(cause.into());
+    }
+    Ok(body)
+}
+
+fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    check_depth(body)?;
     let mut from = rmp_serde::Deserializer::from_read_ref(body).with_human_readable();
-    T::deserialize(&mut from).map_err(|error| Error::Decode(error.into()))
+    T::deserialize(&mut from)
 }
 
 /// Walks the value without its type, because the decoder does not count the depth of enums.
@@ -45,6 +69,14 @@ mod tests {
         let mut body = b"\x81\xa4Node".repeat(depth);
         body.extend(b"\xa4Leaf");
         body
+    }
+
+    #[test]
+    fn a_value_that_would_arrive_changed_is_refused() {
+        assert!(matches!(encode(&Some(None::<u8>)), Err(Error::Encode(_))));
+        assert!(matches!(encode(&Some(serde_json::Value::Null)), Err(Error::Encode(_))));
+        encode(&Some(Some(0))).unwrap();
+        encode(&std::collections::HashSet::<u8>::from_iter(0..50)).unwrap();
     }
 
     #[test]

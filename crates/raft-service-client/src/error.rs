@@ -25,7 +25,7 @@ pub enum Error {
     /// The service responded with an error that an immediate retry does not cure.
     #[error(transparent)]
     Service(Problem),
-    /// The `Serialize` implementation of the command or query failed.
+    /// The command or query cannot be encoded, or would decode as another value, as `Some(None)` does.
     #[error("cannot encode the request")]
     Encode(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The result is not of the type that the client expects.

@@ -32,7 +32,7 @@ pub(crate) struct Running {
 }
 
 impl Watcher {
-    pub(crate) fn new(query: &impl Serialize) -> Self {
+    pub(crate) fn new(query: &(impl Serialize + DeserializeOwned)) -> Self {
         match encode(query) {
             Ok(body) => {
                 Self::Running(Running { body, digest: None, backoff: Backoff::up_to(MAX_PAUSE) })

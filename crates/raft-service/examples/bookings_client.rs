@@ -13,7 +13,7 @@ use std::error::Error;
 use serde::{Deserialize, Serialize};
 
 // A client needs only the variants that it uses. A larger project shares these types with the service in a crate.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 enum Command {
     Restock { item: String, count: u32 },
     Book { item: String, customer: String },
@@ -30,7 +30,7 @@ enum Refusal {
     SoldOut,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 enum Query {
     Stock { item: String },
 }

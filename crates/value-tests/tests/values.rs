@@ -14,6 +14,7 @@ use std::path::Path;
 
 use harness::Site;
 use harness::http::{get, post};
+use raft_service_client::ProposeError;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -179,6 +180,12 @@ fn an_attribute_that_would_change_a_command_keeps_it_out_of_the_log() {
         let problem = response.json();
         assert_eq!(problem["this_attempt_applied"], "no");
         assert!(problem["detail"].as_str().unwrap().contains(reason), "{row}: {problem}");
+    }
+    // In the Rust client, the change would happen before the service sees the command.
+    let client = Client::new([&server.url]).unwrap();
+    for (row, _) in REFUSED.iter().filter(|(_, reason)| *reason == "decodes as another value") {
+        let result = client.propose(&parse(row));
+        assert!(matches!(result, Err(ProposeError::NotApplied(_))), "{row}: {result:?}");
     }
     assert_eq!(raftctl(&site, &["log"]), "");
 }

@@ -85,6 +85,7 @@ fn a_response_of_another_type_is_not_reported_as_not_applied() {
 
 #[test]
 fn an_unencodable_command_is_not_applied_unless_its_id_was_used_before() {
+    #[derive(serde::Deserialize)]
     struct Unencodable;
 
     impl Serialize for Unencodable {

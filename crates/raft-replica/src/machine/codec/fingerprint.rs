@@ -2,6 +2,8 @@
 //!
 //! Their encodings would not do, because MessagePack drops each `Some`, and a `HashMap` or a `HashSet` iterates in
 //! another order after it is decoded.
+//!
+//! `raft-service-client` links to this file, so it must use nothing else of its crate.
 
 use rmp_serde::encode::Error;
 use serde::ser::{

@@ -1,0 +1,1 @@
+../../../raft-replica/src/machine/codec/fingerprint.rs
