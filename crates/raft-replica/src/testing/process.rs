@@ -31,6 +31,12 @@ use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
 use crate::storage::{OpenError, Owner, SharedStore, SimulatedFiles};
 use crate::timestamp::Timestamp;
 
+#[cfg(test)]
+thread_local! {
+    /// The process that ran its state machine last. A machine on disk has no fields that could tell it.
+    pub(crate) static APPLYING: std::cell::Cell<Option<crate::id::SessionId>> = const { std::cell::Cell::new(None) };
+}
+
 /// The threads of a process, beside that of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Worker {
@@ -333,6 +339,8 @@ impl Process {
             }
             Worker::Apply => {
                 let Some(job) = self.apply_jobs.pop_front() else { return Ok(None) };
+                #[cfg(test)]
+                APPLYING.set(Some(self.parts.engine.session()));
                 let applied = self.parts.apply.run(job).map_err(machine_failed)?;
                 #[cfg(test)]
                 self.audit.check_job(

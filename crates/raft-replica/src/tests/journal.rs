@@ -19,7 +19,7 @@ pub(super) use self::flaw::Flaw;
 use self::flaw::FlawedValue;
 pub(super) use self::labelled::Labelled;
 use self::on_disk::FEED;
-pub(super) use self::on_disk::{DELETION_INTERVAL, DiskJournal};
+pub(super) use self::on_disk::{DELETION_INTERVAL, DiskJournal, begin_query, diverge_on_disk};
 use crate::disk::OnDisk;
 use crate::id::MachineKind;
 use crate::machine::{Entry, EventId, Feed, Gone, Snapshot, State, StateMachine};
@@ -87,6 +87,8 @@ pub(super) enum Command<const VERSION: u32 = 1> {
     /// Makes a machine on disk return an I/O error of its own.
     ReturnError,
     AppendLabelled(Labelled<VERSION>),
+    /// Is so short that a thousand of them fit into a small log.
+    Nop,
 }
 
 impl<const VERSION: u32> Command<VERSION> {
@@ -157,7 +159,7 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
                 self.content.ballast = [&self.content.ballast[..], &more].concat().into();
             }
             Command::DropBallast => self.content.ballast.clear(),
-            Command::RewriteBallast(_) | Command::ReturnError => {}
+            Command::RewriteBallast(_) | Command::ReturnError | Command::Nop => {}
             Command::RaiseVersion => assert_eq!(entry.version, 1),
         }
         let quirk = match *self.content.quirk.lock() {

@@ -5,10 +5,11 @@
 //!
 //! | role | modules |
 //! |---|---|
-//! | what happens | `clients`, `retries`, `faults`, `storm`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
+//! | what happens | `clients`, `retries`, `faults`, `connections`, `storm`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
 //! | what must happen after them | `recovery`, `health`, `space`, `overload` |
+//! | further trials in some seeds | `restores`, `application`, `directories` |
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -17,11 +18,14 @@
 //! | `SIMULATION_THREADS` | the number of threads; by default, one for each core |
 //! | `SIMULATION_TRACE` | if it is 1, prints all packets and the actions of the operator |
 
+mod application;
 mod backups;
 mod bases;
 mod bootstrap;
 mod clients;
+mod connections;
 mod corruption;
+mod directories;
 mod divergence;
 mod durability;
 mod faults;
@@ -37,6 +41,7 @@ mod model;
 mod operator;
 mod outcomes;
 mod overload;
+mod plans;
 mod probe;
 mod promises;
 mod protocol;
@@ -51,6 +56,7 @@ mod space;
 mod steps;
 mod stops;
 mod storm;
+mod values;
 
 use std::fmt;
 use std::ops::Range;
@@ -129,6 +135,9 @@ fn run(seed: u64, machine: MachineKind) {
         steps = 30;
     }
     restores::run(seed, limits, random);
+    if seed % 8 == 1 && machine == MachineKind::InMemory {
+        application::run(random);
+    }
 }
 
 /// Runs clients, faults and the operator for a while. Then the cluster must recover.
@@ -176,6 +185,7 @@ fn exercise(
         7 => overload::slow_down_commands(site, random),
         8 => overload::block_leader(site, random),
         9 => overload::wipe_during_snapshots(site, random),
+        10..14 => overload::rejoin_inside_batch(site, random),
         _ => {}
     }
     check_reports(site);
@@ -190,8 +200,8 @@ struct Limits {
 
 impl Limits {
     fn random(machine: MachineKind, random: &mut Rng) -> Self {
-        let max_ids = 1 << random.u8(..7);
-        let max_response_bytes = 1 << random.u8(6..14);
+        let max_ids = tiny_limit(0..7, random);
+        let max_response_bytes = tiny_limit(6..14, random);
         Self { machine, requests: RequestLimits { max_ids, max_response_bytes } }
     }
 
@@ -216,32 +226,43 @@ fn random_file(random: &mut Rng) -> Servers {
     file
 }
 
-/// Starts a cluster with random settings. Its limits are small, so that a few commands reach them.
-fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut Rng) -> Journals {
-    let Limits { machine, requests } = limits;
+/// Returns a power of two with an exponent in this range. The smallest one is the most likely.
+fn tiny_limit(exponents: Range<u8>, random: &mut Rng) -> usize {
+    let exponent = if random.u8(..8) == 0 { exponents.start } else { random.u8(exponents) };
+    1 << exponent
+}
+
+/// Returns settings whose limits are small, so that a few commands reach them.
+fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Settings {
     let mut settings = Settings {
         head_start_bytes: 0,
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
-            max_append_bytes: 1 << random.u8(6..14),
-            max_inflight_bytes: 1 << random.u8(7..16),
+            max_append_bytes: tiny_limit(6..14, random),
+            max_inflight_bytes: tiny_limit(7..16, random),
         },
         snapshot_after_bytes: random.usize(300..6_000),
-        trailing_bytes: random.usize(..1_000),
-        history_bytes: 1 << random.u8(8..18),
+        trailing_bytes: random.usize(..1_000) >> random.u8(..4),
+        history_bytes: tiny_limit(8..18, random) as _,
         chunk_bytes: random.u64(100..1_000),
-        response_bytes: 1 << random.u8(6..14),
+        response_bytes: tiny_limit(6..14, random),
         requests,
-        reserve_bytes_per_member: 1 << random.u8(8..14),
+        reserve_bytes_per_member: tiny_limit(8..14, random),
         database_reserve_bytes: 0,
     };
-    let mut min_rate = 10_000;
     if machine == MachineKind::OnDisk {
         // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;
-        min_rate *= 4;
-        settings.database_reserve_bytes = 64 << random.u8(10..14);
+        settings.database_reserve_bytes = tiny_limit(16..20, random) as u64;
     }
+    settings
+}
+
+/// Starts a cluster with random settings, on a random network.
+fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut Rng) -> Journals {
+    let machine = limits.machine;
+    let settings = random_settings(limits, random);
+    let min_rate = if machine == MachineKind::OnDisk { 40_000 } else { 10_000 };
     let program = Journal::<1>::program(machine, record);
     let mut cluster = Cluster::with_program(file, random.u64(..), settings, program);
     // A read error lets the state machine fail to load a snapshot.

@@ -102,6 +102,7 @@ impl Audit {
             // This visits all request ids, as the snapshot does.
             return applier.check_invariants();
         };
+        assert!(applier.progress().get() <= applied.index, "the progress is ahead of the state");
         // The queue of commands matches outcomes and callers by their order alone.
         self.answered += outcomes.len() as u64;
         if applied.has_session {

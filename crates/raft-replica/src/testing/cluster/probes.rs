@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 
 use super::acts::Act;
 use super::requests::TIMEOUT;
-use super::{CallTicket, Cluster};
+use super::{CallTicket, Cluster, Ticket};
 use crate::consensus::Raft;
 use crate::engine::{Call, CallError, InquiryId, InquiryResult, Question};
 use crate::event::Event;
@@ -32,6 +32,11 @@ impl<M: Machine> Cluster<M> {
 
     pub(crate) fn result(&self, call: CallTicket) -> Option<Result<(), CallError>> {
         self.results.get(&call.ticket.number).copied()
+    }
+
+    /// Returns what [`Pending::index`](crate::Pending::index) would return for a command.
+    pub(crate) fn index(&self, ticket: Ticket) -> Option<u64> {
+        self.claims.get(&ticket.number)?.index()
     }
 
     /// Lets time pass until a call completes. Returns `None` if its process ends first.

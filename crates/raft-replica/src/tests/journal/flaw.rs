@@ -1,5 +1,6 @@
 //! A part of the journal that can make its snapshots fail.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ pub(in crate::tests) enum Flaw {
     Unwritable,
     /// The value is written, but cannot be decoded.
     Unreadable,
+    Panics,
 }
 
 /// A test changes this from outside, on a single server.
@@ -31,6 +33,8 @@ impl Serialize for FlawedValue {
             Flaw::None => serializer.serialize_unit(),
             Flaw::Unwritable => Err(S::Error::custom("the value has a flaw")),
             Flaw::Unreadable => serializer.serialize_str("no unit"),
+            // Unlike `panic!`, this prints nothing.
+            Flaw::Panics => resume_unwind(Box::new("the value has a flaw")),
         }
     }
 }

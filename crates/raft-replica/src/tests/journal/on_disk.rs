@@ -1,14 +1,20 @@
 //! The same journal as a machine on disk.
 
+use std::any::Any;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use raft_cluster::Pid;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
 
-use super::{Command, Content, FEED_LENGTH, Journal, Record, Response};
+use super::{Command, Content, FEED_LENGTH, Journal, Quirk, Record, Response};
 use crate::disk::{DiskFeed, DiskMachine, OnDisk};
+use crate::id::SessionId;
 use crate::machine::{Entry, StateMachine};
+use crate::testing::Cluster;
+use crate::testing::process::APPLYING;
 
 /// The ids by their positions. The padding lets a short journal fill several pages.
 const IDS: TableDefinition<u64, (u64, &[u8])> = TableDefinition::new("ids");
@@ -32,6 +38,22 @@ pub(in crate::tests) const DELETION_INTERVAL: u64 = 64;
 thread_local! {
     /// A machine on disk has no fields, and a simulation runs on one thread.
     static RECORD: RefCell<Record> = RefCell::default();
+    /// The processes that put their pids into their responses.
+    static DIVERGING: RefCell<BTreeMap<SessionId, Pid>> = RefCell::default();
+}
+
+/// Gives a process with a machine on disk the quirk [`Responds`](Quirk::Responds).
+pub(in crate::tests) fn diverge_on_disk(session: SessionId, pid: Pid) {
+    DIVERGING.with_borrow_mut(|diverging| diverging.insert(session, pid));
+}
+
+/// Begins a read transaction at a running server, unless its database failed. It lasts until the result is dropped.
+pub(in crate::tests) fn begin_query(
+    cluster: &Cluster<Journal<1>>,
+    pid: Pid,
+) -> Option<Box<dyn Any>> {
+    let table = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, |tx| tx.open_table(IDS))?;
+    Some(Box::new(table.ok()?))
 }
 
 pub(in crate::tests) struct DiskJournal<const VERSION: u32>;
@@ -53,6 +75,8 @@ impl<const VERSION: u32> DiskJournal<VERSION> {
         let mut rest = tx.open_table(REST)?;
         let content = Content::from_tables(&ids, &rest)?;
         let known = content.ids.len();
+        let pid = DIVERGING.with_borrow(|diverging| diverging.get(&APPLYING.get()?).copied());
+        *content.quirk.lock() = pid.map_or(Quirk::None, Quirk::Responds);
         let mut journal = Journal { content, record: RECORD.with_borrow(Arc::clone) };
         let result = change(&mut journal);
 

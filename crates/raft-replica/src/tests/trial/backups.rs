@@ -144,6 +144,9 @@ impl Archive {
         cluster.wipe(first);
 
         backup.check_mistakes(&mut cluster, first, random);
+        if random.u8(..16) == 0 {
+            directories::restore_and_back_up(&backup.bytes, cluster.machine_kind());
+        }
         let time = backup.restore(&mut cluster, first, &extent, random);
         cluster.start(first);
         let log = cluster.raft(first).unwrap().log();
@@ -178,10 +181,13 @@ struct Extent {
 impl Backup {
     fn choose_extent(&self, machine: MachineKind, random: &mut Rng) -> Extent {
         let whole = RestoreOptions::new();
-        let (options, end) = match (random.u8(..8), random.choice(&self.listed)) {
+        // The floor of the request ids depends on this command alone.
+        let greatest_id = self.greatest_request().filter(|_| random.bool());
+        let cut = greatest_id.or_else(|| random.choice(&self.listed).map(|&(token, ..)| token));
+        let (options, end) = match (random.u8(..8), cut) {
             (0, _) => (whole.without_state(machine), 0),
-            (1..4, Some(&(token, ..))) => (whole.before(token), token),
-            (4..7, Some(&(token, ..))) if self.has_base => (whole.before(token), token),
+            (1..4, Some(token)) => (whole.before(token), token),
+            (4..7, Some(token)) if self.has_base => (whole.before(token), token),
             _ => (whole, u64::MAX),
         };
         let kept = self.model.before(end);
@@ -189,6 +195,12 @@ impl Backup {
         let version = if end == 0 { self.model.version } else { kept.version };
         let dropped_commands = if end == 0 { 0 } else { count_applied(&self.listed, end) };
         Extent { options, kept, version, dropped_commands }
+    }
+
+    /// Returns the `Entry::index` of the last command with the greatest request id.
+    fn greatest_request(&self) -> Option<u64> {
+        let commands = backup::commands(&self.bytes[..]).unwrap().map(Result::unwrap);
+        commands.filter_map(|it| Some((it.request_id?, it.index))).max().map(|(_, index)| index)
     }
 
     /// Tries restores that must fail, and must leave the directory empty.
@@ -201,6 +213,14 @@ impl Backup {
         let corrupted = corrupt(&self.bytes, random);
         assert!(verify(&corrupted[..]).is_err(), "a corrupt backup passes the verification");
         refuse(cluster, &corrupted);
+
+        let first_index = backup::commands(&self.bytes[..]).unwrap().first_index();
+        let outside = random.choice([first_index - 1, self.model.token() + 1]).unwrap();
+        let options = RestoreOptions::new().before(outside).time(RestoreTime::Keep);
+        let error = cluster.prepare_restore(first, &self.bytes, options).err();
+        let is_refused =
+            matches!(error, Some(BackupError::InSnapshot { .. } | BackupError::NoSuchEntry { .. }));
+        assert!(is_refused, "a cut outside the entries gives {error:?}");
 
         let file = cluster.server(first).file.clone();
         cluster.server(first).file.get_mut(&first).unwrap().suffrage = Suffrage::Learner;

@@ -17,12 +17,17 @@ use crate::tests::journal::Command;
 pub(super) const MAX_PADDING: usize = 512;
 
 /// How many rows of a database the clients rewrite. Together, they exceed the smaller reserves.
-const ROWS: u8 = 8;
+pub(super) const ROWS: u8 = 8;
+
+/// More commands than a transaction takes.
+const BACKLOG: usize = 1_100;
 
 pub(super) struct Clients {
     random: Rng,
     max_padding: usize,
     habits: Vec<Habit>,
+    /// A client is yet to submit a whole backlog at once.
+    has_backlog: bool,
 }
 
 /// What clients do beside plain commands and reads.
@@ -49,7 +54,8 @@ impl Clients {
         ];
         let chosen = chances.into_iter().filter(|(_, chance)| random.f64() < *chance);
         let habits = chosen.map(|(habit, _)| habit).collect();
-        Self { max_padding: MAX_PADDING >> random.u8(..10), habits, random }
+        let has_backlog = random.u8(..32) == 0;
+        Self { max_padding: MAX_PADDING >> random.u8(..10), habits, has_backlog, random }
     }
 
     /// Begins some operations, without waiting for them.
@@ -57,6 +63,12 @@ impl Clients {
         let random = &mut self.random;
         let running: Vec<Pid> = site.cluster.running().collect();
         let Some(&server) = random.choice(&running) else { return };
+        if self.has_backlog && random.u8(..16) == 0 {
+            self.has_backlog = false;
+            for _ in 0..BACKLOG {
+                site.submit(server, Command::Nop);
+            }
+        }
         let most = if random.u8(..32) == 0 { 30 } else { 3 };
         for _ in 0..random.u8(..=most) {
             if random.u8(..4) == 0 {
@@ -85,12 +97,7 @@ impl Clients {
                 Habit::Ballast => {
                     site.submit(server, Command::AddBallast(vec![0; MAX_PADDING].into()));
                 }
-                Habit::Rewrites => {
-                    for row in 0..random.u8(1..=ROWS) {
-                        site.submit(server, Command::RewriteBallast(row));
-                        site.append(server, 0);
-                    }
-                }
+                Habit::Rewrites => rewrite_rows(site, server, random.u8(1..=ROWS)),
                 Habit::Inquiries => {
                     let question = if random.bool() { Question::Ready } else { Question::Status };
                     inquiries::begin(site, server, question);
@@ -117,6 +124,14 @@ impl Clients {
                 site.append(pid, 0);
             }
         }
+    }
+}
+
+/// Submits a batch that changes many pages of a database, with commands of the journal in between.
+pub(super) fn rewrite_rows(site: &mut Site, server: Pid, rows: u8) {
+    for row in 0..rows {
+        site.submit(server, Command::RewriteBallast(row));
+        site.append(server, 0);
     }
 }
 

@@ -70,6 +70,28 @@ pub(super) fn check_read_error(
     }
 }
 
+/// Starts another server, or the other kind of machine, on a copy of a member's directory. It must change nothing.
+pub(super) fn check_wrong_owner(
+    disk: &SimulatedDisk,
+    pid: Pid,
+    machine: MachineKind,
+    random: &mut Rng,
+) {
+    let mut owner =
+        Owner { pid, machine, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
+    match machine {
+        _ if random.bool() => owner.pid = Pid::new(pid.as_u32() + 1),
+        MachineKind::InMemory => owner.machine = MachineKind::OnDisk,
+        MachineKind::OnDisk => owner.machine = MachineKind::InMemory,
+    }
+    let disk = disk.copy();
+    let changes = disk.changes();
+    let error = data_directory::open(disk.start_process(), &owner).err();
+    let is_refused =
+        matches!(error, Some(OpenError::OtherServer { .. } | OpenError::OtherMachine { .. }));
+    assert!(is_refused && disk.changes() == changes, "a start on foreign data gives {error:?}");
+}
+
 struct Place {
     name: String,
     /// The offset is within the data of the file.

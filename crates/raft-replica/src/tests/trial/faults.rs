@@ -1,6 +1,7 @@
 //! Random faults, at the moments when they hurt. Any of them can overlap with the others and with the operator's work.
 
-use std::collections::BTreeSet;
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::snapshots::{rot_database, rot_snapshot};
 use super::*;
@@ -34,6 +35,8 @@ enum Fault {
     NewPriority,
     /// The disk or the state machine hangs until the process ends.
     Hang,
+    /// The operator starts a program that cannot talk to the others.
+    WrongProgram,
     /// Not a single byte is free.
     FullDisk,
     /// The server fills the disk by itself.
@@ -51,6 +54,8 @@ enum Fault {
     SlowCommands,
     /// A query blocks the state machine, for a while or until the cure.
     BlockedQuery,
+    /// A query keeps a read transaction of the database open, so that no page is reused.
+    LongQuery,
     /// The snapshot or the database of a running server becomes corrupt.
     Rot,
     /// The state machine fails to load a snapshot, as if its memory were too small.
@@ -60,7 +65,7 @@ enum Fault {
 }
 
 /// Each seed enables some of these faults. They provoke elections and retransmissions.
-const DISRUPTIONS: [Fault; 16] = [
+const DISRUPTIONS: [Fault; 17] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Shutdown,
@@ -77,10 +82,11 @@ const DISRUPTIONS: [Fault; 16] = [
     Fault::LeadershipTransfer,
     Fault::NewPriority,
     Fault::Hang,
+    Fault::WrongProgram,
 ];
 
 /// Most seeds also enable some of these faults. They last longer, so that the others hit a server that is already ill.
-const AILMENTS: [Fault; 13] = [
+const AILMENTS: [Fault; 14] = [
     Fault::FullDisk,
     Fault::SmallDisk,
     Fault::CrowdedDisk,
@@ -90,6 +96,7 @@ const AILMENTS: [Fault; 13] = [
     Fault::SlowSnapshots,
     Fault::SlowCommands,
     Fault::BlockedQuery,
+    Fault::LongQuery,
     Fault::Rot,
     Fault::FailingSnapshots,
     Fault::SmallMachine,
@@ -97,15 +104,17 @@ const AILMENTS: [Fault; 13] = [
 ];
 
 impl Fault {
-    /// A machine on disk has no fields, so the trial cannot make a single copy of it misbehave.
     fn applies_to(self, machine: MachineKind) -> bool {
-        let changes_machine =
-            matches!(self, Self::FailingSnapshots | Self::SmallMachine | Self::Divergence);
-        machine == MachineKind::InMemory || !changes_machine
+        match self {
+            // A checkpoint runs no code of the application, so only the disk can make it fail.
+            Self::FailingSnapshots | Self::SmallMachine => machine == MachineKind::InMemory,
+            Self::LongQuery => machine == MachineKind::OnDisk,
+            _ => true,
+        }
     }
 }
 
-/// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times.
+/// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times (swarm testing).
 #[derive(Debug)]
 pub(super) struct Faults {
     random: Rng,
@@ -114,18 +123,21 @@ pub(super) struct Faults {
     share: f64,
     /// The ailments and the hangs that are not cured yet.
     lasting: BTreeSet<(Pid, Fault)>,
+    long_queries: BTreeMap<Pid, Box<dyn Any>>,
 }
 
 impl Faults {
     pub(super) fn new(machine: MachineKind, mut random: Rng) -> Self {
         let mut kinds = Vec::new();
-        for _ in 0..random.u8(2..9) {
+        let is_narrow = random.u8(..4) == 0;
+        for _ in 0..if is_narrow { random.u8(1..3) } else { random.u8(2..9) } {
             kinds.extend(random.choice(DISRUPTIONS));
         }
-        for _ in 0..random.u8(..5) {
+        for _ in 0..if is_narrow { random.u8(..2) } else { random.u8(..5) } {
             kinds.extend(random.choice(AILMENTS).filter(|fault| fault.applies_to(machine)));
         }
-        Self { kinds, share: 0.03 + 0.37 * random.f64(), lasting: BTreeSet::new(), random }
+        let share = 0.03 + 0.37 * random.f64();
+        Self { kinds, share, lasting: BTreeSet::new(), long_queries: BTreeMap::new(), random }
     }
 
     /// Returns whether a server suffers from a lasting fault. A diverging server works well until it is marked.
@@ -149,6 +161,8 @@ impl Faults {
             self.strike(site);
         }
         self.wait(&mut site.cluster);
+        let pid = self.random.choice(site.cluster.pids()).unwrap();
+        connections::report_failures(&mut site.cluster, pid);
     }
 
     /// Lets time pass. Mostly the next step comes while messages and writes are still under way.
@@ -205,6 +219,9 @@ impl Faults {
                 site.transfer_leadership(victim, pids[self.random.usize(..pids.len())]);
             }
             Fault::NewPriority => self.change_priority(site, anyone),
+            Fault::WrongProgram => {
+                connections::run_wrong_program(cluster, victim, &mut self.random)
+            }
             Fault::Rot => self.rot(site, victim),
             Fault::FailedWriteback => {
                 for pid in victims {
@@ -234,6 +251,7 @@ impl Faults {
             | Fault::SlowSnapshots
             | Fault::SlowCommands
             | Fault::BlockedQuery
+            | Fault::LongQuery
             | Fault::SmallMachine => {
                 for pid in victims {
                     self.afflict(site, pid, fault);
@@ -260,6 +278,7 @@ impl Faults {
                 | Fault::SlowSnapshots
                 | Fault::SlowCommands
                 | Fault::BlockedQuery
+                | Fault::LongQuery
                 | Fault::SmallMachine
                 | Fault::Divergence
         );
@@ -281,7 +300,8 @@ impl Faults {
             Fault::ReadOutage => disk.fail_all_reads(),
             Fault::FailedWriteback => disk.fail_writeback(random),
             Fault::FailingSnapshots => {
-                let flaw = if random.bool() { Flaw::Unwritable } else { Flaw::Unreadable };
+                let flaw =
+                    random.choice([Flaw::Unwritable, Flaw::Unreadable, Flaw::Panics]).unwrap();
                 change_machine(cluster, pid, |content| content.flaw.set(flaw));
                 cluster.request_snapshot(pid);
             }
@@ -294,6 +314,11 @@ impl Faults {
             Fault::BlockedQuery => {
                 let time = Duration::from_millis(1 << random.u8(8..20));
                 cluster.server(pid).blocked_until = cluster.now() + time;
+            }
+            Fault::LongQuery => {
+                if let Some(query) = journal::begin_query(cluster, pid) {
+                    self.long_queries.insert(pid, query);
+                }
             }
             _ => renew(site, pid, fault),
         }
@@ -401,6 +426,7 @@ impl Faults {
             || self.lasting.contains(&(pid, Fault::Divergence))
             || self.lasting.contains(&(pid, Fault::FailedWriteback));
         self.lasting.retain(|(victim, _)| *victim != pid);
+        self.long_queries.remove(&pid);
         let cluster = &mut site.cluster;
         if self.random.bool() {
             cluster.server(pid).clock_offset = site.epoch;
@@ -445,6 +471,7 @@ fn renew(site: &Site, pid: Pid, fault: Fault) {
             set_quirk(Quirk::Responds(pid));
             if let Some(process) = cluster.process(pid) {
                 let session = process.parts.engine.session();
+                journal::diverge_on_disk(session, pid);
                 site.checks.borrow_mut().divergence.handle_fault(pid, session);
             }
         }

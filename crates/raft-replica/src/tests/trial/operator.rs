@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::backups::Archive;
-use super::corruption::{check_read_error, corrupt_a_file};
+use super::corruption::{check_read_error, check_wrong_owner, corrupt_a_file};
 use super::durability::recover;
 use super::snapshots::rot_transfer;
 use super::*;
@@ -180,6 +180,9 @@ impl Operator {
     fn reconfigure(&mut self, site: &mut Site, file: Servers) {
         let running: Vec<Pid> = site.cluster.running().collect();
         let Some(server) = self.random.choice(running).filter(|_| !file.is_empty()) else { return };
+        if self.random.u8(..8) == 0 {
+            plans::check(site, server, &file);
+        }
         for &pid in file.keys().filter(|_| self.random.u8(..4) != 0) {
             site.copy_file(pid, &file);
         }
@@ -301,6 +304,7 @@ impl Operator {
         let disk = site.cluster.disk(pid).copy();
         let Some(before) = recover(&disk.copy(), member) else { return };
         check_read_error(&disk, pid, site.cluster.machine_kind(), &mut self.random);
+        check_wrong_owner(&disk, pid, site.cluster.machine_kind(), &mut self.random);
         let corruption = corrupt_a_file(&disk, &mut self.random);
         match recover(&disk.copy(), member) {
             None => site.checks.borrow_mut().members.handle_loss(pid),
