@@ -426,7 +426,10 @@ impl Faults {
             || self.lasting.contains(&(pid, Fault::Divergence))
             || self.lasting.contains(&(pid, Fault::FailedWriteback));
         self.lasting.retain(|(victim, _)| *victim != pid);
-        self.long_queries.remove(&pid);
+        // Only the next checkpoint ends the warning about an old read transaction.
+        if self.long_queries.remove(&pid).is_some() {
+            site.cluster.request_snapshot(pid);
+        }
         let cluster = &mut site.cluster;
         if self.random.bool() {
             cluster.server(pid).clock_offset = site.epoch;
