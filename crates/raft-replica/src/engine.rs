@@ -243,7 +243,8 @@ impl Engine {
 
     /// Returns the next entries for a backup.
     pub(crate) fn excerpt(&self, after: Index) -> LogExcerpt {
-        LogExcerpt::new(&self.raft, self.snapshots.compaction().latest_index(), after)
+        let snapshot = self.snapshots.compaction().latest_index();
+        LogExcerpt::new(&self.raft, snapshot, after, self.settings.excerpt_entries)
     }
 
     fn availability(&self) -> Availability {

@@ -17,9 +17,6 @@ use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
 use crate::storage::{Files, History, Inspection, Recovered, SharedStore, Standing};
 
-/// How many entries the engine copies in one turn. A whole log could delay its heartbeats.
-const MAX_EXCERPT: usize = 16_384;
-
 /// Consecutive committed entries of a running server. They share their commands with its log.
 #[derive(Debug)]
 pub(crate) struct LogExcerpt {
@@ -27,14 +24,16 @@ pub(crate) struct LogExcerpt {
     /// The disk stores a snapshot that reaches at least this index.
     snapshot: Index,
     entries: Vec<LogEntry>,
+    is_last: bool,
 }
 
 impl LogExcerpt {
-    /// Returns the first entries that follow both the snapshot and an index.
-    pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index) -> Self {
-        let entries = raft.log().entries_from(snapshot.max(after) + 1).take(MAX_EXCERPT);
+    /// Returns up to `limit` entries that follow both the snapshot and an index.
+    pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index, limit: usize) -> Self {
+        let entries = raft.log().entries_from(snapshot.max(after) + 1).take(limit);
         let committed = entries.take_while(|entry| entry.id.index <= raft.commit());
-        Self { member: raft.id(), snapshot, entries: committed.cloned().collect() }
+        let entries: Vec<LogEntry> = committed.cloned().collect();
+        Self { member: raft.id(), snapshot, is_last: entries.len() < limit, entries }
     }
 }
 
@@ -73,9 +72,8 @@ impl Source {
         let (member, compacted) = loop {
             let after = entries.last().map_or(Index::ZERO, |last| last.id.index);
             let next = excerpt(after).ok_or(BackupError::Stopped)?;
-            let is_last = next.entries.len() < MAX_EXCERPT;
             entries.extend(next.entries);
-            if is_last {
+            if next.is_last {
                 break (next.member, next.snapshot);
             }
         };

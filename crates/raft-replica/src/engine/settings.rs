@@ -58,6 +58,8 @@ pub(crate) struct Settings {
     pub history_bytes: u64,
     /// How many bytes of a snapshot travel in one packet.
     pub chunk_bytes: u64,
+    /// How many entries the engine copies for a backup in one turn. A whole log could delay its heartbeats.
+    pub excerpt_entries: usize,
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
@@ -101,6 +103,7 @@ impl Default for Settings {
             trailing_bytes: 16 << 20,
             history_bytes: 256 << 20,
             chunk_bytes: 256 << 10,
+            excerpt_entries: 16_384,
             response_bytes: 16 << 20,
             requests: RequestLimits::default(),
             reserve_bytes_per_member: 8 << 20,

@@ -245,6 +245,7 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         trailing_bytes: random.usize(..1_000) >> random.u8(..4),
         history_bytes: tiny_limit(8..18, random) as _,
         chunk_bytes: random.u64(100..1_000),
+        excerpt_entries: tiny_limit(1..8, random),
         response_bytes: tiny_limit(6..14, random),
         requests,
         reserve_bytes_per_member: tiny_limit(8..14, random),

@@ -19,6 +19,8 @@ enum Fault {
     Shutdown,
     /// The power fails again while the server starts.
     InterruptedStart,
+    /// The power fails between a write and its sync, several times in a row.
+    TornWrites,
     /// All servers lose power at once.
     Blackout,
     Suspension,
@@ -65,11 +67,12 @@ enum Fault {
 }
 
 /// Each seed enables some of these faults. They provoke elections and retransmissions.
-const DISRUPTIONS: [Fault; 17] = [
+const DISRUPTIONS: [Fault; 18] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Shutdown,
     Fault::InterruptedStart,
+    Fault::TornWrites,
     Fault::Blackout,
     Fault::Suspension,
     Fault::BrokenLinks,
@@ -200,6 +203,7 @@ impl Faults {
             Fault::Kill => self.crash(cluster, &[victim], Cluster::crash),
             Fault::Shutdown => cluster.shutdown(victim),
             Fault::InterruptedStart => self.interrupt_start(cluster, victim),
+            Fault::TornWrites => self.tear_writes(site, victim),
             Fault::OneWayRepair => cluster.join(victim, anyone),
             Fault::PowerCut => self.crash(cluster, &[victim], Cluster::cut_power),
             Fault::Blackout => self.crash(cluster, &pids, Cluster::cut_power),
@@ -373,6 +377,25 @@ impl Faults {
         disk.inject(disk.changes() + self.random.u64(..12), storage::DiskFault::Crash);
         cluster.supervise(victim);
         self.crash(cluster, &[victim], Cluster::cut_power);
+    }
+
+    /// Each write then lands on the remains of the one before.
+    fn tear_writes(&mut self, site: &mut Site, victim: Pid) {
+        for _ in 0..self.random.u8(1..4) {
+            let Some(leader) = site.cluster.leader() else { return };
+            for _ in 0..self.random.u8(1..4) {
+                site.append(leader, self.random.usize(..=clients::MAX_PADDING));
+            }
+            let cluster = &mut site.cluster;
+            let is_writing = |cluster: &Journals| {
+                cluster.raft(victim).is_none_or(|raft| raft.durable() < raft.log().last().index)
+            };
+            cluster.run_until(cluster.settings.election_timeouts(1), is_writing);
+            let disk = cluster.disk(victim);
+            disk.inject(disk.changes() + 1, storage::DiskFault::Crash);
+            cluster.cut_power(victim);
+            cluster.supervise(victim);
+        }
     }
 
     /// Breaks some connections, each in one direction.
