@@ -224,7 +224,7 @@ impl Faults {
             }
             Fault::NewPriority => self.change_priority(site, anyone),
             Fault::WrongProgram => {
-                connections::run_wrong_program(cluster, victim, &mut self.random)
+                connections::run_wrong_program(cluster, victim, &mut self.random);
             }
             Fault::Rot => self.rot(site, victim),
             Fault::FailedWriteback => {
