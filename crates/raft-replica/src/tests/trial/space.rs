@@ -8,6 +8,10 @@ use crate::tests::journal::{Command, Flaw};
 /// How many commands of ballast fit into the reserve of one member.
 const COMMANDS_PER_RESERVE: usize = 4;
 
+/// A command and a checkpoint write several pages each, however small the cache is. A reserve of fewer than 32 pages may not
+/// hold them, whereas that in production holds 65,536. The guide to disks states this limit for a single command.
+const MIN_DATABASE_RESERVE: u64 = 128 << 10;
+
 /// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
 pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let membership = site.membership().unwrap();
@@ -15,6 +19,10 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     // In production, the reserve covers the commands in flight.
     let in_flight = (2 * settings.raft.max_inflight_bytes).max(2_048);
     if settings.reserve_bytes_per_member < in_flight || site.has_latent_corruption() {
+        return;
+    }
+    let is_on_disk = site.cluster.machine_kind() == MachineKind::OnDisk;
+    if is_on_disk && settings.database_reserve_bytes < MIN_DATABASE_RESERVE {
         return;
     }
     let members: Vec<Pid> = membership.target.keys().copied().collect();
