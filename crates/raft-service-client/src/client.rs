@@ -167,7 +167,8 @@ where
 {
     /// Sends a command, which the service applies exactly once, and returns the response.
     ///
-    /// The client gives the command a new id, and tries all servers until its timeout.
+    /// The client gives the command a new id, and tries all servers until its timeout. It first decodes the command
+    /// again, and refuses it if its [encoding would change it](Error::Encode).
     ///
     /// # Errors
     ///
@@ -200,6 +201,7 @@ where
     /// # Errors
     ///
     /// Fails if no server answers in time, if the service refuses the query, or if the types differ from its own.
+    /// The client itself refuses a query that its [encoding would change](Error::Encode).
     pub fn query(&self, query: &Query) -> Result<Answer, Error> {
         let body = encode(query)?;
         let success = self.caller.query(&body)?;

@@ -19,7 +19,7 @@ pub enum Error {
     /// The client refused the certificates of all servers, for example because they expired or name another host.
     #[error("no server has a certificate that this client accepts{}", list(.failures))]
     Untrusted {
-        /// What is wrong with the certificate at each address.
+        /// Lists each address, with the reason why its certificate was refused.
         failures: Vec<Failure>,
     },
     /// The service responded with an error that an immediate retry does not cure.
@@ -71,7 +71,7 @@ impl Problem {
         matches!(self.status, 408 | 429 | 502..=504) || self.is_wrong_clock()
     }
 
-    /// Returns whether the time of the id is too early or too late for the cluster.
+    /// Returns whether the cluster refused the id as too old, or as too far in the future.
     pub(crate) fn rejects_time_of_id(&self) -> bool {
         self.code == "expired" || self.is_wrong_clock()
     }

@@ -34,8 +34,8 @@ pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failu
     let Some(key) = keys.next() else {
         return Ok(None);
     };
-    match key.to_str().unwrap_or_default().trim_matches('"').parse() {
-        Ok(id) if keys.next().is_none() => Ok(Some(id)),
+    match key.to_str().map(|text| text.trim_matches('"').parse()) {
+        Ok(Ok(id)) if keys.next().is_none() => Ok(Some(id)),
         _ => {
             let detail = "the Idempotency-Key must be one UUIDv7; POST /v1/ids returns one";
             Err(Failure::new(Code::InvalidId, detail))

@@ -1,6 +1,6 @@
 //! Slow commands, queries and snapshots in an otherwise sound cluster.
 //!
-//! The faults include these too, but rarely leave a cluster in which the promises below must hold.
+//! The random faults cause such delays too, but rarely in a cluster that is sound enough for these checks.
 
 use super::leadership::has_fit_voter;
 use super::promises::expect;
@@ -149,7 +149,7 @@ fn has_ready_server(site: &mut Site, members: &[Pid]) -> bool {
     answers.any(|answer| answer.verdict.is_ok())
 }
 
-/// Returns whether the leader commits what it gets, since `committed` was the last committed entry.
+/// Returns whether the leader makes progress: it committed beyond `committed`, or no entry is waiting.
 ///
 /// A backlog can fill the small logs of a trial, reserve included: that of the leader, or of a voter that it needs.
 fn commits(site: &Site, committed: Index) -> bool {
