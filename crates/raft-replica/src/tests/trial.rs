@@ -9,7 +9,7 @@
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
 //! | what must happen after them | `recovery`, `health`, `space`, `overload` |
-//! | further trials in some seeds | `restores`, `application`, `directories` |
+//! | further trials in some seeds | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories` |
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -22,6 +22,7 @@ mod application;
 mod backups;
 mod bases;
 mod bootstrap;
+mod catch_up;
 mod clients;
 mod connections;
 mod corruption;
@@ -35,8 +36,10 @@ mod history;
 mod inquiries;
 mod interceptor;
 mod keys;
+mod large;
 mod leadership;
 mod members;
+mod mistakes;
 mod model;
 mod operator;
 mod outcomes;
@@ -134,9 +137,20 @@ fn run(seed: u64, machine: MachineKind) {
         retries.repeat_latest(&mut site, random);
         steps = 30;
     }
-    restores::run(seed, limits, random);
-    if seed % 8 == 1 && machine == MachineKind::InMemory {
-        application::run(random);
+    run_further_trial(seed, limits, random);
+}
+
+/// Some seeds end with a trial that needs clusters of its own.
+fn run_further_trial(seed: u64, limits: Limits, random: &mut Rng) {
+    let is_in_memory = limits.machine == MachineKind::InMemory;
+    match seed % 16 {
+        1 | 9 if is_in_memory => application::run(random),
+        2 => restores::restore_next_to_a_cluster(limits, random),
+        3 if is_in_memory => mistakes::run(random),
+        4 => restores::move_to_the_other_kind(limits, random),
+        5 => catch_up::run(limits, random),
+        6 if is_in_memory && seed % 64 == 6 => large::run(random),
+        _ => {}
     }
 }
 

@@ -140,7 +140,7 @@ fn new_request(cluster: &mut Cluster<Queue>, random: &mut Rng) -> Request {
 }
 
 /// Returns a value that a server accepts. It must refuse exactly those that the encoding changes.
-fn lossless_value(random: &mut Rng) -> Value {
+pub(super) fn lossless_value(random: &mut Rng) -> Value {
     loop {
         let value = Value::random(random);
         let is_refused = encode_command::<Queue>(&Command::Push(vec![value.clone()])).is_err();

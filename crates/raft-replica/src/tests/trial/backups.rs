@@ -148,6 +148,9 @@ impl Archive {
             directories::restore_and_back_up(&backup.bytes, cluster.machine_kind());
         }
         let time = backup.restore(&mut cluster, first, &extent, random);
+        if random.u8(..4) == 0 {
+            backup.rewind_again(&mut cluster, first, random);
+        }
         cluster.start(first);
         let log = cluster.raft(first).unwrap().log();
         let entry = log.get(log.last().index).unwrap();
@@ -283,6 +286,23 @@ impl Backup {
             second => assert!(second.is_ok() && !is_restored, "a second restore gives {second:?}"),
         }
         if time == RestoreTime::Reset { clock } else { clock.max(self.model.time) }
+    }
+
+    /// Tries a second restore from the new directory, which drops the first restore. Its ids must stay refused.
+    fn rewind_again(&self, cluster: &mut Journals, first: Pid, random: &mut Rng) {
+        let restored = cluster.backup(first).unwrap();
+        let listed = list_commands(&restored, cluster.settings.requests);
+        assert!(self.listed.starts_with(&listed), "a restore changes the list of commands");
+        let Some(&(cut, ..)) = random.choice(&listed) else { return };
+
+        let directory = cluster.disk(first).copy();
+        cluster.wipe(first);
+        let options = RestoreOptions::new().before(cut).time(RestoreTime::Keep);
+        cluster.prepare_restore(first, &restored, options).unwrap().commit().unwrap();
+        let rewound = cluster.backup(first).unwrap();
+        let floor = |backup| entries(backup).last().unwrap().origin().unwrap().request_floor;
+        assert!(floor(&rewound) >= floor(&restored), "a second restore admits dropped ids");
+        cluster.replace_disk(first, directory);
     }
 
     /// Checks the entry that begins the new cluster, and returns its fencing token.

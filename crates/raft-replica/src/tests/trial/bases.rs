@@ -8,6 +8,7 @@ use super::*;
 use crate::backup::forgery::entries;
 use crate::backup::{BackupError, BackupInfo, Source, verify};
 use crate::id::{LogId, Term};
+use crate::storage::SimulatedFiles;
 
 pub(super) struct Base {
     bytes: Vec<u8>,
@@ -34,18 +35,30 @@ impl Bases {
     /// Adds the backup that each server would give after a power cut, if it ends with an uncommitted or a shortened entry.
     /// Such an end lasts only for moments, so the operator's ordinary backups rarely meet one.
     pub(super) fn add_doubtful(&mut self, site: &Site) {
+        let safety = &site.checks.borrow().safety;
+        let mut stopped = Vec::new();
+        let known = self.all.len();
         for pid in site.cluster.pids() {
             let directory = site.cluster.disk(pid).durable_copy().start_process();
-            let source = Source::stopped(directory).and_then(Source::require_data);
+            let source = Source::stopped(directory.clone()).and_then(Source::require_data);
             let mut bytes = Vec::new();
             // The directory may be empty or corrupt.
             if source.and_then(|source| source.write(&mut bytes)).is_err() {
                 continue;
             }
-            let base = Base::new(bytes);
+            let base = Rc::new(Base::new(bytes));
             let is_known = self.all.iter().any(|known| known.info == base.info);
-            if !is_known && !site.checks.borrow().safety.is_committed(base.last()) {
-                self.all.push(Rc::new(base));
+            if !is_known && !safety.is_committed(base.last()) {
+                self.all.push(Rc::clone(&base));
+            }
+            stopped.push((directory, base));
+        }
+        if self.all.len() == known {
+            return;
+        }
+        for (directory, own) in &stopped {
+            for (_, base) in stopped.iter().filter(|(_, base)| base.info.term != own.info.term) {
+                base.continue_in(directory, own, safety);
             }
         }
     }
@@ -84,6 +97,26 @@ impl Base {
                 self.check_refusal(&site.checks.borrow(), before, &refusal);
                 None
             }
+        }
+    }
+
+    /// Continues this base in a stopped server's directory, whose own backup is `own`.
+    fn continue_in(&self, directory: &SimulatedFiles, own: &Base, safety: &Safety) {
+        let source = Source::stopped(directory.clone()).unwrap();
+        let mut bytes = Vec::new();
+        match source.write_with_base(&self.bytes[..], directory.clone(), &mut bytes) {
+            Ok(info) => {
+                self.check_result(&info);
+                let (continued, own) = (entries(&bytes), entries(&own.bytes));
+                let is_same_log = continued.ends_with(&own) || own.ends_with(&continued);
+                assert!(is_same_log, "a base changes the entries of a server");
+            }
+            Err(BackupError::BehindBase) => {
+                let is_justified = own.last() < self.last() || !safety.is_committed(own.last());
+                assert!(is_justified, "{:?} refuses the older {:?}", own.info, self.info);
+            }
+            Err(BackupError::Gap { .. } | BackupError::OtherCluster) => {}
+            Err(error) => panic!("{:?} refuses {:?}: {error}", own.info, self.info),
         }
     }
 

@@ -320,6 +320,10 @@ impl Operator {
         }
         site.cluster.replace_disk(pid, disk);
         site.checks.borrow_mut().members.handle_corruption(&site.cluster, pid);
+        // The operator saves what is still readable.
+        if self.random.u8(..4) == 0 {
+            self.archive.back_up(site, pid);
+        }
     }
 
     /// Compacts the database of a server, sometimes with a fault. The later checks show whether its data survived.

@@ -11,17 +11,8 @@ use crate::backup::{RestoreOptions, RestoreTime};
 use crate::machine::Entry;
 use crate::tests::journal::Command;
 
-/// Runs one of the trials for some seeds.
-pub(super) fn run(seed: u64, limits: Limits, random: &mut Rng) {
-    match seed % 16 {
-        2 => restore_next_to_a_cluster(limits, random),
-        4 => move_to_the_other_kind(limits, random),
-        _ => {}
-    }
-}
-
 /// A stray server must answer no stale read, and must admit no server while it reaches the real cluster.
-fn restore_next_to_a_cluster(limits: Limits, random: &mut Rng) {
+pub(super) fn restore_next_to_a_cluster(limits: Limits, random: &mut Rng) {
     let record = Record::default();
     let mut cluster = three_or_more_servers(random, &record, limits);
     let history = Rc::<RefCell<History>>::default();
@@ -96,7 +87,7 @@ fn disturb(cluster: &mut Journals, stray: Pid, victim: Pid, random: &mut Rng) {
 }
 
 /// The new cluster must continue above the old one's index, and must admit no server that still runs the old program.
-fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
+pub(super) fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
     let new_kind = limits.machine;
     let old_kind = match new_kind {
         MachineKind::InMemory => MachineKind::OnDisk,
@@ -138,14 +129,14 @@ fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
     assert!(new_entry.index > old_entry.index && new_entry.time >= old_entry.time);
 }
 
-fn three_or_more_servers(random: &mut Rng, record: &Record, limits: Limits) -> Journals {
+pub(super) fn three_or_more_servers(random: &mut Rng, record: &Record, limits: Limits) -> Journals {
     let mut files = std::iter::repeat_with(|| random_file(random));
     let file = files.find(|file| file.len() >= 3 && listed_voters(file).count() == file.len());
     random_cluster(&file.unwrap(), limits, record, random)
 }
 
 /// Waits until these servers are voters, and know it.
-fn await_voters(cluster: &mut Journals, pids: &[Pid]) {
+pub(super) fn await_voters(cluster: &mut Journals, pids: &[Pid]) {
     let are_voters = |cluster: &Journals| {
         let mut rafts = pids.iter().map(|pid| cluster.raft(*pid).unwrap());
         rafts.all(|raft| raft.committed_membership().is_voter(raft.id()))

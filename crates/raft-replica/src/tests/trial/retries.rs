@@ -11,8 +11,8 @@ use crate::request_id::RequestId;
 use crate::tests::journal::Labelled;
 use crate::timestamp::Timestamp;
 
-/// The clients take turns. One of them is anonymous.
-const OWNERS: [Option<&str>; 3] = [None, Some("alice"), Some("bob")];
+/// The clients take turns. One calls the library directly, and one calls a service without giving a name.
+const OWNERS: [Option<&str>; 4] = [None, Some(""), Some("alice"), Some("bob")];
 
 #[derive(Default)]
 pub(super) struct Retries {

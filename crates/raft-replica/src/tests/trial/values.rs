@@ -1,6 +1,6 @@
 //! Random values from all of serde's data model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::iter::repeat_with;
 use std::net::IpAddr;
 
@@ -32,6 +32,9 @@ pub(super) enum Value {
     },
     List(Vec<Value>),
     Map(BTreeMap<u16, Value>),
+    /// It has at most one entry, since a random order would keep a seed from repeating.
+    HashMap(HashMap<u8, bool>),
+    Extension(Extension),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,6 +45,11 @@ pub(super) struct Amount(i64);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Point(i32, i32);
+
+/// An extension type of MessagePack, with its tag and its content.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename = "_ExtStruct")]
+pub(super) struct Extension((i8, Bytes));
 
 impl Value {
     pub(super) const LOSSY: Self = Self::Patch(Some(None));
@@ -62,7 +70,7 @@ impl Value {
     fn leaf(random: &mut Rng) -> Self {
         let length = random.usize(..64);
         let shift = random.u8(..128);
-        match random.u8(..14) {
+        match random.u8(..16) {
             0 => Self::Empty,
             1 => Self::Marker(Marker),
             2 => Self::Flag(random.bool()),
@@ -76,6 +84,8 @@ impl Value {
             10 => Self::Amount(Amount(random.i64(..))),
             11 => Self::Point(Point(random.i32(..), random.i32(..))),
             12 => Self::Range(random.u8(..), random.u8(..)),
+            13 => Self::HashMap([(random.u8(..), random.bool())].into()),
+            14 => Self::Extension(Extension((random.i8(..), vec![0; length].into()))),
             _ => Self::Patch(random.choice([None, Some(None), Some(Some(0))]).unwrap()),
         }
     }
