@@ -72,7 +72,7 @@ fn list(backup: &[u8], commands: &mut Vec<LoggedCommand>) -> Result<(), BackupEr
 
 /// Returns a backup whose records contain these values.
 fn with_checksums(values: &[u8]) -> Vec<u8> {
-    let mut backup = b"RAFT-BAK".to_vec();
+    let mut backup = b"RAFT:BAK".to_vec();
     let mut checksum = 0;
     for value in parts::split(values) {
         checksum = xxh3_64_with_seed(value, checksum);

@@ -1,4 +1,4 @@
-//! The stream of a backup: `RAFT-BAK`, and then these [records](record). Each checksum seeds the next one.
+//! The stream of a backup: `RAFT:BAK`, and then these [records](record). Each checksum seeds the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
@@ -23,12 +23,12 @@ use crate::storage::Pieces;
 use crate::storage::piece::Piece;
 use crate::storage::record::{self, Record};
 
-const MAGIC: &[u8] = b"RAFT-BAK";
+const MAGIC: &[u8] = b"RAFT:BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// The formats before the first release begin with one of these. They count as version 0.
-const UNRELEASED_MAGICS: [&[u8]; 2] = [b"RAFTBKUP", b"RAFTBACK"];
+const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK"];
 
 /// More than the largest command. A corrupt size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;

@@ -237,6 +237,13 @@ mod tests {
     }
 
     #[test]
+    fn only_the_latest_windows_are_kept() {
+        let end = 10 * KEPT as u64;
+        assert!(differ(applied(1, end - 5, "one"), applied(1, 13, "other")));
+        assert!(!differ(applied(1, end + 5, "one"), applied(1, 13, "other")));
+    }
+
+    #[test]
     fn only_equal_ranges_are_compared() {
         assert!(!differ(applied(1, 13, "one"), applied(1, 15, "one")));
         assert!(!differ(applied(3, 13, "one"), applied(1, 13, "one")));

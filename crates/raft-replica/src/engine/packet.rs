@@ -2,7 +2,7 @@
 //!
 //! | byte | content |
 //! |---|---|
-//! | 0 | `P` |
+//! | 0 | `M` |
 //! | 1, 2 | the oldest and the newest version that the sender speaks |
 //! | 3 | the version of the rest. In version 1, that is an [encoded](encoding) [`Packet`] |
 
@@ -22,7 +22,7 @@ use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
 use crate::timestamp::Timestamp;
 
-const MAGIC: u8 = b'P';
+const MAGIC: u8 = b'M';
 const VERSION: u8 = 1;
 const PREFIX: [u8; 4] = [MAGIC, Versions::OWN.oldest, Versions::OWN.newest, VERSION];
 

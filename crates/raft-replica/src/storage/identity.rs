@@ -1,6 +1,6 @@
 //! The file `identity` says whose data directory this is. It does not change during the life of a member.
 //!
-//! It consists of `RAFT-DIR`, a [record] with the format version of all files, and a record with the
+//! It consists of `RAFT:DIR`, a [record] with the format version of all files, and a record with the
 //! [`Identity`]. Every later format must begin in the same way.
 //!
 //! # Invariant
@@ -21,11 +21,11 @@ use super::salvage::Salvage;
 use crate::id::{MachineKind, MemberId};
 
 pub(super) const IDENTITY: &str = "identity";
-const MAGIC: &[u8] = b"RAFT-DIR";
+const MAGIC: &[u8] = b"RAFT:DIR";
 const VERSION: u32 = 1;
 
 /// The formats before the first release begin with one of these. They count as version 0.
-const UNRELEASED_MAGICS: [&[u8]; 2] = [b"RAFTREPL", b"RAFTDATA"];
+const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTREPL", b"RAFTDATA", b"RAFT-DIR"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {

@@ -192,7 +192,7 @@ fn a_backup_keeps_its_encoding_and_its_effects() {
     // The sample contains copies of entries, which no leader would append.
     cluster.server(PID).process.as_mut().unwrap().audit.expect_forgeries();
     assert_frozen("calls.txt", cluster.read(PID, |calls| calls.lines.concat()).unwrap());
-    let unreleased = backup::verify(b"RAFTBACK".chain(&bytes[8..]));
+    let unreleased = backup::verify(b"RAFT-BAK".chain(&bytes[8..]));
     assert!(matches!(unreleased, Err(BackupError::UnknownFormat(0))));
 }
 

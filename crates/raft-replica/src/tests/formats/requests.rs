@@ -59,7 +59,9 @@ fn entries() -> Vec<LogEntry> {
     let commands = [Command::Answer(0x11), Command::Answer(0x22), Command::Fail, Command::Upgrade];
     for (sequence, command) in (1..).zip(commands) {
         let id = RequestId::from_parts(Timestamp(sequence * 1_000), [0x1d; 10]);
-        let batch = encode_once::<Echo>(None, id, &command).unwrap();
+        // A service gives the ids of unnamed callers an empty owner.
+        let owner = (sequence == 4).then_some("");
+        let batch = encode_once::<Echo>(owner, id, &command).unwrap();
         payloads.push(Payload::command(SESSION, sequence, batch.close()));
     }
     payloads.push(Payload::Noop);

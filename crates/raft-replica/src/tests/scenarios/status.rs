@@ -264,7 +264,7 @@ fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
 
 #[test]
 fn both_ranges_of_protocol_versions_are_named_until_they_overlap() {
-    for (packet, range) in [(b"P\x02\x03\x02", "2 to 3"), (b"R\x01\x01\x01", "0 to 0")] {
+    for (packet, range) in [(b"M\x02\x03\x02", "2 to 3"), (b"P\x01\x01\x01", "0 to 0")] {
         let mut cluster = Scenario::new(3);
         cluster.kill(THREE);
         cluster.run(seconds(1));
@@ -286,7 +286,7 @@ fn a_peer_that_speaks_versions_1_to_2_is_understood_in_version_1() {
     cluster.kill_all(&[ONE, THREE]);
     cluster.run(seconds(3));
     for (version, leader) in [(2, None), (1, Some(ONE))] {
-        cluster.inject(ONE, TWO, [&[b'P', 1, 2, version], &heartbeat[4..]].concat().into());
+        cluster.inject(ONE, TWO, [&[b'M', 1, 2, version], &heartbeat[4..]].concat().into());
         cluster.run(millis(1));
         assert_eq!(cluster.status(TWO).unwrap().leader, leader);
         assert_eq!(cluster.warnings(TWO), []);

@@ -55,7 +55,7 @@ pub(super) fn run_wrong_program(cluster: &mut Journals, pid: Pid, random: &mut R
     ];
     let rejection = random.choice(rejections).filter(|_| random.bool());
     // A later release no longer speaks the first version of the protocol.
-    let packet = random.choice([&b"P\x02\x03\x03"[..], b"unreleased"]).unwrap();
+    let packet = random.choice([&b"M\x02\x03\x03"[..], b"unreleased"]).unwrap();
     for peer in cluster.pids() {
         match rejection {
             _ if !cluster.reaches(pid, peer) => {}
