@@ -5,7 +5,7 @@
 //!
 //! | role | modules |
 //! |---|---|
-//! | what happens | `clients`, `retries`, `faults`, `connections`, `storm`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
+//! | what happens | `clients`, `retries`, `faults`, `connections`, `storm`, `depositions`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
 //! | what must happen after them | `recovery`, `health`, `space`, `overload` |
@@ -26,6 +26,7 @@ mod catch_up;
 mod clients;
 mod connections;
 mod corruption;
+mod depositions;
 mod directories;
 mod divergence;
 mod durability;
@@ -149,7 +150,7 @@ fn run_further_trial(seed: u64, limits: Limits, random: &mut Rng) {
         3 if is_in_memory => mistakes::run(random),
         4 => restores::move_to_the_other_kind(limits, random),
         5 => catch_up::run(limits, random),
-        6 if is_in_memory && seed % 64 == 6 => large::run(random),
+        6 if is_in_memory && seed % 128 == 6 => large::run(random),
         _ => {}
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn run(limits: Limits, random: &mut Rng) {
         history.check(&cluster, server);
     }
 
-    let disk = cluster.disk(cluster.leader().unwrap_or(server));
+    let disk = cluster.disk(cluster.leader().unwrap_or(server)).clone();
     let mut segments = disk.names();
     segments.retain(|name| name.ends_with(".log"));
     let name = &segments[random.usize(..segments.len().div_ceil(4))];
@@ -36,7 +36,9 @@ pub(super) fn run(limits: Limits, random: &mut Rng) {
     cluster.start(absent);
     let read = history.read(&mut cluster, absent);
     let limit = cluster.settings.election_timeouts(promises::LIMIT);
-    let has_caught_up = cluster.run_until(limit, |cluster| cluster.is_read_ready(read));
-    assert!(has_caught_up, "a follower stays behind: {cluster:#?}");
+    // A leader that retries without a pause would take hours to reach the limit.
+    let max_reads = disk.reads() + 10_000;
+    cluster.run_until(limit, |cluster| cluster.is_read_ready(read) || disk.reads() > max_reads);
+    assert!(cluster.is_read_ready(read), "a follower stays behind: {cluster:#?}");
     history.check(&cluster, absent);
 }

@@ -49,6 +49,11 @@ impl Keys {
         for (&peer, address) in &process.peers {
             let accepted = &address.keys;
             assert!(accepted.is_disjoint(&latest.revoked), "server {pid} accepts a revoked key");
+            // The usual case passes the checks below, which would take a sixth of the trial's time.
+            let agrees = |it: &Membership| it.address(peer).is_some_and(|it| it.keys == *accepted);
+            if agrees(latest) && previous.is_none_or(|previous| agrees(previous)) {
+                continue;
+            }
             let listed = keys_of(latest, peer);
             if listed.is_empty() {
                 continue;

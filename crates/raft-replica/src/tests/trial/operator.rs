@@ -16,6 +16,7 @@ use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
 use crate::storage::SimulatedDisk;
+use crate::testing::cluster::CallTicket;
 use crate::timestamp::Timestamp;
 
 /// There are few pids, so they are often reused.
@@ -46,10 +47,13 @@ enum Action {
     BackUpWithBase,
     KeepDoubtfulBases,
     Compact,
+    Depose,
+    /// Deposes the leader while it removes a server.
+    DeposeDuringRemoval,
 }
 
 /// Each seed chooses some of these groups.
-const GROUPS: [&[Action]; 17] = {
+const GROUPS: [&[Action]; 19] = {
     use Action::*;
     [
         &[Add, Add, Remove, Replace],
@@ -69,6 +73,8 @@ const GROUPS: [&[Action]; 17] = {
         &[BackUp, BackUpWithBase, BackUpWithBase],
         &[KeepDoubtfulBases, KeepDoubtfulBases, BackUpWithBase],
         &[Compact, Compact, BackUp],
+        &[Depose],
+        &[Add, DeposeDuringRemoval],
     ]
 };
 
@@ -115,6 +121,7 @@ impl Operator {
         match action {
             // A corrupt voter looks healthy until it finds the corruption. In a smaller cluster, it may be half of the voters.
             Action::Remove
+            | Action::DeposeDuringRemoval
             | Action::ShrinkToOne
             | Action::ReconfigureWithOldFile
             | Action::PromoteOrDemote
@@ -162,6 +169,13 @@ impl Operator {
             }
             Action::KeepDoubtfulBases => self.archive.bases.add_doubtful(site),
             Action::Compact => self.compact(&mut site.cluster, pid),
+            Action::Depose => self.depose(site),
+            Action::DeposeDuringRemoval => {
+                let removed = site.cluster.leader().filter(|_| self.random.bool()).unwrap_or(pid);
+                self.request(site, select(target, |other| other != removed));
+                depositions::await_membership(&mut site.cluster, &mut self.random);
+                self.depose(site);
+            }
         }
         // Otherwise the server starts later, and a fault may interrupt that.
         if self.random.u8(..4) != 0 {
@@ -176,22 +190,43 @@ impl Operator {
         self.archive.back_up_with_base(site, pid, &mut self.random);
     }
 
-    /// Copies a file to most servers, and calls `reconfigure` on any one. Often does not wait for the result.
+    /// Deposes up to three leaders in a row, and may take backups of their directories.
+    fn depose(&mut self, site: &mut Site) {
+        let mut deposed = None;
+        for _ in 0..self.random.u8(1..=3) {
+            deposed = depositions::depose(site, &mut self.random).or(deposed);
+        }
+        let Some(deposed) = deposed else { return };
+        if self.random.u8(..4) == 0 {
+            self.archive.bases.add_doubtful(site);
+        }
+        depositions::reconnect(site, deposed, &mut self.random);
+        if self.random.u8(..8) == 0 {
+            self.archive.back_up(site, deposed);
+        }
+        site.cluster.supervise(deposed);
+    }
+
+    /// Requests a change. Often does not wait for the result.
     fn reconfigure(&mut self, site: &mut Site, file: Servers) {
+        if let Some(call) = self.request(site, file).filter(|_| self.random.bool()) {
+            site.cluster
+                .run_until(Duration::from_millis(500), |cluster| cluster.result(call).is_some());
+        }
+    }
+
+    /// Copies a file to most servers, and calls `reconfigure` on any one.
+    fn request(&mut self, site: &mut Site, file: Servers) -> Option<CallTicket> {
         let running: Vec<Pid> = site.cluster.running().collect();
-        let Some(server) = self.random.choice(running).filter(|_| !file.is_empty()) else { return };
+        let server = self.random.choice(running).filter(|_| !file.is_empty())?;
         if self.random.u8(..8) == 0 {
             plans::check(site, server, &file);
         }
         for &pid in file.keys().filter(|_| self.random.u8(..4) != 0) {
             site.copy_file(pid, &file);
         }
-        let call =
-            site.reconfigure(server, file, Duration::from_millis(1 << self.random.u8(6..16)));
-        if self.random.bool() {
-            site.cluster
-                .run_until(Duration::from_millis(500), |cluster| cluster.result(call).is_some());
-        }
+        let timeout = Duration::from_millis(1 << self.random.u8(6..16));
+        Some(site.reconfigure(server, file, timeout))
     }
 
     /// Adds a new machine, or a former one with its old directory and perhaps its old key.
