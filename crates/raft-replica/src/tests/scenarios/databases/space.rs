@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::backup::forgery::entries;
 use crate::backup::{RestoreOptions, commands};
+use crate::consensus::Body;
 use crate::disk::Checkpoints;
+use crate::engine::packet::Content;
+use crate::entry::Payload;
 use crate::machine::StoredSnapshot;
 use crate::status::ConditionKind;
 use crate::storage::DiskFault;
@@ -364,6 +367,52 @@ fn a_backup_has_the_applied_part_of_a_batch_although_the_log_lacks_it() {
     cluster.try_start(ONE).unwrap();
     // Every second command of the batch appends an id.
     assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+}
+
+#[test]
+fn a_backup_has_the_applied_part_of_a_batch_although_the_log_has_an_overwritten_entry_there() {
+    let mut cluster = crowded(3, 600_000);
+    cluster.run(seconds(2));
+    // Server 1 appends the batch alone. Its successor stores an entry at the same index, and replicates nothing either.
+    drop_entries(&mut cluster, |_| true);
+    propose_rewrites(&mut cluster, 64);
+    cluster.run(millis(10));
+    cluster.kill(ONE);
+    assert!(cluster.run_until(seconds(60), |cluster| cluster.leader().is_some()));
+    let victim = cluster.leader().unwrap();
+    cluster.run(millis(100));
+    cluster.kill(victim);
+
+    // Server 1 returns, and commits the batch. The successor learns the new term before its disk hangs.
+    drop_entries(&mut cluster, move |to| to == victim);
+    cluster.try_start(ONE).unwrap();
+    assert_has(&mut cluster, ONE, 128);
+    cluster.try_start(victim).unwrap();
+    cluster.run(seconds(1));
+    cluster.server(victim).disk_delay = FOREVER;
+    cluster.observer = None;
+    cluster.run(seconds(2));
+    cluster.kill(victim);
+    assert!(has_checkpoint_inside_batch(&cluster, victim));
+    let found = inspect(cluster.disk(victim).start_process()).unwrap();
+    assert_eq!(found.recovered.entries[0].payload, Payload::Noop);
+
+    let backup = cluster.backup(victim).unwrap();
+    let included = verify(&backup[..]).unwrap().snapshot;
+    let applied_commands = included - found.recovered.snapshot.unwrap().last.index.0;
+    cluster.rebuild(&file([ONE]), ONE, &backup);
+    cluster.try_start(ONE).unwrap();
+    assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+}
+
+/// Drops each `AppendEntries` to the selected servers.
+fn drop_entries(cluster: &mut Databases, is_selected: impl Fn(Pid) -> bool + 'static) {
+    cluster.observer = Some(Box::new(move |_, _, packets| {
+        packets.retain(|(_, packet)| {
+            let Content::Raft(message) = &packet.content else { return true };
+            !(is_selected(packet.to) && matches!(message.body, Body::AppendEntries { .. }))
+        });
+    }));
 }
 
 #[test]
