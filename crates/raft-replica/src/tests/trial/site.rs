@@ -379,6 +379,9 @@ impl Drop for Site {
         if std::thread::panicking() {
             let cluster = &self.cluster;
             trace(cluster, format_args!("end: {:?} {cluster:#?}", cluster.settings));
+            for (pid, server) in &cluster.servers {
+                trace(cluster, format_args!("end: {pid} has exited with {:?}", server.exits));
+            }
             for (pid, raft) in cluster.rafts() {
                 let log = raft.log();
                 let peers = &cluster.process(pid).unwrap().peers;

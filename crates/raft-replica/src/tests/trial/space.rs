@@ -128,7 +128,11 @@ fn drop_ballast(site: &mut Site, members: &[Pid], random: &mut Rng) -> bool {
 
 fn await_end(site: &mut Site, ticket: Ticket) {
     site.cluster.wait(ticket);
-    if is_waiting(&site.cluster, ticket) {
+    // A follower shows that it lacks the space for a transfer only once it has a leader, which may take the first visit.
+    for _ in 0..2 {
+        if !is_waiting(&site.cluster, ticket) {
+            break;
+        }
         // After a power cut, a server may have started with a file whose urls are as wrong as those in the log.
         recovery::correct_files(site);
         relieve_exhausted_followers(&mut site.cluster);
