@@ -211,7 +211,7 @@ fn check_state(cluster: &mut Cluster<Queue>, requests: &[Request]) {
     }
 }
 
-/// Submits commands at once, of which one is poison. Returns a backup, and the index that the stopped servers name.
+/// Submits a batch that contains one poison command. Returns a backup, and the index that the stopped servers name.
 fn poison_cluster(
     cluster: &mut Cluster<Queue>,
     batch: &[Request],

@@ -1,4 +1,4 @@
-//! The earlier backups that the operator continues with `--base`, and the reasons for which a server may refuse them.
+//! Keeps earlier backups, and extends them as `raftctl backup --base` does. A server may refuse only for a valid reason.
 //!
 //! `backups` checks the result like any other backup, and rewinds it.
 
@@ -34,10 +34,12 @@ impl Bases {
 
     /// Adds the backup that each server would give after a power cut, if it ends with an uncommitted or a shortened entry.
     /// Such an end lasts only for moments, so the operator's ordinary backups rarely meet one.
+    ///
+    /// If there is a new such backup, also extends each server's backup at the servers whose logs end in another term.
     pub(super) fn add_doubtful(&mut self, site: &Site) {
         let safety = &site.checks.borrow().safety;
         let mut stopped = Vec::new();
-        let known = self.all.len();
+        let mut has_added = false;
         for pid in site.cluster.pids() {
             let directory = site.cluster.disk(pid).durable_copy().start_process();
             let source = Source::stopped(directory.clone()).and_then(Source::require_data);
@@ -50,10 +52,11 @@ impl Bases {
             let is_known = self.all.iter().any(|known| known.info == base.info);
             if !is_known && !safety.is_committed(base.last()) {
                 self.all.push(Rc::clone(&base));
+                has_added = true;
             }
             stopped.push((directory, base));
         }
-        if self.all.len() == known {
+        if !has_added {
             return;
         }
         for (directory, own) in &stopped {
@@ -63,7 +66,7 @@ impl Bases {
         }
     }
 
-    /// Returns any base, but mostly a recent one, since the histories of a trial are short.
+    /// Returns a random base. It prefers recent ones, because the servers soon delete the entries that follow an old one.
     pub(super) fn choose(&self, random: &mut Rng) -> Option<Rc<Base>> {
         let first = if random.u8(..4) == 0 { 0 } else { self.all.len().saturating_sub(4) };
         random.choice(&self.all[first..]).cloned()
@@ -107,7 +110,8 @@ impl Base {
         match source.write_with_base(&self.bytes[..], directory.clone(), &mut bytes) {
             Ok(info) => {
                 self.check_result(&info);
-                let (continued, own) = (entries(&bytes), entries(&own.bytes));
+                let continued = entries(&bytes);
+                let own = entries(&own.bytes);
                 let is_same_log = continued.ends_with(&own) || own.ends_with(&continued);
                 assert!(is_same_log, "a base changes the entries of a server");
             }

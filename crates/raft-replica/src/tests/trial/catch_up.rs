@@ -30,7 +30,11 @@ pub(super) fn run(limits: Limits, random: &mut Rng) {
     if random.bool() {
         disk.make_unreadable(name, offset);
     } else {
-        disk.corrupt(name, |file| file.iter_mut().skip(offset).take(1).for_each(|byte| *byte ^= 1));
+        disk.corrupt(name, |file| {
+            if let Some(byte) = file.get_mut(offset) {
+                *byte ^= 1;
+            }
+        });
     }
 
     cluster.start(absent);

@@ -1,6 +1,7 @@
 //! Deposes leaders that hold uncommitted entries, and strikes each one at the moment when it loses them.
 //!
-//! The random faults do that too, but their tails are short, and the moment passes within a few turns.
+//! The random faults depose leaders too. But those hold few uncommitted entries, and a random power cut rarely hits the
+//! moment when the entries are overwritten.
 
 use super::*;
 use crate::id::LogId;

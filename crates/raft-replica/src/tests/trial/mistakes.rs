@@ -31,7 +31,7 @@ struct Chain {
     next: Option<Box<Chain>>,
 }
 
-/// Stores a value. The other fields are for the state to build what no command could carry.
+/// Stores a value. The state also builds a chain with `links` links, and a `Some(None)` if `erases` is true.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Put {
     value: Value,
@@ -39,13 +39,13 @@ struct Put {
     erases: Option<bool>,
 }
 
-/// The command of a release that lacks the optional fields.
+/// [`Put`] in a release that lacks the optional fields.
 #[derive(Clone, Serialize, Deserialize)]
 struct WithoutFields {
     value: Value,
 }
 
-/// The command of a release in which the optional fields have another type.
+/// [`Put`] in a release that has turned the optional fields into strings.
 #[derive(Clone, Serialize, Deserialize)]
 struct WithOtherTypes {
     value: Value,
@@ -123,7 +123,8 @@ pub(super) fn run(random: &mut Rng) {
 }
 
 impl Trial<'_> {
-    /// A release with another command must follow while the fields are nil, and must stop at the first one that is not.
+    /// Deploys a release whose command type differs. That server must apply commands whose optional fields are `None`,
+    /// and must stop at the first command with a `Some`.
     fn deploy_without_a_version<C>(&mut self, victim: Pid, release: fn() -> Store<C>)
     where
         Store<C>: StateMachine,
@@ -153,7 +154,8 @@ impl Trial<'_> {
         self.cluster.deploy(victim, Store::<Put>::default);
     }
 
-    /// A snapshot must fail exactly if the state is too deep, and must warn exactly if it changes a value.
+    /// Takes a snapshot of an awkward state. Only a state that nests too deeply may make it fail, and only a `Some(None)`
+    /// may cause a warning. In these cases, the failure or the warning is required.
     fn strain_snapshot(&mut self, server: Pid) {
         let links = self.random.u16(MAX_LINKS - 1..=MAX_LINKS + 1);
         let erases = self.random.bool();

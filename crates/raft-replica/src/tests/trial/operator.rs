@@ -355,7 +355,7 @@ impl Operator {
         }
         site.cluster.replace_disk(pid, disk);
         site.checks.borrow_mut().members.handle_corruption(&site.cluster, pid);
-        // The operator saves what is still readable.
+        // The operator backs up the corrupt directory, to rescue its intact entries.
         if self.random.u8(..4) == 0 {
             self.archive.back_up(site, pid);
         }

@@ -89,7 +89,8 @@ impl Request {
     }
 }
 
-/// Returns an id from a clock that is about right, or that is as wrong as the server's. Some are too far ahead.
+/// Returns an id from a clock that is about right, or that is as wrong as the server's. A few ids lie so far in the future
+/// that the cluster must refuse them.
 fn new_id(cluster: &Journals, server: Pid, random: &mut Rng) -> RequestId {
     let clock = if random.bool() {
         cluster.servers[&server].wall_clock(cluster.now())

@@ -128,7 +128,7 @@ fn drop_ballast(site: &mut Site, members: &[Pid], random: &mut Rng) -> bool {
 
 fn await_end(site: &mut Site, ticket: Ticket) {
     site.cluster.wait(ticket);
-    // A follower shows that it lacks the space for a transfer only once it has a leader, which may take the first visit.
+    // The operator may need two visits. The first brings a leader back, and only then can a transfer fail for lack of space.
     for _ in 0..2 {
         if !is_waiting(&site.cluster, ticket) {
             break;

@@ -359,14 +359,19 @@ fn a_backup_has_the_applied_part_of_a_batch_although_the_log_lacks_it() {
     assert!(has_checkpoint_inside_batch(&cluster, THREE));
     let found = inspect(cluster.disk(THREE).start_process()).unwrap();
     assert_eq!(found.recovered.entries, []);
+    assert_restores_applied_part(&mut cluster, THREE);
+}
 
-    let backup = cluster.backup(THREE).unwrap();
+/// Restores the backup of a stopped server. The result must have exactly the commands that its checkpoint includes.
+fn assert_restores_applied_part(cluster: &mut Databases, server: Pid) {
+    let found = inspect(cluster.disk(server).start_process()).unwrap();
+    let backup = cluster.backup(server).unwrap();
     let included = verify(&backup[..]).unwrap().snapshot;
     let applied_commands = included - found.recovered.snapshot.unwrap().last.index.0;
     cluster.rebuild(&file([ONE]), ONE, &backup);
     cluster.try_start(ONE).unwrap();
     // Every second command of the batch appends an id.
-    assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+    assert_has(cluster, ONE, 64 + applied_commands / 2);
 }
 
 #[test]
@@ -396,13 +401,7 @@ fn a_backup_has_the_applied_part_of_a_batch_although_the_log_has_an_overwritten_
     assert!(has_checkpoint_inside_batch(&cluster, victim));
     let found = inspect(cluster.disk(victim).start_process()).unwrap();
     assert_eq!(found.recovered.entries[0].payload, Payload::Noop);
-
-    let backup = cluster.backup(victim).unwrap();
-    let included = verify(&backup[..]).unwrap().snapshot;
-    let applied_commands = included - found.recovered.snapshot.unwrap().last.index.0;
-    cluster.rebuild(&file([ONE]), ONE, &backup);
-    cluster.try_start(ONE).unwrap();
-    assert_has(&mut cluster, ONE, 64 + applied_commands / 2);
+    assert_restores_applied_part(&mut cluster, victim);
 }
 
 /// Drops each `AppendEntries` to the selected servers.
