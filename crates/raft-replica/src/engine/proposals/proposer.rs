@@ -152,7 +152,7 @@ impl Proposer {
 
     fn commit_next(&mut self) {
         self.committed += 1;
-        let batch = self.pending.pop_front().expect("only proposed batches are committed");
+        let Some(batch) = self.pending.pop_front() else { return };
         self.pending_commands -= usize::from(batch.count());
         self.ever_sent = self.ever_sent.saturating_sub(1);
         if self.sent > 0 {
