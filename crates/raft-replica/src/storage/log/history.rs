@@ -71,34 +71,39 @@ impl<F: Files> History<F> {
         Self::new(MemberFiles { directory, member })
     }
 
-    /// Returns the least index after which the segments contain all committed entries. This reads the whole history.
+    /// Returns the least index after which all committed entries can be read. This reads the whole history.
     pub(crate) fn start(&self, committed: &Terms) -> io::Result<Index> {
         // The segments so far contain the entries after `start`, up to `end`.
-        let mut start = None;
+        let mut start = Index::ZERO;
         let mut end = Index::ZERO;
+        let mut next_segment = None;
+        let mut follows_gap = false;
         for name in self.files.list()? {
-            let Name::Segment(_) = name else { continue };
+            let Name::Segment(segment) = name else { continue };
             let Some(file) = if_found(self.files.open(name))? else { continue };
+            follows_gap |= next_segment != Some(segment);
+            next_segment = Some(segment + 1);
             let mut offset = segment::START;
             while let Some(batch) = batch::read(&file, offset, self.files.member)? {
-                // `find` looks for no entry at or before the end of the log that precedes the oldest segment.
-                let start = start.get_or_insert(batch.header.last.index);
+                // A read ends at a missing segment. The next read can begin here only after the earlier end of the log.
+                let before = batch.header.last.index;
+                if follows_gap && before > end {
+                    start = before.max(start);
+                }
+                follows_gap = false;
                 for entry in &batch.entries {
                     if entry.id.index <= end || !committed.contains(entry.id) {
                         continue;
                     }
                     if entry.previous_index() != end {
-                        *start = entry.previous_index().max(*start);
+                        start = entry.previous_index().max(start);
                     }
                     end = entry.id.index;
                 }
                 offset += batch.size;
             }
         }
-        match start {
-            Some(start) if end == committed.last() => Ok(start.min(end)),
-            _ => Ok(committed.last()),
-        }
+        if end == committed.last() { Ok(start.min(end)) } else { Ok(committed.last()) }
     }
 
     /// Returns the committed entries after an index, until they reach `bytes`. Returns none if the first one is gone.

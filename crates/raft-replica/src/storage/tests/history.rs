@@ -96,6 +96,22 @@ fn an_installed_snapshot_ends_the_history() {
     assert_eq!(read_after(&mut server, 20), entries(1, 21..=40));
 }
 
+/// A power cut can undo some deletions of old segments, and leave others.
+#[test]
+fn the_history_starts_after_a_missing_segment_although_its_entries_were_written_again() {
+    let (disk, mut server) = Server::new(1024);
+    for index in 1..=20 {
+        server.write(&[entry(1, index)]).unwrap();
+    }
+    let missing = count_segments(&disk) as u64;
+    server.write(&entries(1, 2..=40)).unwrap();
+    disk.remove(&segment(missing));
+
+    assert_eq!(server.history.start(&terms(&entries(1, 1..=40))).unwrap(), Index(20));
+    assert_eq!(read_after(&mut server, 19), []);
+    assert_eq!(read_after(&mut server, 20), entries(1, 21..=40));
+}
+
 #[test]
 fn corruption_in_an_old_segment_only_shortens_the_history() {
     let (disk, _) = compacted();
