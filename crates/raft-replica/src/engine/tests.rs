@@ -8,7 +8,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::packet::PeerIdentity;
-use super::{Settings, Setup};
+use super::{Engine, Settings, Setup};
 use crate::consensus::{Attempt, Body, Config, Log, Message, Raft};
 use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, MachineKind, MemberId, Term};
@@ -18,6 +18,13 @@ use crate::secret::Secret;
 use crate::timestamp::Timestamp;
 
 pub(super) const INSTANT: Duration = Duration::from_nanos(1);
+
+impl Engine {
+    /// Returns whether the log is full. The status says so only once that has lasted for a while.
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        self.space.awaits_snapshot()
+    }
+}
 
 pub(super) fn election_timeouts(count: u32) -> Duration {
     Settings::default().election_timeouts(count)

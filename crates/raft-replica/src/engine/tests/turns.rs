@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::*;
 use crate::consensus::{Attempt, Body, Message};
+use crate::engine::Stop;
 use crate::engine::output::{JobResult, LogJob, Receipt, SnapshotReport};
 use crate::engine::packet::Chunk;
-use crate::engine::{Engine, Stop};
 use crate::entry::{LogEntry, OpenSession, Payload};
 use crate::id::{Index, LogId, Term};
 use crate::machine::StoredSnapshot;

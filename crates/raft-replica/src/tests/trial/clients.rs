@@ -66,7 +66,8 @@ impl Clients {
         if self.has_backlog && random.u8(..16) == 0 {
             self.has_backlog = false;
             for _ in 0..BACKLOG {
-                site.submit(server, Command::Nop);
+                let ticket = site.submit(server, Command::Nop);
+                site.backlog.push(ticket);
             }
         }
         let most = if random.u8(..32) == 0 { 30 } else { 3 };

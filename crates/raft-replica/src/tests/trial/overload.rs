@@ -149,13 +149,15 @@ fn has_ready_server(site: &mut Site, members: &[Pid]) -> bool {
     answers.any(|answer| answer.verdict.is_ok())
 }
 
-/// Returns whether the leader makes progress: it committed beyond `committed`, or no entry is waiting.
+/// Returns whether the leader makes progress: it committed beyond `committed`, or it has no entry waiting and room for more.
 ///
 /// A backlog can fill the small logs of a trial, reserve included: that of the leader, or of a voter that it needs.
 fn commits(site: &Site, committed: Index) -> bool {
     let Some(leader) = site.cluster.leader() else { return false };
-    let raft = site.cluster.raft(leader).unwrap();
-    let is_stuck = raft.commit() <= committed && raft.commit() < raft.log().last().index;
+    let engine = &site.cluster.process(leader).unwrap().parts.engine;
+    let raft = engine.raft();
+    let is_idle = raft.commit() == raft.log().last().index && !engine.awaits_snapshot();
+    let is_stuck = raft.commit() <= committed && !is_idle;
     !is_stuck && !site.cluster.status(leader).unwrap().has(ConditionKind::LogFull)
 }
 

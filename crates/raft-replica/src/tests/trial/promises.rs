@@ -4,6 +4,7 @@
 //! fault or repair, until the promise is kept or its premise ends.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use fastrand::Rng;
 use raft_cluster::Pid;
@@ -21,6 +22,30 @@ pub(super) const LIMIT: u32 = 200;
 
 /// Some servers, with the start numbers of their processes.
 type Processes = BTreeMap<Pid, u64>;
+
+/// Passes after [`LIMIT`] election timeouts in which no command of the backlog was answered.
+///
+/// A probe waits behind that backlog, and the smallest window lets only one command through in each round trip.
+pub(super) struct Deadline {
+    end: Duration,
+    answered: usize,
+}
+
+impl Deadline {
+    pub(super) fn new(Site { cluster, backlog, .. }: &Site) -> Self {
+        let end = cluster.now() + cluster.settings.election_timeouts(LIMIT);
+        let answered = backlog.iter().filter_map(|ticket| cluster.outcome(*ticket)).count();
+        Self { end, answered }
+    }
+
+    pub(super) fn has_passed(&mut self, site: &Site) -> bool {
+        let renewed = Self::new(site);
+        if renewed.answered > self.answered {
+            *self = renewed;
+        }
+        site.cluster.now() >= self.end
+    }
+}
 
 pub(super) fn check(site: &mut Site, faults: &Faults, random: &mut Rng) {
     expect_service(site, faults);
@@ -134,9 +159,9 @@ pub(super) fn expect(
     premise: impl Fn(&Site) -> bool,
     mut is_kept: impl FnMut(&mut Site) -> bool,
 ) {
-    let end = site.cluster.now() + site.cluster.settings.election_timeouts(LIMIT);
+    let mut deadline = Deadline::new(site);
     while premise(site) && !is_kept(site) {
-        assert!(site.cluster.now() < end, "{promise}: {:#?}", site.cluster);
+        assert!(!deadline.has_passed(site), "{promise}: {:#?}", site.cluster);
         site.cluster.run(site.cluster.settings.heartbeat_interval());
     }
 }
@@ -171,8 +196,15 @@ fn is_sound(site: &Site, faults: &Faults, pid: Pid, raft: &Raft) -> bool {
         && !checks.model.is_marked(raft.id())
         && !checks.members.is_lost(raft.id())
         && !faults.impairs(pid)
+        && !uses_revoked_key(site, pid)
         && server.disk_delay == DISK_DELAY
         && server.apply_delay == APPLY_DELAY
+}
+
+/// Such a server may still be connected to a relay that is behind, but the others must drop its packets.
+fn uses_revoked_key(site: &Site, pid: Pid) -> bool {
+    let Some(key) = &site.cluster.process(pid).unwrap().key else { return false };
+    site.cluster.rafts().any(|(_, raft)| raft.log().membership().revoked.contains(key))
 }
 
 /// Returns whether running servers are a quorum, whichever of the steps that are under way get committed.

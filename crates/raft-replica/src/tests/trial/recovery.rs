@@ -2,7 +2,7 @@
 
 use super::health::{Verdict, require};
 use super::probe::Probes;
-use super::promises::LIMIT;
+use super::promises::Deadline;
 use super::*;
 use crate::consensus::Log;
 use crate::membership::{Address, Servers};
@@ -13,7 +13,7 @@ const VISIT: u32 = 6;
 /// Waits until the cluster works, and passes a further check.
 pub(super) fn await_recovery(site: &mut Site, check: fn(&mut Site) -> Verdict) {
     let settings = site.cluster.settings.clone();
-    let end = site.cluster.now() + settings.election_timeouts(LIMIT);
+    let mut deadline = Deadline::new(site);
     let mut next_visit = site.cluster.now() + settings.election_timeouts(VISIT);
     let mut probes = Probes::default();
     loop {
@@ -32,7 +32,10 @@ pub(super) fn await_recovery(site: &mut Site, check: fn(&mut Site) -> Verdict) {
             return;
         };
         let cluster = &site.cluster;
-        assert!(cluster.now() < end, "the cluster does not recover: {complaint}\n{cluster:#?}");
+        assert!(
+            !deadline.has_passed(site),
+            "the cluster does not recover: {complaint}\n{cluster:#?}"
+        );
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct Site {
     pub record: Record,
     /// The offset of a correct clock.
     pub epoch: Duration,
+    /// The commands that a client submitted as one long backlog.
+    pub backlog: Vec<Ticket>,
     /// The operator forgets `join_only` for this server. If all servers of a file were empty and lacked that option,
     /// they would rightly bootstrap a cluster.
     careless: Pid,
@@ -227,7 +229,7 @@ impl Site {
                 interceptor.intercept(cluster, pid, packets);
             }
         }));
-        Self { cluster, checks, interceptor, record, epoch, careless }
+        Self { cluster, checks, interceptor, record, epoch, backlog: Vec::new(), careless }
     }
 
     /// Returns the last committed membership.
