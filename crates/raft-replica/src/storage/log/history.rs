@@ -85,7 +85,7 @@ impl<F: Files> History<F> {
             next_segment = Some(segment + 1);
             let mut offset = segment::START;
             while let Some(batch) = batch::read(&file, offset, self.files.member)? {
-                // A read ends at a missing segment. The next read can begin here only after the earlier end of the log.
+                // A read stops at a missing segment, and `find` uses this one only for the entries after `before`.
                 let before = batch.header.last.index;
                 if follows_gap && before > end {
                     start = before.max(start);

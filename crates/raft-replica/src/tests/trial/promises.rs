@@ -23,9 +23,9 @@ pub(super) const LIMIT: u32 = 200;
 /// Some servers, with the start numbers of their processes.
 type Processes = BTreeMap<Pid, u64>;
 
-/// Passes after [`LIMIT`] election timeouts in which no command of the backlog was answered.
+/// A time limit of [`LIMIT`] election timeouts. It starts over whenever a command in [`Site::backlog`] is answered.
 ///
-/// A probe waits behind that backlog, and the smallest window lets only one command through in each round trip.
+/// A probe must wait behind those commands, and the smallest window lets only one of them through in each round trip.
 pub(super) struct Deadline {
     end: Duration,
     answered: usize,
@@ -201,7 +201,8 @@ fn is_sound(site: &Site, faults: &Faults, pid: Pid, raft: &Raft) -> bool {
         && server.apply_delay == APPLY_DELAY
 }
 
-/// Such a server may still be connected to a relay that is behind, but the others must drop its packets.
+/// Returns whether any log revokes the key of a server. A relay that is behind may still accept that key, but the
+/// others drop the packets that it forwards.
 fn uses_revoked_key(site: &Site, pid: Pid) -> bool {
     let Some(key) = &site.cluster.process(pid).unwrap().key else { return false };
     site.cluster.rafts().any(|(_, raft)| raft.log().membership().revoked.contains(key))
