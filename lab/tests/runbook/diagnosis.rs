@@ -73,7 +73,7 @@ fn status_names_a_cloned_server() {
 }
 
 /// Waits until server 1 names the cause.
-fn await_diagnosis(site: &Site, cause: &str) {
+pub fn await_diagnosis(site: &Site, cause: &str) {
     // The server may not have opened its socket yet.
     let status = || site.run("ctl 1 status 2>&1 || true");
     println!("{}", poll(cause, status, |status| status.contains(cause)));

@@ -50,6 +50,7 @@ fn only_a_restore_loses_answered_writes() {
 
         // Each script begins with the first of these. The next tests follow the others.
         trial.followed.extend(["Prepare", "Full disks", "Keys", "Scheduled backups"]);
+        trial.followed.insert("Return to the old key");
         trial.followed.extend(changes::HEADINGS);
         trial.followed.extend(upgrades::HEADINGS);
         // `Site` implements its own version of this one, for any program.
@@ -89,6 +90,26 @@ fn a_cluster_without_keys_can_get_them() {
         let mut trial = Trial::new(site);
         trial.check();
         trial.follow_and_check("Keys");
+        trial.follow_and_check("Rotate a key");
+    });
+}
+
+#[test]
+fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
+    Site::with(|site| {
+        let mut trial = Trial::new(site);
+        trial.follow_and_check("First start");
+        // Somebody else applies an older file while the rotation is under way.
+        site.run(
+            r#"ssh server-1 cp $config /tmp/older.json
+            ctl 1 member update 3 --add-key $(new_key 3) --config $config
+            share_config 1
+            ctl 1 reconfigure /tmp/older.json
+            use_new_key 3
+            ssh server-3 systemctl restart $name"#,
+        );
+        diagnosis::await_diagnosis(site, "their key is not listed");
+        trial.follow_and_check("Return to the old key");
         trial.follow_and_check("Rotate a key");
     });
 }
