@@ -99,7 +99,7 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
     Site::with(|site| {
         let mut trial = Trial::new(site);
         trial.follow_and_check("First start");
-        // Somebody else applies an older file while the rotation is under way.
+        // During the rotation, another operator reconfigures the cluster with an older file, which revokes the new key.
         site.run(
             r#"ssh server-1 cp $config /tmp/older.json
             ctl 1 member update 3 --add-key $(new_key 3) --config $config
@@ -109,7 +109,12 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
             ssh server-3 systemctl restart $name"#,
         );
         diagnosis::await_diagnosis(site, "their key is not listed");
-        trial.follow_and_check("Return to the old key");
+        // The recovery must work without a majority, because the cluster may need server 3 for one.
+        site.crash(2);
+        diagnosis::await_diagnosis(site, "no_quorum");
+        trial.follow("Return to the old key");
+        site.run("ssh server-2 systemctl start $name && await 2 ready");
+        trial.check();
         trial.follow_and_check("Rotate a key");
     });
 }
