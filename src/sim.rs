@@ -13,7 +13,7 @@
 //! settle within a bounded time and a bounded number of frames.
 //!
 //! Each run depends only on its seed. The tests print the seeds that fail. `SIMULATION_SEED=<seed>`
-//! runs a single seed and prints all its frames.
+//! runs a single seed, and `SIMULATION_TRACE=1` prints all its frames.
 
 mod audit;
 mod context;

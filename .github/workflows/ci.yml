@@ -4,15 +4,16 @@ on:
   push:
     branches: [main]
   pull_request:
-  # Finds out within a week if a new compiler breaks the build, or a dependency has a new advisory.
+  # Adds the slow checks, and finds out if a new compiler breaks the build, or a dependency has a new advisory.
   schedule:
-    - cron: "17 4 * * 1"
+    - cron: "17 4 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 env:
@@ -38,6 +39,20 @@ jobs:
         with:
           tool: mdbook@0.5
       - run: .ci/run
+
+  nightly:
+    name: Nightly (Linux)
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    container:
+      image: rust:1-bookworm
+      options: --privileged
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy
+      - run: .ci/nightly
 
   book:
     name: Publish the book
@@ -74,7 +89,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       # Only the feature `redb` needs a later Rust.
       - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing,zmq
-      # The gate builds only the libraries without libzmq.
+      # `.ci/nightly` builds only the libraries without libzmq.
       - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing
 
   cross:
@@ -128,13 +143,15 @@ jobs:
       - run: cargo test --locked --workspace
 
   windows:
-    name: Refuses to build (Windows)
+    name: Test the client (Windows)
     runs-on: windows-latest
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
-      - shell: bash
+      - run: cargo test --locked --package raft-service-client
+      - name: The servers refuse to build, and say why
+        shell: bash
         run: |
           if cargo check --locked --lib 2>errors; then exit 1; fi
           grep "does not build on Windows" errors

@@ -5,6 +5,7 @@
 //! - A [`Server`] is a process of `raft-kv` or of a service, which can be killed and restarted.
 //! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
 //! - [`http`] is a client for services that can also misbehave.
+//! - [`seeds`] selects and runs the seeds of the simulations.
 //! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
 //!
 //! Most functions panic instead of returning an error, because that fails the test. Dropping a value removes its
@@ -31,6 +32,7 @@ pub mod http;
 mod open_files;
 mod process;
 mod programs;
+pub mod seeds;
 mod server;
 mod site;
 #[cfg(target_os = "linux")]

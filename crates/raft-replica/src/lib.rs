@@ -127,10 +127,10 @@ pub use status::{
 
 /// Tests the example in the chapter on embedding a replica.
 #[cfg(doctest)]
-#[doc = include_str!("../tests/docs/embedding.md")]
+#[doc = include_str!("../../../docs/writing/embedding.md")]
 struct Embedding;
 
 /// Tests the example in the chapter on changing a service.
 #[cfg(doctest)]
-#[doc = include_str!("../tests/docs/changing.md")]
+#[doc = include_str!("../../../docs/writing/changing.md")]
 struct Changing;

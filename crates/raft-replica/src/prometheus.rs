@@ -192,7 +192,7 @@ mod tests {
 
     /// Returns the first cell of each row in the runbook's table of conditions.
     fn kinds_in_runbook() -> Vec<String> {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docs/conditions.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/conditions.md");
         let runbook = fs::read_to_string(path).unwrap();
         let (_, section) = runbook.split_once("\n## Conditions\n").unwrap();
         let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));

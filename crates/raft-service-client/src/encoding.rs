@@ -1,6 +1,5 @@
 //! The bodies of requests and responses.
 
-// This file is a link to that of `raft-replica`, so that both refuse the same values.
 mod fingerprint;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -77,6 +76,13 @@ mod tests {
         assert!(matches!(encode(&Some(serde_json::Value::Null)), Err(Error::Encode(_))));
         encode(&Some(Some(0))).unwrap();
         encode(&std::collections::HashSet::<u8>::from_iter(0..50)).unwrap();
+    }
+
+    #[test]
+    fn the_client_and_the_replica_refuse_the_same_values() {
+        let ours = include_str!("../../raft-replica/src/machine/codec/fingerprint.rs");
+        let theirs = include_str!("../../raft-replica/src/machine/codec/fingerprint.rs");
+        assert!(ours == theirs, "the two copies of fingerprint.rs differ");
     }
 
     #[test]

@@ -82,5 +82,5 @@ struct Readme;
 
 /// Compiles the example of the book.
 #[cfg(doctest)]
-#[doc = include_str!("../tests/docs/rust.md")]
+#[doc = include_str!("../../../docs/calling/rust.md")]
 struct Book;

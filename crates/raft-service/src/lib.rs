@@ -114,21 +114,21 @@ pub use worker::Worker;
 
 /// Tests the examples on the front page of the repository, which use all three layers.
 #[cfg(doctest)]
-#[doc = include_str!("../tests/docs/front-page.md")]
+#[doc = include_str!("../../../README.md")]
 struct FrontPage;
 
 /// Tests the examples in the book's chapters on writing a service.
 #[cfg(doctest)]
 mod book {
-    #[doc = include_str!("../tests/docs/state-machine.md")]
+    #[doc = include_str!("../../../docs/writing/state-machine.md")]
     struct StateMachine;
 
-    #[doc = include_str!("../tests/docs/service.md")]
+    #[doc = include_str!("../../../docs/writing/service.md")]
     struct Service;
 
-    #[doc = include_str!("../tests/docs/time.md")]
+    #[doc = include_str!("../../../docs/writing/time.md")]
     struct Time;
 
-    #[doc = include_str!("../tests/docs/testing.md")]
+    #[doc = include_str!("../../../docs/writing/testing.md")]
     struct Testing;
 }

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     /// The table of the metrics, and the alert rules.
-    const PAGE: &str = include_str!("../tests/docs/monitoring.md");
+    const PAGE: &str = include_str!("../../../docs/operating/monitoring.md");
 
     /// Returns a scrape with a series for each metric.
     fn scrape() -> String {
@@ -141,13 +141,14 @@ mod tests {
     fn the_book_and_the_dashboard_name_every_metric_and_no_others() {
         let scrape = scrape();
         assert_eq!(names(PAGE), names(&scrape));
-        assert_eq!(names(include_str!("../tests/docs/grafana.json")), names(&scrape));
+        assert_eq!(names(include_str!("../../../docs/grafana.json")), names(&scrape));
     }
 
     #[test]
     fn the_alert_rules_count_each_code_with_a_status_of_500_or_more() {
-        let rows =
-            include_str!("../tests/docs/http.md").lines().filter(|line| line.starts_with("| 5"));
+        let rows = include_str!("../../../docs/calling/http.md")
+            .lines()
+            .filter(|line| line.starts_with("| 5"));
         let documented =
             rows.filter_map(|row| row.split(" | ").nth(1)?.strip_prefix('`')?.strip_suffix('`'));
         let (_, rule) = PAGE.split_once("code=~\"").unwrap();

@@ -11,12 +11,7 @@
 //! | what must happen after them | `recovery`, `health`, `space`, `overload` |
 //! | further trials in some seeds | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories` |
 //!
-//! | variable | meaning |
-//! |---|---|
-//! | `SIMULATION_SEED` | the first seed |
-//! | `SIMULATION_SEEDS` | the number of seeds |
-//! | `SIMULATION_THREADS` | the number of threads; by default, one for each core |
-//! | `SIMULATION_TRACE` | if it is 1, prints all packets and the actions of the operator |
+//! [`harness::seeds`] lists the variables that select the seeds. The trace has all packets, and the actions of the operator.
 
 mod application;
 mod backups;
@@ -64,10 +59,10 @@ mod values;
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use fastrand::Rng;
+use harness::seeds::{is_traced, run_seeds, seed_count};
 use raft_cluster::Pid;
 
 use self::clients::Clients;
@@ -81,8 +76,8 @@ use self::safety::Safety;
 use self::site::{Checks, Site};
 use self::snapshots::check_restarts;
 use self::storm::Storm;
+use super::NameSeed;
 use super::journal::{Journal, Record};
-use super::{NameSeed, run_all, setting};
 use crate::consensus::Config;
 use crate::engine::Settings;
 use crate::id::{Index, MachineKind};
@@ -97,20 +92,12 @@ type Journals = Cluster<Journal<1>>;
 
 #[test]
 fn histories_are_linearizable() {
-    run_all(seeds(10), |seed| run(seed, MachineKind::InMemory));
+    run_seeds(seed_count(10), |seed| run(seed, MachineKind::InMemory));
 }
 
 #[test]
 fn histories_on_disk_are_linearizable() {
-    run_all(seeds(2), |seed| run(seed, MachineKind::OnDisk));
-}
-
-fn seeds(default_count: u64) -> Range<u64> {
-    let first = setting("SIMULATION_SEED");
-    let count =
-        setting("SIMULATION_SEEDS").unwrap_or(if first.is_some() { 1 } else { default_count });
-    let first = first.unwrap_or(0);
-    first..first + count
+    run_seeds(seed_count(2), |seed| run(seed, MachineKind::OnDisk));
 }
 
 fn run(seed: u64, machine: MachineKind) {
@@ -338,8 +325,7 @@ fn check_reports(site: &Site) {
 }
 
 fn trace(cluster: &Journals, line: fmt::Arguments) {
-    static IS_ON: LazyLock<bool> = LazyLock::new(|| setting("SIMULATION_TRACE") == Some(1));
-    if *IS_ON {
+    if is_traced() {
         println!("{:.6} {line}", cluster.now().as_secs_f64());
     }
 }

@@ -37,9 +37,9 @@ fn the_metrics_are_documented_and_on_the_dashboard() {
     }
     assert!(!exported.contains("raft_replica_sync_seconds_count 0"), "{exported}");
     assert!(!exported.contains("raft_replica_disk_bytes{content=\"log\"} 0"), "{exported}");
-    let documentation = include_str!("../docs/monitoring.md");
+    let documentation = include_str!("../../../../docs/operating/monitoring.md");
     assert_eq!(metrics(documentation), metrics(&exported));
-    assert_eq!(metrics(include_str!("../docs/grafana.json")), metrics(&exported));
+    assert_eq!(metrics(include_str!("../../../../docs/grafana.json")), metrics(&exported));
 }
 
 #[test]

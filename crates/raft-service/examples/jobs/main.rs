@@ -55,7 +55,7 @@ fn page(server: &Server<Queues>) -> Router {
         .route("/", get(Html(include_str!("page.html"))))
         .route(
             "/raft-service-client.mjs",
-            get((script.clone(), include_str!("raft-service-client.mjs"))),
+            get((script.clone(), include_str!("../../../../clients/raft-service-client.mjs"))),
         )
         .route("/servers.mjs", get((script, format!("export default {urls};"))))
 }

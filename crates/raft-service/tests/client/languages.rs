@@ -17,7 +17,7 @@ tests!([rust, python, javascript]: the_service_explains_its_refusals);
 fn the_example_in_the_book_works(language: Language) {
     let site = Site::with_clients(1);
     let [server] = site.start_service(example("bookings"), [1], &[]);
-    let page = include_str!("../docs/python-and-javascript.md");
+    let page = include_str!("../../../../docs/calling/python-and-javascript.md");
     let fence = if language == Language::Python { "```python\n" } else { "```js\n" };
     let (_, from_code) = page.split_once(fence).unwrap();
     let (code, _) = from_code.split_once("```").unwrap();

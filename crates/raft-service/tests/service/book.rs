@@ -10,9 +10,9 @@ struct Sources(BTreeMap<&'static str, String>);
 
 #[test]
 fn the_code_blocks_of_each_page_add_up_to_its_tested_program() {
-    assert_adds_up(include_str!("../docs/tutorial.md"), "tutorial");
-    assert_adds_up(include_str!("../docs/feeds.md"), "recipes/shop");
-    assert_adds_up(include_str!("../docs/on-disk.md"), "recipes/invoices");
+    assert_adds_up(include_str!("../../../../docs/start/tutorial.md"), "tutorial");
+    assert_adds_up(include_str!("../../../../docs/writing/feeds.md"), "recipes/shop");
+    assert_adds_up(include_str!("../../../../docs/writing/on-disk.md"), "recipes/invoices");
 }
 
 fn assert_adds_up(page: &'static str, program: &str) {

@@ -3,7 +3,7 @@
 //! Each connection pipelines random requests, with and without a token, `Expect` and chunks. Its client either reads the
 //! responses, or misbehaves and keeps the connection open until the end of the test.
 //!
-//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number. The gate runs more of them than `cargo test`.
+//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number. `.ci/nightly` runs more of them than `cargo test`.
 
 use std::time::Duration;
 use std::{env, thread};

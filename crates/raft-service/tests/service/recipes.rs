@@ -1,6 +1,6 @@
 //! The book's recipes for feeds and workers, through a full disk, a failover and a rewind.
 //!
-//! The tests with real servers are ignored, because they mount a small disk for each server. `.ci/run` runs them.
+//! The tests with real servers are ignored, because they mount a small disk for each server. `.ci/nightly` runs them.
 
 mod cluster;
 
@@ -100,7 +100,8 @@ fn the_reader_gets_each_order_once_or_starts_over() {
 
 /// Runs the Python code of the chapter on feeds.
 fn start_reader(cluster: &Cluster) -> Process {
-    let (_, from_code) = include_str!("../docs/feeds.md").split_once("```python\n").unwrap();
+    let (_, from_code) =
+        include_str!("../../../../docs/writing/feeds.md").split_once("```python\n").unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
     let urls = json!(cluster.urls());
     let script = format!(

@@ -3,7 +3,8 @@
 //! Their encodings would not do, because MessagePack drops each `Some`, and a `HashMap` or a `HashSet` iterates in
 //! another order after it is decoded.
 //!
-//! `raft-service-client` links to this file, so it must use nothing else of its crate.
+//! `raft-replica` and `raft-service-client` each have a copy of this file, so it must use nothing else of its crate. A test
+//! of the client checks that the copies are equal.
 
 use rmp_serde::encode::Error;
 use serde::ser::{

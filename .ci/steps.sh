@@ -1,0 +1,26 @@
+# What `.ci/run` and `.ci/nightly` share. They read this file in the root of the repository.
+
+# All steps use one target folder and the profile of the tests, so that libzmq is compiled once.
+export CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
+
+# Installs a Debian package if its command or file is missing.
+need() {
+    if command -v "$1" >/dev/null || [ -e "$1" ]; then return; fi
+    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+        echo "$1 is missing. Install it: on Debian it is in the package $2." >&2
+        exit 1
+    fi
+    apt-get update -qq </dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" </dev/null >/dev/null
+}
+
+# Prints for how long the script has been running, as minutes and seconds.
+elapsed() {
+    printf '%d:%02d' $((SECONDS / 60)) $((SECONDS % 60))
+}
+
+# Announces a command, and runs it without standard input.
+step() {
+    printf '\n== [%s] %s\n' "$(elapsed)" "$*"
+    "$@" </dev/null
+}

@@ -1,1 +1,0 @@
-../../../../clients/raft-service-client.mjs
