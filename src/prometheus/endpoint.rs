@@ -286,6 +286,8 @@ mod tests {
     }
 
     fn send(address: SocketAddr, request: &str) -> TcpStream {
+        // Together, the floods of these tests exceed the 256 files with which macOS begins.
+        harness::raise_open_file_limit();
         let mut connection = TcpStream::connect(address).unwrap();
         connection.write_all(request.as_bytes()).unwrap();
         connection

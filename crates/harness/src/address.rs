@@ -18,7 +18,7 @@ pub fn loopback_host() -> Ipv4Addr {
 pub fn free_address() -> SocketAddr {
     // The system assigns only higher ports by itself.
     static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
-    crate::open_files::raise_limit();
+    crate::raise_open_file_limit();
     // Another program may hold a port on all addresses.
     for _ in 0..1_000 {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);

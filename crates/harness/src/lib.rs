@@ -43,6 +43,7 @@ pub use rustix::process::Signal;
 
 pub use self::address::{free_address, loopback_host};
 pub use self::blocked::BlockedOutput;
+pub use self::open_files::raise_open_file_limit;
 pub use self::process::{Finished, Lines, Process, status_field};
 pub use self::programs::{command, example, in_shell};
 pub use self::server::Server;

@@ -28,7 +28,7 @@ pub struct Site(TempDir);
 impl Site {
     /// Creates a directory without a configuration.
     pub fn empty() -> Self {
-        crate::open_files::raise_limit();
+        crate::raise_open_file_limit();
         Self(tempfile::tempdir().unwrap())
     }
 

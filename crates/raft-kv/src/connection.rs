@@ -198,7 +198,7 @@ impl<'a> Connection<'a> {
         if command.has_cost() {
             return self.submit_costly(command);
         }
-        let submitted = InFlight::submit(Proposal::Small(command), self.replica);
+        let submitted = InFlight::submit(&Proposal::Small(command), self.replica);
         // If the replica is busy, the next command can be accepted only after the earlier ones complete.
         let limit = if submitted.pending.is_ok() { MAX_IN_FLIGHT - 1 } else { 0 };
         self.in_flight.push_back(submitted);
@@ -208,7 +208,7 @@ impl<'a> Connection<'a> {
     /// Proposes a command as a small one, and then as a large one if necessary. No later request may overtake the
     /// second attempt, so this waits for the reply.
     fn submit_costly(&mut self, command: Command) -> io::Result<()> {
-        let small = InFlight::submit(Proposal::Small(command.clone()), self.replica);
+        let small = InFlight::submit(&Proposal::Small(command.clone()), self.replica);
         self.await_in_flight(0)?;
         let reply = small.wait(self.replica);
         if reply != Reply::Error(Error::TooCostly) {
@@ -217,7 +217,7 @@ impl<'a> Connection<'a> {
 
         self.flush()?;
         let reservation = self.output.reserve(Proposal::MAX_LARGE_BYTES);
-        let large = InFlight::submit(Proposal::Large(command), self.replica);
+        let large = InFlight::submit(&Proposal::Large(command), self.replica);
         self.output.push(large.wait(self.replica));
         self.output.flush_with(reservation)
     }
@@ -264,7 +264,7 @@ impl<'a> Connection<'a> {
 }
 
 impl InFlight {
-    fn submit(proposal: Proposal, replica: &Replica<Store>) -> Self {
+    fn submit(proposal: &Proposal, replica: &Replica<Store>) -> Self {
         Self { pending: replica.submit(proposal), deadline: Instant::now() + TIMEOUT }
     }
 

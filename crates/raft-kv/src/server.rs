@@ -53,7 +53,7 @@ pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
     let _reloader = passwords.as_ref().map(follow).transpose()?;
     let listener = listen(&addresses.clients, options)?;
     let replica = Arc::new(start_replica(replica)?);
-    let events = replica.events();
+    let events = replica.subscribe();
     let _endpoint = match &addresses.metrics {
         Some(address) => {
             let endpoint = prometheus::serve(address, &replica);

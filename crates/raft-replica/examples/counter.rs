@@ -47,7 +47,7 @@ fn execute(replica: &Replica<Counter>, line: &str) -> Result<u64, Box<dyn Error>
     if line.is_empty() {
         return Ok(replica.read(|counter| counter.0)?);
     }
-    Ok(replica.propose(line.parse()?)?)
+    Ok(replica.propose(&line.parse()?)?)
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn lock(replica: &Replica<Locks>, name: &str) -> Result<Token, Box<dyn Error>> {
     loop {
         replica.wait_for(Duration::MAX, |locks| (!locks.held.contains_key(name)).then_some(()))?;
         // Another waiter may be faster.
-        if let Some(token) = replica.propose(Command::Acquire(name.to_owned()))? {
+        if let Some(token) = replica.propose(&Command::Acquire(name.to_owned()))? {
             return Ok(token);
         }
     }
@@ -113,9 +113,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         let (verb, name) = line.split_once(' ').unwrap_or_default();
         let result = match (verb, tokens.get(name)) {
             ("lock", _) => Some(lock(&replica, name)?),
-            ("renew", Some(&token)) => replica.propose(Command::Renew(name.to_owned(), token))?,
+            ("renew", Some(&token)) => replica.propose(&Command::Renew(name.to_owned(), token))?,
             ("unlock", Some(&token)) => {
-                replica.propose(Command::Release(name.to_owned(), token))?
+                replica.propose(&Command::Release(name.to_owned(), token))?
             }
             _ => None,
         };

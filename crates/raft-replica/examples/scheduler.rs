@@ -107,9 +107,9 @@ fn work(replica: &Replica<Scheduler>) -> Result<(), ProposeError<Option<(TimerId
     let has_job = |scheduler: &Scheduler| (!scheduler.ready.is_empty()).then_some(());
     while replica.wait_for(Duration::MAX, has_job).is_ok() {
         // Another worker may be faster. Unlike `propose`, this waits through an outage of any length.
-        if let Some((claim, name)) = replica.submit(Command::Claim)?.wait(Duration::MAX)? {
+        if let Some((claim, name)) = replica.submit(&Command::Claim)?.wait(Duration::MAX)? {
             println!("Running {name}.");
-            replica.submit(Command::Finish(claim))?.wait(Duration::MAX)?;
+            replica.submit(&Command::Finish(claim))?.wait(Duration::MAX)?;
         }
     }
     Ok(())
@@ -152,7 +152,7 @@ fn submit(replica: &Replica<Scheduler>, line: &str) -> Result<(), Box<dyn Error>
     let name = words.first().ok_or("the job is missing")?.to_string();
     let every_seconds = words.get(1).map(|word| word.parse()).transpose()?;
     println!("Request: {id} {}", words.join(" "));
-    replica.propose_once(id, Command::Submit(Job { name, every_seconds }))?;
+    replica.propose_once(id, &Command::Submit(Job { name, every_seconds }))?;
     Ok(())
 }
 

@@ -89,7 +89,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("Type `KEY=VALUE`.");
     for line in io::stdin().lines() {
         if let Some((key, value)) = line?.split_once('=') {
-            replica.propose(Set { key: key.to_owned(), value: value.to_owned() })?;
+            replica.propose(&Set { key: key.to_owned(), value: value.to_owned() })?;
         } else {
             println!("The `=` is missing.");
         }

@@ -23,7 +23,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! To undo a mistake, find it with [`commands`], and restore the log [before](RestoreOptions::before) it.
+//! To undo a mistake, find it with `raftctl log`, and restore the log [before](RestoreOptions::before) it.
+
+// The hidden items of this module exist for `raftctl`. They are not part of the API, and may change in any version.
 
 mod base;
 mod commands;
@@ -48,9 +50,11 @@ use std::path::Path;
 
 use raft_cluster::{Config, Pid};
 
+#[doc(hidden)]
 pub use self::commands::{LoggedCommand, LoggedCommands};
 pub use self::error::BackupError;
 #[cfg(feature = "redb")]
+#[doc(hidden)]
 pub use self::export::ExportInfo;
 pub(crate) use self::format::Reader;
 pub use self::info::{BackupInfo, BackupMember};
@@ -63,8 +67,11 @@ pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
 use crate::data_directory;
 pub use crate::id::MachineKind;
+#[doc(hidden)]
+pub use crate::machine::CommandOutcome;
+pub use crate::machine::Rehearsal;
 use crate::machine::RequestLimits;
-pub use crate::machine::{CommandOutcome, Rehearsal};
+#[doc(hidden)]
 pub use crate::storage::Compacted;
 use crate::storage::Directory;
 
@@ -96,6 +103,7 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 /// # Errors
 ///
 /// If the directory is in use or contains nothing readable, or if a write fails. Discard the output then.
+#[doc(hidden)]
 pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     let source = Source::stopped(locked.clone())?;
@@ -114,6 +122,7 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
 /// As for [`from_directory`]. Also if the base is [unreadable](BackupError::Base), comes from
 /// [another cluster](BackupError::OtherCluster), is [too old](BackupError::Gap) for the server's history, or is
 /// [newer](BackupError::BehindBase) than its log.
+#[doc(hidden)]
 pub fn from_directory_with_base(
     directory: &Path,
     base: impl Read,
@@ -130,6 +139,7 @@ pub fn from_directory_with_base(
 ///
 /// If the directory is in use, is empty or cannot be opened. [Corruption](BackupInfo::corruption) is not an error, even if the
 /// disk reports it as a read error.
+#[doc(hidden)]
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     Source::stopped(locked.clone())?.write(io::sink())
@@ -156,6 +166,7 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 ///
 /// If the directory is in use, is corrupt or contains no database, or if the disk is full. Neither an error nor a crash
 /// loses data. But until a compaction or a checkpoint succeeds, a start may then need to read the whole database.
+#[doc(hidden)]
 pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
     Ok(data_directory::compact(&Directory::open_existing(directory)?)?)
 }
@@ -195,6 +206,7 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 /// # Errors
 ///
 /// As for [`verify`], and if the temporary file cannot be written. The iterator returns the intact commands first, and then the error.
+#[doc(hidden)]
 pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
     LoggedCommands::new(from, RequestLimits::default())
 }
@@ -222,6 +234,7 @@ pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
 /// As for [`verify`], and if the backup has [no database](BackupError::NoDatabase) or the file cannot be
 /// [written](BackupError::Export). Discard the file then.
 #[cfg(feature = "redb")]
+#[doc(hidden)]
 pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupError> {
     export::export(from, to, RequestLimits::default())
 }

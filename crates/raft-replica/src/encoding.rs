@@ -57,9 +57,66 @@ pub(crate) mod shared {
     }
 }
 
+/// Encodes a field as MessagePack with the names of its own fields. Use it with `#[serde(with)]`.
+///
+/// Postcard identifies a field by its place, so any new field changes the format. With names, an older release skips the
+/// fields that it does not know, and a newer one fills those that are missing from their `#[serde(default)]`.
+pub(crate) mod with_names {
+    use serde::de::DeserializeOwned;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
+    /// Skipping an unknown field recurses, so a forged packet could otherwise overflow the stack.
+    const MAX_DEPTH: usize = 16;
+
+    pub(crate) fn serialize<T: Serialize, S: Serializer>(
+        value: &T,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let bytes = rmp_serde::to_vec_named(value).map_err(ser::Error::custom)?;
+        to.serialize_bytes(&bytes)
+    }
+
+    pub(crate) fn deserialize<'a, T: DeserializeOwned, D: Deserializer<'a>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        let bytes = <&[u8]>::deserialize(from)?;
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+        decoder.set_max_depth(MAX_DEPTH);
+        T::deserialize(&mut decoder).map_err(de::Error::custom)
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::status::ServerReport;
+
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(bound = "T: Serialize + DeserializeOwned")]
+    struct Named<T>(#[serde(with = "with_names")] T);
+
+    /// Decodes a report of a later release, which has a further field with this value.
+    fn report_with_new_field(value: &serde_json::Value) -> Result<ServerReport, Malformed> {
+        let report = json!({
+            "role": "Leader", "term": 2, "committed": 9, "durable": 9, "applied": 8, "conditions": [],
+            "a_new_field": value,
+        });
+        let buffer = postcard::to_stdvec(&Named(report)).unwrap();
+        let Named(report) = decode(&buffer.into())?;
+        Ok(report)
+    }
+
+    #[test]
+    fn a_report_with_an_unknown_field_is_decoded_unless_that_is_deeply_nested() {
+        let mut value = json!({"bytes": [1, 2]});
+        assert_eq!(report_with_new_field(&value).unwrap().term, 2);
+        for _ in 0..100 {
+            value = json!([value]);
+        }
+        assert_eq!(report_with_new_field(&value), Err(Malformed));
+    }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Value(u8, #[serde(with = "shared")] Bytes);

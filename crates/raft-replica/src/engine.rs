@@ -635,7 +635,7 @@ impl Engine {
         self.applying.handle_snapshot(&snapshot);
         self.output.log.push(LogJob::Compact(last));
         self.output.apply.push(ApplyJob::LoadSnapshot(snapshot));
-        self.output.events.push(Event::SnapshotReceived(last.index.0));
+        self.output.events.push(Event::SnapshotReceived(last.index.position()));
     }
 }
 

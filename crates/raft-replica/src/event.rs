@@ -4,9 +4,10 @@ use std::fmt;
 
 use raft_cluster::Pid;
 
+use crate::position::LogPosition;
 use crate::status::{Condition, list};
 
-/// Something that happened to a replica. [`Replica::events`](crate::Replica::events) returns a channel
+/// Something that happened to a replica. [`Replica::subscribe`](crate::Replica::subscribe) returns a channel
 /// of events.
 ///
 /// Each channel holds 1,024 events. If the application does not read it, later events are dropped.
@@ -17,10 +18,10 @@ pub enum Event {
     Leader(Option<Pid>),
     /// The cluster consists of these servers now. A new server is among them once it catches up and becomes a voter.
     Members(Vec<Pid>),
-    /// This server wrote a snapshot that contains all entries up to this index.
-    Snapshot(u64),
-    /// This server was far behind, and received a snapshot up to this index from the leader.
-    SnapshotReceived(u64),
+    /// This server wrote a snapshot that contains all entries up to this position.
+    Snapshot(LogPosition),
+    /// This server was far behind, and received a snapshot up to this position from the leader.
+    SnapshotReceived(LogPosition),
     /// A [condition](crate::Status::conditions) began. The server checks five times per second, so a very brief
     /// condition may cause no event. The condition `stopped` closes the channel instead of causing an event.
     ConditionRaised(Condition),
@@ -34,9 +35,11 @@ impl fmt::Display for Event {
             Self::Leader(Some(pid)) => write!(f, "server {pid} leads"),
             Self::Leader(None) => f.write_str("there is no leader"),
             Self::Members(pids) => write!(f, "the members are {}", list(pids)),
-            Self::Snapshot(index) => write!(f, "a snapshot contains all entries up to {index}"),
-            Self::SnapshotReceived(index) => {
-                write!(f, "the leader has sent a snapshot with all entries up to {index}")
+            Self::Snapshot(position) => {
+                write!(f, "a snapshot contains all entries up to {position}")
+            }
+            Self::SnapshotReceived(position) => {
+                write!(f, "the leader has sent a snapshot with all entries up to {position}")
             }
             Self::ConditionRaised(condition) => condition.fmt(f),
             Self::ConditionCleared(condition) => {

@@ -6,6 +6,8 @@ use std::ops::{Add, Sub};
 use postcard::fixint;
 use serde::{Deserialize, Serialize};
 
+use crate::position::LogPosition;
+
 /// The random id of a cluster.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -81,6 +83,7 @@ impl SnapshotId {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[non_exhaustive]
 pub enum MachineKind {
     /// A [`StateMachine`](crate::StateMachine).
     #[default]
@@ -123,6 +126,11 @@ impl Index {
         self + 1
     }
 
+    /// Returns this index as the public API shows it.
+    pub(crate) fn position(self) -> LogPosition {
+        LogPosition(self.0)
+    }
+
     pub(crate) fn checked_add(self, count: u64) -> Option<Self> {
         self.0.checked_add(count).map(Self)
     }
@@ -133,6 +141,12 @@ impl Index {
 
     pub(crate) fn saturating_sub(self, count: u64) -> Self {
         Self(self.0.saturating_sub(count))
+    }
+}
+
+impl From<LogPosition> for Index {
+    fn from(position: LogPosition) -> Self {
+        Self(position.0)
     }
 }
 

@@ -25,7 +25,7 @@
 //! # let directory = temporary.path().join("data");
 //! let config = Config::local(1); // a cluster of one, to try it
 //! let replica = Replica::start(&config, Pid::new(1), directory, Counter::default())?;
-//! assert_eq!(replica.propose(5)?, 5);
+//! assert_eq!(replica.propose(&5)?, 5);
 //! assert_eq!(replica.read(|counter| counter.0)?, 5);
 //! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
@@ -77,6 +77,7 @@ mod disk;
 mod encoding;
 mod engine;
 mod entry;
+mod error_debug;
 mod event;
 mod id;
 #[cfg(feature = "internals")]
@@ -84,6 +85,7 @@ mod id;
 pub mod internals;
 mod machine;
 mod membership;
+mod position;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;
 mod replica;
@@ -100,6 +102,7 @@ mod timestamp;
 
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
+pub use crossbeam_channel::{self, Receiver};
 #[cfg(feature = "redb")]
 pub use disk::{AnyTransaction, DiskFeed, DiskMachine, Encoded, OnDisk};
 pub use event::Event;
@@ -108,15 +111,18 @@ pub use machine::codec::strict;
 pub use machine::{
     Entry, EventId, Feed, Gone, InvalidEventId, Machine, Snapshot, State, StateMachine,
 };
+pub use position::LogPosition;
 pub use raft_cluster::{
-    Config, ConfigError, Idle, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
+    self, Config, ConfigError, Idle, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
 };
 /// The database of a [`DiskMachine`].
 #[cfg(feature = "redb")]
 pub use redb;
+#[doc(hidden)]
+pub use replica::admin;
 pub use replica::{
-    Builder, ExitReport, Pending, ProposeError, ReadError, Replica, StartError, TransferError,
-    admin,
+    Builder, ExitReport, Pending, PendingRead, ProposeError, ReadError, Replica, StartError,
+    TransferError,
 };
 pub use request_id::{InvalidRequestId, RequestId};
 pub use runtime::{SnapshotError, large_stack_thread};

@@ -229,6 +229,31 @@ pub trait StateMachine: State + Send + Sync + 'static {
 ///     }
 /// }
 /// ```
+///
+/// A type that is `Clone`, `Serialize` and `Deserialize` already implements this trait, so Rust refuses a second
+/// implementation. To choose the format of such a type, wrap it in a struct that does not derive all three, and make
+/// that struct your state machine:
+///
+/// ```
+/// use std::collections::BTreeMap;
+/// use std::io::{self, Read};
+///
+/// use raft_replica::{Snapshot, State};
+///
+/// struct StoredAsJson(BTreeMap<String, u64>);
+///
+/// impl State for StoredAsJson {
+///     fn snapshot(&self) -> Snapshot {
+///         let prices = self.0.clone();
+///         Snapshot::new(move |file| Ok(serde_json::to_writer(file, &prices)?))
+///     }
+///
+///     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
+///         self.0 = serde_json::from_reader(file)?;
+///         Ok(())
+///     }
+/// }
+/// ```
 #[diagnostic::on_unimplemented(
     note = "derive `Clone`, `Serialize` and `Deserialize` for `{Self}`, or implement `State`"
 )]
@@ -259,12 +284,14 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
     }
 }
 
-/// The position, time and random seed of a command in the log. All fields are the same on all servers.
+/// The index, time and random seed of a command. All fields are the same on all servers.
 ///
-/// For a unit test, make one with `Entry { index: 7, ..Entry::default() }`.
+/// Later versions may add fields. For a unit test, make an entry with [`new`](Self::new) or `default`.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Entry {
-    /// The position in the log. It grows with each entry, but not always by one.
+    /// The number of the entry. It grows with each entry, but not always by one. It is not a
+    /// [`LogPosition`](crate::LogPosition), which tells how far a server has got.
     ///
     /// In a cluster that [starts from a backup](crate::backup::restore), it jumps to the nanoseconds since 1970, so
     /// that it stays a valid [fencing token](crate::backup::restore#fencing-tokens) if the clocks of the restoring
@@ -301,9 +328,23 @@ pub struct Entry {
     pub version: u32,
 }
 
+impl Entry {
+    /// Returns an entry for a unit test. Its other fields are 0 until you set them:
+    ///
+    /// ```
+    /// use std::time::{Duration, UNIX_EPOCH};
+    ///
+    /// let mut entry = raft_replica::Entry::new(7, UNIX_EPOCH + Duration::from_secs(60));
+    /// entry.version = 2;
+    /// ```
+    pub fn new(index: u64, time: SystemTime) -> Self {
+        Self { index, time, seed: 0, tag: 0, version: 0 }
+    }
+}
+
 impl Default for Entry {
     fn default() -> Self {
-        Self { index: 0, time: SystemTime::UNIX_EPOCH, seed: 0, tag: 0, version: 0 }
+        Self::new(0, SystemTime::UNIX_EPOCH)
     }
 }
 

@@ -124,7 +124,7 @@ fn gauges(status: &Status, tolerance: usize, disk: Samples) -> Vec<Gauge> {
     let role =
         |role: Role| (vec![("role", role.to_string())], f64::from(u8::from(status.role == role)));
     let peers = status.peers.iter();
-    let durable = peers.map(|peer| (vec![("peer", peer.pid.to_string())], peer.durable as f64));
+    let durable = peers.map(|peer| (vec![("peer", peer.pid.to_string())], peer.durable.0 as f64));
     let free = status.free_bytes.map_or_else(Vec::new, one);
     let leader = status.leader.map_or(-1.0, |pid| f64::from(pid.as_u32()));
     vec![
@@ -132,9 +132,9 @@ fn gauges(status: &Status, tolerance: usize, disk: Samples) -> Vec<Gauge> {
         ("leader", "The pid of the leader, or -1.", vec![(Vec::new(), leader)]),
         ("failure_tolerance", "How many more voters may fail.", one(tolerance as u64)),
         ("term", "The number of the term. Each election begins one.", one(status.term)),
-        ("committed_index", "The last committed entry.", one(status.committed)),
-        ("applied_index", "The last applied entry.", one(status.applied)),
-        ("snapshot_index", "The last entry that the snapshot has.", one(status.snapshot)),
+        ("committed_index", "The last committed entry.", one(status.committed.0)),
+        ("applied_index", "The last applied entry.", one(status.applied.0)),
+        ("snapshot_index", "The last entry that the snapshot has.", one(status.snapshot.0)),
         ("peer_durable_index", "The last entry on the disk of a peer.", durable.collect()),
         ("pending_commands", "Commands that are not committed.", one(status.pending as u64)),
         conditions(&status.conditions),

@@ -5,6 +5,7 @@ mod builder;
 mod error;
 mod operator;
 mod pending;
+mod pending_read;
 mod start;
 
 use std::fmt;
@@ -25,6 +26,7 @@ use self::operator::Operator;
 #[cfg(feature = "testing")]
 pub(crate) use self::pending::into_result;
 pub use self::pending::{Pending, ProposeError};
+pub use self::pending_read::PendingRead;
 use self::start::BoxedRunning;
 pub(crate) use self::start::Running;
 use crate::backup::{BackupError, BackupInfo};
@@ -35,6 +37,7 @@ use crate::id::Index;
 use crate::machine::{
     Host, Machine, SpaceUse, assert_outside, encode_command, encode_item, encode_once,
 };
+use crate::position::LogPosition;
 use crate::request_id::RequestId;
 use crate::runtime::{Rejection, SnapshotError};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
@@ -68,12 +71,28 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]. After a timeout, the command is still in flight, so do not propose it again.
+    /// See [`ProposeError`]. Propose the command again only if the error says that it
+    /// [cannot have been applied](ProposeError::may_have_been_applied). After a timeout, for example, the command is still
+    /// in flight. This loop outlasts an overload:
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ProposeError, Replica, StateMachine};
+    /// # use std::{thread, time::Duration};
+    /// # fn example<M: StateMachine>(replica: &Replica<M>, command: M::Command) -> Result<(), ProposeError<M::Response>> {
+    /// let response = loop {
+    ///     match replica.propose(&command) {
+    ///         Err(ProposeError::Busy) => thread::sleep(Duration::from_millis(100)),
+    ///         result => break result?,
+    ///     }
+    /// };
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    pub fn propose(&self, command: M::Command) -> Result<M::Response, ProposeError<M::Response>> {
+    pub fn propose(&self, command: &M::Command) -> Result<M::Response, ProposeError<M::Response>> {
         self.submit(command)?.wait(self.running().timeout)
     }
 
@@ -84,8 +103,8 @@ impl<M: Machine> Replica<M> {
     /// # use raft_replica::{ProposeError, Replica, StateMachine};
     /// # use std::time::Duration;
     /// # fn example<M: StateMachine<Command = u64>>(replica: &Replica<M>) -> Result<(), ProposeError<M::Response>> {
-    /// let first = replica.submit(1)?;
-    /// let second = replica.submit(2)?;
+    /// let first = replica.submit(&1)?;
+    /// let second = replica.submit(&2)?;
     /// let responses = [first, second].map(|pending| pending.wait(Duration::from_secs(10)));
     /// # Ok(())
     /// # }
@@ -102,14 +121,13 @@ impl<M: Machine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn submit(
         &self,
-        command: M::Command,
+        command: &M::Command,
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
-        let space_use = SpaceUse::of::<M>(&command);
-        let command = encode_command::<M>(&command).map_err(ProposeError::invalid)?;
+        let space_use = SpaceUse::of::<M>(command);
+        let command = encode_command::<M>(command).map_err(ProposeError::invalid)?;
         self.enqueue(command, space_use)
     }
 
@@ -121,8 +139,8 @@ impl<M: Machine> Replica<M> {
     /// # fn example<M>(one: &Replica<M>, two: &Replica<M>) -> Result<(), Box<dyn std::error::Error>>
     /// # where M: StateMachine<Command = u64, Response = u64> {
     /// let id = RequestId::new(); // the client makes it, and sends it with each attempt
-    /// let first = one.propose_once(id, 5)?;
-    /// let second = two.propose_once(id, 5)?; // adds nothing
+    /// let first = one.propose_once(id, &5)?;
+    /// let second = two.propose_once(id, &5)?; // adds nothing
     /// assert_eq!(first, second);
     /// # Ok(())
     /// # }
@@ -143,9 +161,13 @@ impl<M: Machine> Replica<M> {
     /// # Errors
     ///
     /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired),
-    /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock). The check for
-    /// `Reused` compares a digest, which ignores the order within maps, sequences and tuples, and all fields that are
-    /// `None`. A retry may therefore pass through a version of the program that adds a field.
+    /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock).
+    ///
+    /// The check for `Reused` is lenient, because it must never refuse an honest retry, even one that passes through a
+    /// version of the program that adds a field. It compares a digest that ignores the order within maps, sequences and
+    /// tuples, and all values that are `None`. It therefore takes `Transfer(2, 1)` for a retry of `Transfer(1, 2)`, and
+    /// `Close(None)` for one of `Open(None)`. Under the same id, such a command is not applied, and gets the response of the
+    /// first one. So give each command its own id, and do not rely on this check.
     ///
     /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse`, `AlreadyApplied` and `Reused`. For
     /// example, a retry can get `NoSpace` although the first attempt was applied, so keep the id until you have a response.
@@ -156,7 +178,7 @@ impl<M: Machine> Replica<M> {
     pub fn propose_once(
         &self,
         id: RequestId,
-        command: M::Command,
+        command: &M::Command,
     ) -> Result<M::Response, ProposeError<M::Response>> {
         self.submit_once(id, command)?.wait(self.running().timeout)
     }
@@ -170,15 +192,14 @@ impl<M: Machine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn submit_once(
         &self,
         id: RequestId,
-        command: M::Command,
+        command: &M::Command,
     ) -> Result<Pending<M::Response>, ProposeError<M::Response>> {
         assert_outside();
-        let space_use = SpaceUse::of::<M>(&command);
-        let command = encode_once::<M>(None, id, &command).map_err(ProposeError::invalid)?;
+        let space_use = SpaceUse::of::<M>(command);
+        let command = encode_once::<M>(None, id, command).map_err(ProposeError::invalid)?;
         self.enqueue(command, space_use)
     }
 
@@ -199,20 +220,19 @@ impl<M: Machine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine calls this.
-    #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn submit_as<E: From<ProposeError<M::Response>>>(
         &self,
         owner: &str,
         id: Option<RequestId>,
-        command: M::Command,
+        command: &M::Command,
         check: impl FnOnce(&M::Command) -> Result<(), E>,
     ) -> Result<Pending<M::Response>, E> {
         assert_outside();
         let mut verdict = Ok(());
-        let batch = encode_item::<M>(Some(owner), id, &command, |decoded| verdict = check(decoded));
+        let batch = encode_item::<M>(Some(owner), id, command, |decoded| verdict = check(decoded));
         let batch = batch.map_err(ProposeError::invalid)?;
         verdict?;
-        Ok(self.enqueue(batch, SpaceUse::of::<M>(&command))?)
+        Ok(self.enqueue(batch, SpaceUse::of::<M>(command))?)
     }
 
     /// Returns the [time of the log](crate::Entry::time), after a linearizable read. It writes nothing to disk.
@@ -346,14 +366,14 @@ impl<M: Machine> Replica<M> {
         let left = || timeout.saturating_sub(begun.elapsed());
         self.catch_up(timeout)?;
         loop {
-            let index = self.applied_index();
+            let seen = self.applied_position();
             if let Some(found) = self.machine.read(left(), &mut find)? {
                 return Ok(found);
             }
             if left().is_zero() {
                 return Err(ReadError::TimedOut);
             }
-            self.changed_since(index).wait(left()).map_err(ProposeError::into_read_error)?;
+            self.changed_since(seen).wait(left())?;
         }
     }
 
@@ -383,16 +403,16 @@ impl<M: Machine> Replica<M> {
         &self,
         mut find: impl FnMut(&M::View) -> Option<R>,
     ) -> Result<R, ReadError> {
-        self.barrier().await.map_err(ProposeError::into_read_error)?;
+        self.barrier().await?;
         loop {
-            let index = self.applied_index();
-            if let Some(found) = self.machine.read(Duration::MAX, &mut find)? {
+            let seen = self.applied_position();
+            if let Some(found) = self.read_local(&mut find)? {
                 return Ok(found);
             }
-            let changed = self.changed_since(index);
+            let changed = self.changed_since(seen);
             // A slow closure would always find a new change, and never give its thread back.
             yield_now().await;
-            changed.await.map_err(ProposeError::into_read_error)?;
+            changed.await?;
         }
     }
 
@@ -400,19 +420,19 @@ impl<M: Machine> Replica<M> {
     /// every command that was answered before this call.
     ///
     /// ```no_run
-    /// # use raft_replica::{ProposeError, Replica, StateMachine};
-    /// # async fn example<M: StateMachine + Clone>(replica: &Replica<M>) -> Result<(), ProposeError<()>> {
+    /// # use raft_replica::{ReadError, Replica, StateMachine};
+    /// # async fn example<M: StateMachine + Clone>(replica: &Replica<M>) -> Result<(), ReadError> {
     /// replica.barrier().await?;
-    /// let state = replica.read_local(|state| state.clone());
+    /// let state = replica.read_local(|state| state.clone())?;
     /// # Ok(())
     /// # }
     /// ```
-    pub fn barrier(&self) -> Pending<()> {
-        Pending::new(self.running().shared.reads.submit())
+    pub fn barrier(&self) -> PendingRead {
+        PendingRead::new(self.running().shared.reads.submit())
     }
 
     fn catch_up(&self, timeout: Duration) -> Result<(), ReadError> {
-        self.barrier().wait(timeout).map_err(ProposeError::into_read_error)
+        self.barrier().wait(timeout)
     }
 
     /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the server is cut
@@ -420,54 +440,51 @@ impl<M: Machine> Replica<M> {
     /// leader. The call blocks while a machine in memory applies commands or loads a snapshot. For a machine on disk,
     /// the transaction may return errors once the server has stopped.
     ///
+    /// # Errors
+    ///
+    /// [`Stopped`](ReadError::Stopped) if `apply` or `restore` has failed halfway, because the state may be half changed.
+    ///
     /// # Panics
     ///
-    /// Panics if the state machine, or a closure that reads it, calls this. Also panics after `apply` or `restore`
-    /// fails halfway, as a poisoned lock does.
-    #[expect(clippy::expect_used, reason = "a half-changed state must not be read")]
-    pub fn read_local<R>(&self, read: impl FnOnce(&M::View) -> R) -> R {
-        self.machine
-            .read(Duration::MAX, read)
-            .expect("the state machine has failed; see the status")
+    /// Panics if the state machine, or a closure that reads it, calls this.
+    pub fn read_local<R>(&self, read: impl FnOnce(&M::View) -> R) -> Result<R, ReadError> {
+        Ok(self.machine.read(Duration::MAX, read)?)
     }
 
-    /// Returns the last entry that this server's copy has applied, without blocking. It never goes back within a
-    /// process.
+    /// Returns the position of the last entry that this server's copy has applied, without blocking. It never goes back
+    /// within a process.
     ///
-    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy with
-    /// this index reflects every command that was answered before the barrier, so requests can share the result of one
+    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy at
+    /// this position reflects every command that was answered before the barrier, so requests can share the result of one
     /// read.
-    ///
-    /// This is a position in the log, as in the [`status`](Self::status). It differs from
-    /// [`Entry::index`](crate::Entry::index) in a cluster that was started from a backup.
-    pub fn applied_index(&self) -> u64 {
-        self.running().shared.changes.applied().0
+    pub fn applied_position(&self) -> LogPosition {
+        self.running().shared.changes.applied().position()
     }
 
-    /// Waits until this server's copy has applied an entry after an [`applied_index`](Self::applied_index). The result
+    /// Waits until this server's copy has applied an entry after an [`applied_position`](Self::applied_position). The result
     /// may also be ready without such an entry, and an entry need not change the state.
     ///
     /// [`wait_for`](Self::wait_for) is built from this, and the same pauses apply. Use it to share one read between many
     /// watchers, or to choose the thread that reads. The result is an error if the server stops or has diverged.
     ///
     /// ```no_run
-    /// # use raft_replica::{ProposeError, Replica, StateMachine};
-    /// # async fn example<M: StateMachine + ToString>(replica: &Replica<M>) -> Result<(), ProposeError<()>> {
+    /// # use raft_replica::{ReadError, Replica, StateMachine};
+    /// # async fn example<M: StateMachine + ToString>(replica: &Replica<M>) -> Result<(), ReadError> {
     /// loop {
-    ///     let index = replica.applied_index(); // before the read, so that no change is missed
-    ///     let text = replica.read_local(|state| state.to_string());
+    ///     let seen = replica.applied_position(); // before the read, so that no change is missed
+    ///     let text = replica.read_local(|state| state.to_string())?;
     ///     println!("{text}");
-    ///     replica.changed_since(index).await?;
+    ///     replica.changed_since(seen).await?;
     /// }
     /// # }
     /// ```
-    pub fn changed_since(&self, index: u64) -> Pending<()> {
-        Pending::new(self.running().shared.changes.since(Index(index)))
+    pub fn changed_since(&self, position: LogPosition) -> PendingRead {
+        PendingRead::new(self.running().shared.changes.since(Index::from(position)))
     }
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
     ///
-    /// The new leader hands over again if another voter is healthieror has a higher
+    /// The new leader hands over again if another voter is healthier or has a higher
     /// [priority](Builder::leader_priority).
     ///
     /// # Errors
@@ -532,14 +549,14 @@ impl<M: Machine> Replica<M> {
         self.running().shared.backup(to, self.running().timeout)
     }
 
-    /// Takes a snapshot of this server now, and returns the index of its last entry. This needs no leader.
+    /// Takes a snapshot of this server now, and returns the position of its last entry. This needs no leader.
     ///
     /// Servers take snapshots by themselves. An extra one shortens the next restart.
     ///
     /// # Errors
     ///
     /// If the snapshot fails, or takes longer than the [timeout](Builder::timeout).
-    pub fn snapshot(&self) -> Result<u64, SnapshotError> {
+    pub fn snapshot(&self) -> Result<LogPosition, SnapshotError> {
         assert_outside();
         self.running().shared.control.snapshot(self.running().timeout)
     }
@@ -601,18 +618,20 @@ impl<M: Machine> Replica<M> {
         (*self.running).borrow()
     }
 
-    /// Returns a new channel of events. It begins with the current leader, members and conditions. It ends
+    /// Returns a new channel of events. Each call subscribes anew, and each subscriber gets its own copy of every event.
+    ///
+    /// The channel begins with the current leader, members and conditions. It ends
     /// when the server stops for any reason. [`status`](Self::status) then says why.
     ///
     /// ```no_run
     /// # fn example<M: raft_replica::StateMachine>(replica: &raft_replica::Replica<M>) {
-    /// for event in replica.events() {
+    /// for event in replica.subscribe() {
     ///     println!("{event}");
     /// }
     /// eprintln!("{}", replica.status()); // such as "stopped: the log cannot be written: ..."
     /// # }
     /// ```
-    pub fn events(&self) -> Receiver<Event> {
+    pub fn subscribe(&self) -> Receiver<Event> {
         self.running().shared.events.subscribe()
     }
 

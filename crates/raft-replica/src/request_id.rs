@@ -35,7 +35,7 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 pub struct RequestId(Uuid);
 
 /// A text or a UUID is not a [`RequestId`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a request id must be a version 7 UUID, such as 017f22e2-79b0-7cc3-98c4-dc0c0c07398f")]
 #[non_exhaustive]
 pub struct InvalidRequestId;

@@ -17,6 +17,7 @@ pub use self::cluster::{CheckError, ClusterStatus, ServerReport, ServerStatus};
 pub use self::condition::{Condition, Severity};
 pub use self::kind::ConditionKind;
 pub use self::plan::{Plan, ReconfigureError, Step};
+use crate::position::LogPosition;
 
 /// The state of a replica. [`Replica::status`](crate::Replica::status) returns it.
 ///
@@ -30,12 +31,12 @@ pub struct Status {
     pub leader: Option<Pid>,
     /// The number of the current term. Each election begins a new one.
     pub term: u64,
-    /// The index of the last committed entry that this server knows.
-    pub committed: u64,
-    /// The index of the last applied entry.
-    pub applied: u64,
-    /// The latest snapshot of this server contains all entries up to this index.
-    pub snapshot: u64,
+    /// The position of the last committed entry that this server knows.
+    pub committed: LogPosition,
+    /// The position of the last applied entry.
+    pub applied: LogPosition,
+    /// The latest snapshot of this server contains all entries up to this position.
+    pub snapshot: LogPosition,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
     /// The approximate free space on the disk of the data directory in bytes, if its file system
@@ -85,8 +86,8 @@ pub struct MemberStatus {
 pub struct PeerStatus {
     /// The other server.
     pub pid: Pid,
-    /// All entries up to this index are on the server's disk.
-    pub durable: u64,
+    /// All entries up to this position are on the server's disk.
+    pub durable: LogPosition,
     /// The time since the server last answered.
     pub since_last_contact: Duration,
     /// Whether the server needs a snapshot, because the log no longer contains the entries that it lacks.
@@ -109,9 +110,9 @@ impl Status {
             role,
             leader: None,
             term: 0,
-            committed: 0,
-            applied: 0,
-            snapshot: 0,
+            committed: LogPosition::default(),
+            applied: LogPosition::default(),
+            snapshot: LogPosition::default(),
             pending: 0,
             free_bytes: None,
             peers: Vec::new(),

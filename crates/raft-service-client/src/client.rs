@@ -89,7 +89,7 @@ pub struct Builder<Command, Response, Query, Answer> {
 }
 
 /// The error of [`Client::new`] and [`Builder::build`].
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// The list of urls is empty.

@@ -7,17 +7,19 @@ use serde::Deserialize;
 /// Why a call failed.
 ///
 /// For a command, this is only the cause. [`ProposeError`](crate::ProposeError) says whether it may have been applied.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// No server returned a result within the [timeout](crate::Builder::timeout). A later call may succeed.
     #[error("no server has given a result in time{}", list(.failures))]
+    #[non_exhaustive]
     TimedOut {
         /// The last failure at each address that the client tried, and each name that it could not resolve.
         failures: Vec<Failure>,
     },
     /// The client refused the certificates of all servers, for example because they expired or name another host.
     #[error("no server has a certificate that this client accepts{}", list(.failures))]
+    #[non_exhaustive]
     Untrusted {
         /// Lists each address, with the reason why its certificate was refused.
         failures: Vec<Failure>,
@@ -34,7 +36,7 @@ pub enum Error {
 }
 
 /// An error response of the service (RFC 9457). `docs/calling/http.md` in the repository lists them.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[error("{detail} (status {status}, code {code})")]
 #[non_exhaustive]
 pub struct Problem {

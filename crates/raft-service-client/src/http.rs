@@ -1,5 +1,6 @@
 //! The real network and clocks: HTTP/1.1 with `ureq`.
 
+mod certificate;
 mod lookups;
 mod pools;
 #[cfg(test)]
@@ -142,13 +143,12 @@ impl Transport for Http {
             // A firewall may have forgotten all connections to this address, and each would cost another timeout.
             self.pools.discard(address);
         }
-        let reason = error.to_string();
         let reply = if body.was_read {
-            Reply::Lost(reason)
-        } else if is_about_certificate(&error) {
+            Reply::Lost(error.to_string())
+        } else if let Some(reason) = certificate::explain_refusal(&error) {
             Reply::Untrusted(reason)
         } else {
-            Reply::NotSent(reason)
+            Reply::NotSent(error.to_string())
         };
         Attempt { reply, timing }
     }
@@ -184,15 +184,6 @@ impl Read for OneShotBody<'_> {
         self.was_read = true;
         self.unread.read(buffer)
     }
-}
-
-fn is_about_certificate(error: &ureq::Error) -> bool {
-    let cause = match error {
-        ureq::Error::Rustls(cause) => Some(cause),
-        ureq::Error::Io(error) => error.get_ref().and_then(|cause| cause.downcast_ref()),
-        _ => None,
-    };
-    matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// Returns the type of the request's body, and of a successful response.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use uuid::{NoContext, Timestamp, Uuid, Version};
+use uuid::{NoContext, Timestamp, Uuid, Variant, Version};
 
 /// Identifies a command. The service applies at most one command with this id.
 ///
@@ -22,7 +22,7 @@ use uuid::{NoContext, Timestamp, Uuid, Version};
 pub struct RequestId(Uuid);
 
 /// The value is not a UUIDv7.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a request id must be a UUIDv7, such as 019b7851-5a00-7cc3-98c4-dc0c0c07398f")]
 #[non_exhaustive]
 pub struct InvalidRequestId;
@@ -45,8 +45,9 @@ impl TryFrom<Uuid> for RequestId {
     type Error = InvalidRequestId;
 
     fn try_from(uuid: Uuid) -> Result<Self, InvalidRequestId> {
-        match uuid.get_version() {
-            Some(Version::SortRand) => Ok(Self(uuid)),
+        // The service applies the same rule.
+        match (uuid.get_variant(), uuid.get_version()) {
+            (Variant::RFC4122, Some(Version::SortRand)) => Ok(Self(uuid)),
             _ => Err(InvalidRequestId),
         }
     }

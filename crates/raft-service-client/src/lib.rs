@@ -59,6 +59,7 @@ mod client;
 mod clock;
 mod encoding;
 mod error;
+mod error_debug;
 mod http;
 mod id;
 mod proposal;

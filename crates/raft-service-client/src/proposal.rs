@@ -4,8 +4,8 @@ use crate::error::Error;
 use crate::id::RequestId;
 use crate::transport::Reply;
 
-/// Why there is no response to a command.
-#[derive(Debug, thiserror::Error)]
+/// Why there is no response to a command. A command was either not applied or may have been, so there will be no third variant.
+#[derive(thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, so it is safe to propose it again. This assumes that no proxy repeats requests by
     /// itself.
@@ -17,12 +17,20 @@ pub enum ProposeError {
     /// permanent, such as an expired id or a response that the service lost. In that case, only a query can show
     /// whether the command was applied.
     #[error("the command with the id {id} may have been applied")]
+    #[non_exhaustive]
     Unknown {
         /// The id of the command.
         id: RequestId,
         /// Why the client gave up.
         source: Error,
     },
+}
+
+impl ProposeError {
+    /// Returns whether the command may have been applied, or may still be. If not, it is safe to propose it again.
+    pub fn may_have_been_applied(&self) -> bool {
+        matches!(self, Self::Unknown { .. })
+    }
 }
 
 /// All attempts with one id. Once an id is assigned to a command, only this type creates its errors.

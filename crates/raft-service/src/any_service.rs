@@ -10,30 +10,43 @@ use crate::service::Service;
 
 /// A service of either kind: each [`Service`], and with the feature `redb` the `OnDisk` of each `DiskService`.
 ///
-/// You cannot implement this trait. Use it as a bound, for code that works with both kinds.
+/// You cannot implement this trait. Use it as a bound, for code that works with both kinds:
+///
+/// ```
+/// use raft_service::AnyService;
+///
+/// fn parse_query<S: AnyService>(json: &str) -> serde_json::Result<S::Query> {
+///     serde_json::from_str(json)
+/// }
+/// ```
 #[expect(private_bounds, reason = "this seals the trait")]
-pub trait AnyService: Machine + Methods {}
+pub trait AnyService:
+    Machine + Methods<<Self as AnyService>::Query, <Self as AnyService>::Answer>
+{
+    /// The service's [`Query`](Service::Query).
+    type Query: Serialize + DeserializeOwned;
+
+    /// The service's [`Answer`](Service::Answer).
+    type Answer: Serialize;
+}
 
 /// Calls the methods that the user implements.
-pub(crate) trait Methods: Machine {
-    type Query: Serialize + DeserializeOwned;
-    type Answer: Serialize;
-
-    fn query(view: &Self::View, query: &Self::Query) -> Result<Self::Answer, Failure>;
+pub(crate) trait Methods<Query, Answer>: Machine {
+    fn query(view: &Self::View, query: &Query) -> Result<Answer, Failure>;
 
     fn check(command: &Self::Command) -> Result<(), String>;
 
     fn may_propose(caller: &Caller, command: &Self::Command) -> bool;
 
-    fn may_query(caller: &Caller, query: &Self::Query) -> bool;
+    fn may_query(caller: &Caller, query: &Query) -> bool;
 }
 
-impl<S: Service> AnyService for S {}
-
-impl<S: Service> Methods for S {
+impl<S: Service> AnyService for S {
     type Query = S::Query;
     type Answer = S::Answer;
+}
 
+impl<S: Service> Methods<S::Query, S::Answer> for S {
     fn query(state: &S, query: &S::Query) -> Result<S::Answer, Failure> {
         Ok(Service::query(state, query))
     }
@@ -61,12 +74,12 @@ mod on_disk {
     use crate::disk_service::DiskService;
     use crate::failure::{Code, Failure};
 
-    impl<D: DiskService> AnyService for OnDisk<D> {}
-
-    impl<D: DiskService> Methods for OnDisk<D> {
+    impl<D: DiskService> AnyService for OnDisk<D> {
         type Query = D::Query;
         type Answer = D::Answer;
+    }
 
+    impl<D: DiskService> Methods<D::Query, D::Answer> for OnDisk<D> {
         fn query(tx: &ReadTransaction, query: &D::Query) -> Result<D::Answer, Failure> {
             D::query(tx, query).map_err(|error| {
                 // The error can name a file, so it goes only to the log.

@@ -8,7 +8,10 @@ use std::time::SystemTime;
 
 use crossbeam_channel::Receiver;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{CheckError, Event, ExitReport, Pending, ProposeError, Replica, RequestId};
+use raft_replica::{
+    CheckError, Event, ExitReport, LogPosition, Pending, PendingRead, ProposeError, Replica,
+    RequestId,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::field;
@@ -45,16 +48,16 @@ pub(crate) trait Backend: Send + Sync {
 
     fn is_live(&self) -> bool;
 
-    fn barrier(&self) -> Pending<()>;
+    fn barrier(&self) -> PendingRead;
 
-    fn applied_index(&self) -> u64;
+    fn applied_position(&self) -> LogPosition;
 
-    fn changed_since(&self, index: u64) -> Pending<()>;
+    fn changed_since(&self, position: LogPosition) -> PendingRead;
 
     /// Returns this server's estimate, which is current after a command or a barrier.
     fn cluster_time(&self) -> SystemTime;
 
-    fn events(&self) -> Receiver<Event>;
+    fn subscribe(&self) -> Receiver<Event>;
 
     fn register_metrics(&self, registry: &mut Registry);
 
@@ -109,7 +112,7 @@ impl<S: AnyService> Backend for Replica<S> {
     ) -> Result<Submitted, Failure> {
         let pending = catch_panic(|| {
             let owner = caller.name().unwrap_or_default();
-            self.submit_as(owner, id, command.decode()?, |command| judge::<S>(caller, command))
+            self.submit_as(owner, id, &command.decode()?, |command| judge::<S>(caller, command))
         })?;
         let origin = Origin { caller: caller.clone(), id };
         Ok(Box::pin(encode_response(pending, command.format, origin)))
@@ -135,24 +138,24 @@ impl<S: AnyService> Backend for Replica<S> {
         self.is_live()
     }
 
-    fn barrier(&self) -> Pending<()> {
+    fn barrier(&self) -> PendingRead {
         self.barrier()
     }
 
-    fn applied_index(&self) -> u64 {
-        self.applied_index()
+    fn applied_position(&self) -> LogPosition {
+        self.applied_position()
     }
 
-    fn changed_since(&self, index: u64) -> Pending<()> {
-        self.changed_since(index)
+    fn changed_since(&self, position: LogPosition) -> PendingRead {
+        self.changed_since(position)
     }
 
     fn cluster_time(&self) -> SystemTime {
         self.cluster_time_local()
     }
 
-    fn events(&self) -> Receiver<Event> {
-        self.events()
+    fn subscribe(&self) -> Receiver<Event> {
+        self.subscribe()
     }
 
     fn register_metrics(&self, registry: &mut Registry) {
@@ -188,11 +191,9 @@ fn run_query<S: AnyService>(
     query: &S::Query,
     format: Format,
 ) -> Result<Evaluation, Failure> {
-    let read = || replica.read_local(|view| catch_panic(|| S::query(view, query)));
-    // `read_local` itself panics after a panic in `apply`. This query is not to blame in that case.
-    let Ok(answer) = panic::catch_unwind(AssertUnwindSafe(read)) else {
-        return Err(Failure::stopping());
-    };
+    let read = replica.read_local(|view| catch_panic(|| S::query(view, query)));
+    // The read fails only after a failure in `apply`, for which this query is not to blame.
+    let answer = read.map_err(|_| Failure::stopping())?;
     encode_answer(&answer?, format)
 }
 

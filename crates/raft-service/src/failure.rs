@@ -80,22 +80,23 @@ impl Failure {
 
 impl<R> From<ProposeError<R>> for Failure {
     fn from(error: ProposeError<R>) -> Self {
-        let (code, applied) = match &error {
-            ProposeError::Busy => (Code::Busy, Applied::No),
-            ProposeError::NoSpace => (Code::NoSpace, Applied::No),
-            ProposeError::Diverged => (Code::Unavailable, Applied::No),
-            ProposeError::TooLarge { .. } => (Code::TooLarge, Applied::No),
-            ProposeError::InvalidCommand(_) => (Code::Malformed, Applied::No),
-            ProposeError::NotUpgraded(_) => (Code::NotUpgraded, Applied::No),
-            ProposeError::Reused => (Code::Reused, Applied::No),
-            ProposeError::InvalidResponse(_) => (Code::InvalidResponse, Applied::Yes),
-            ProposeError::AlreadyApplied => (Code::ResponseLost, Applied::Yes),
-            // The lost outcome may have been a refusal.
-            ProposeError::ResponseLost => (Code::ResponseLost, Applied::Unknown),
-            // Another copy of the request may be applied. A client must not repeat the command under a new id.
-            ProposeError::Expired => (Code::Expired, Applied::Unknown),
-            ProposeError::WrongClock => (Code::WrongClock, Applied::Unknown),
-            _ => (Code::Unavailable, Applied::Unknown),
+        let code = match &error {
+            ProposeError::Busy => Code::Busy,
+            ProposeError::NoSpace => Code::NoSpace,
+            ProposeError::TooLarge { .. } => Code::TooLarge,
+            ProposeError::InvalidCommand(_) => Code::Malformed,
+            ProposeError::NotUpgraded(_) => Code::NotUpgraded,
+            ProposeError::Reused => Code::Reused,
+            ProposeError::InvalidResponse(_) => Code::InvalidResponse,
+            ProposeError::AlreadyApplied | ProposeError::ResponseLost => Code::ResponseLost,
+            ProposeError::Expired => Code::Expired,
+            ProposeError::WrongClock => Code::WrongClock,
+            _ => Code::Unavailable,
+        };
+        let applied = match &error {
+            ProposeError::InvalidResponse(_) | ProposeError::AlreadyApplied => Applied::Yes,
+            _ if error.may_have_been_applied() => Applied::Unknown,
+            _ => Applied::No,
         };
         Self::new(code, error).applied(applied)
     }
@@ -149,9 +150,27 @@ impl Code {
 
 #[cfg(test)]
 mod tests {
-    use raft_replica::Pid;
+    use raft_replica::{Bytes, Config, Entry, Pid, Replica, StateMachine};
 
     use super::*;
+
+    #[derive(Clone, Serialize, serde::Deserialize)]
+    struct Sink;
+
+    impl StateMachine for Sink {
+        type Command = Bytes;
+        type Response = ();
+
+        fn apply(&mut self, _: Bytes, _: &Entry) {}
+    }
+
+    /// Gets the error from a replica, because no other crate can construct this variant.
+    fn too_large() -> ProposeError<()> {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        let replica = Replica::start(&Config::local(1), Pid::new(1), data, Sink).unwrap();
+        replica.submit(&Bytes::from(vec![0; 9 << 20])).unwrap_err()
+    }
 
     #[test]
     fn each_error_of_a_proposal_has_its_documented_status() {
@@ -160,7 +179,7 @@ mod tests {
             (ProposeError::InvalidCommand(String::new()), 400, "malformed", No),
             (ProposeError::NotUpgraded(vec![Pid::new(2)]), 409, "not_upgraded", No),
             (ProposeError::Expired, 410, "expired", Unknown),
-            (ProposeError::TooLarge { size: 2, limit: 1 }, 413, "too_large", No),
+            (too_large(), 413, "too_large", No),
             (ProposeError::Reused, 422, "reused", No),
             (ProposeError::WrongClock, 422, "wrong_clock", Unknown),
             (ProposeError::InvalidResponse(String::new()), 500, "invalid_response", Yes),

@@ -159,7 +159,6 @@ impl<S: AnyService> Program<S> {
     /// }
     /// ```
     #[cfg(feature = "openapi")]
-    #[expect(private_bounds, reason = "users know these types from `Service` or `DiskService`")]
     pub fn openapi(mut self, title: &str, version: &str) -> Self
     where
         S::Command: JsonSchema,

@@ -55,7 +55,7 @@ use crate::stop::Stop;
 ///             worker.pause(Duration::from_secs(1));
 ///             continue;
 ///         }
-///         while let Err(error) = worker.replica().propose(Command::Sent { id }) {
+///         while let Err(error) = worker.replica().propose(&Command::Sent { id }) {
 ///             tracing::warn!("cannot acknowledge mail {id}: {error}");
 ///             if worker.is_stopping() {
 ///                 return;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use raft_replica::admin::{AdminError, Client};
 use raft_replica::backup::{RestoreOptions, RestoreTime};
-use raft_replica::{BackupInfo, Config, backup};
+use raft_replica::{BackupInfo, Config, LogPosition, backup};
 
 use crate::args::{Location, Restore};
 use crate::new_file::{Existing, NewFile};
@@ -202,9 +202,10 @@ fn with_progress(file: File, message: &'static str) -> Result<impl Read> {
 
 fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
     let time = format_time(info.time);
-    let snapshot = match info.snapshot {
-        0 => "-".to_owned(),
-        index => format!("up to index {index}"),
+    let snapshot = if info.snapshot == LogPosition::default() {
+        "-".to_owned()
+    } else {
+        format!("up to index {}", info.snapshot)
     };
     let corruption = match &info.corruption {
         Some(corruption) => format!("{corruption}; entries after {} may be missing", info.index),

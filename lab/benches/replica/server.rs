@@ -116,7 +116,7 @@ impl Service for Replica<Counter> {
     }
 
     fn applied(&self) -> u64 {
-        self.read_local(|counter| counter.0)
+        self.read_local(|counter| counter.0).expect("`apply` cannot fail")
     }
 
     fn read(&self) -> Result<u64> {

@@ -73,7 +73,12 @@ fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Res
         if left < Duration::from_millis(1) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        socket.set_read_timeout(Some(left))?;
+        match socket.set_read_timeout(Some(left)) {
+            // macOS refuses all options once the peer has closed the connection. The read cannot block then, and it may
+            // still find the alert that says why the peer refused this server.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            result => result?,
+        }
         let len = stream::read(socket, &mut buffer)?;
         if let Err(error) = client.handle_bytes(&buffer[..len]) {
             // The alert is a courtesy. The first error says why the handshake failed.

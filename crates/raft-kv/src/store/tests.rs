@@ -22,7 +22,7 @@ fn transaction(texts: &[&str]) -> Command {
 }
 
 fn at(millis: u64) -> Entry {
-    Entry { time: UNIX_EPOCH + Duration::from_millis(millis), ..Entry::default() }
+    Entry::new(0, UNIX_EPOCH + Duration::from_millis(millis))
 }
 
 /// Applies a request one second after 1970, and returns the reply in one line.

@@ -176,7 +176,7 @@ impl<F: Files> ServerLog<F> {
     /// Returns the error that says how far back this log goes.
     fn gap(&self) -> BackupError {
         match self.history.start(&self.compacted) {
-            Ok(start) => BackupError::Gap { oldest: start.max(self.end.terms.first()).0 },
+            Ok(start) => BackupError::Gap { oldest: start.max(self.end.terms.first()).position() },
             Err(error) => BackupError::Directory(error),
         }
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
+use crate::position::LogPosition;
 use crate::storage::OpenError;
 
 /// Why a backup was not written, verified or restored.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// The backup cannot be read.
@@ -44,6 +45,7 @@ pub enum BackupError {
     #[error(
         "the snapshot in the backup already includes entry {index}; use an earlier backup, or an index of at least {first}"
     )]
+    #[non_exhaustive]
     InSnapshot {
         /// The requested index.
         index: u64,
@@ -54,6 +56,7 @@ pub enum BackupError {
     #[error(
         "the backup has no entry {index}, and ends at {last}; check the index, or back up a server that has this entry"
     )]
+    #[non_exhaustive]
     NoSuchEntry {
         /// The requested index.
         index: u64,
@@ -73,9 +76,10 @@ pub enum BackupError {
         "the history of this server goes back only to index {oldest}, and the base does not reach that; use a later \
          base, or try another server"
     )]
+    #[non_exhaustive]
     Gap {
         /// The least [`index`](super::BackupInfo::index) that the committed entries of a base must reach.
-        oldest: u64,
+        oldest: LogPosition,
     },
     /// The base contains entries that the server has not received, and that may be committed.
     #[error("this server is behind the base; back up a server that is up to date")]
@@ -86,7 +90,7 @@ pub enum BackupError {
     /// The file of an export cannot be written.
     #[error("cannot write the exported database: {0}")]
     Export(io::Error),
-    /// The temporary copy of a database cannot be written, from which [`commands`](super::commands) reads the request ids.
+    /// The temporary copy of a database cannot be written, from which `raftctl log` reads the request ids.
     #[error(
         "cannot copy the backup's database to a temporary file: {0}; set TMPDIR to a larger disk"
     )]
@@ -106,7 +110,7 @@ pub enum BackupError {
     #[error("there is nothing to back up: {0}; try another server")]
     NoData(String),
     /// The data directory is no longer a member, for this reason. Its cluster may be far ahead of it.
-    /// [`from_stale_directory`](super::from_stale_directory) accepts that.
+    /// `raftctl backup --allow-stale` accepts that.
     #[error(
         "the data may be stale: {0}; back up another server, or use `raftctl backup --allow-stale` if none is left"
     )]

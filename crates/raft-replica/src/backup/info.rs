@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::manifest::Manifest;
 use crate::id::{Index, MemberId};
 use crate::membership::Member;
+use crate::position::LogPosition;
 use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 /// Describes a backup, or the readable part of a data directory.
@@ -22,10 +23,10 @@ pub struct BackupInfo {
     pub cluster_id: Option<String>,
     /// The members at the last entry, in the order of their pids.
     pub members: Vec<BackupMember>,
-    /// The snapshot includes all entries up to this index. It is 0 without a snapshot.
-    pub snapshot: u64,
-    /// The index of the last entry in the log.
-    pub index: u64,
+    /// The snapshot includes all entries up to this position. It is the default without a snapshot.
+    pub snapshot: LogPosition,
+    /// The position of the last entry in the log.
+    pub index: LogPosition,
     /// The term of the last entry.
     pub term: u64,
     /// The time of the last entry.
@@ -81,8 +82,8 @@ impl BackupInfo {
             cluster_id: (last.index > Index::ZERO)
                 .then(|| format!("{:016x}", membership.cluster.0)),
             members,
-            snapshot: snapshot_index.0,
-            index: last.index.0,
+            snapshot: snapshot_index.position(),
+            index: last.index.position(),
             term: last.term.0,
             time: time.to_system_time(),
             version,

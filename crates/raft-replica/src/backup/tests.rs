@@ -39,7 +39,7 @@ fn run(directory: &Path, from: Option<&Run>) -> Run {
         backup::restore(&earlier.backup[..], directory, &config, PID).unwrap();
     }
     let server = Replica::builder(&config, PID, directory).start(Lottery::default()).unwrap();
-    let seeds = server.propose(()).unwrap();
+    let seeds = server.propose(&()).unwrap();
     let mut backup = Vec::new();
     server.backup(&mut backup).unwrap();
     let secret = Reader::new(&backup[..]).unwrap().manifest().membership.secret;

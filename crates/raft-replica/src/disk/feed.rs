@@ -60,7 +60,7 @@ type EventPage<T> = Vec<(EventId, T)>;
 /// # let directory = temporary.path().join("data");
 /// let machine = OnDisk::<Audit>::new().feed(LOGINS);
 /// let replica = Replica::start(&Config::local(1), Pid::new(1), directory, machine)?;
-/// let id = replica.propose("Ada".to_owned())?;
+/// let id = replica.propose(&"Ada".to_owned())?;
 ///
 /// let page = replica.read(|tx| LOGINS.after(tx, EventId::START, 500))??;
 /// assert_eq!(page, Ok(vec![(id, "Ada".to_owned())]));

@@ -67,7 +67,7 @@ const RESERVE_PER_CACHE: u64 = 8;
 /// let machine = OnDisk::<Names>::new().table(NAMES);
 /// let replica = Replica::start(&config, Pid::new(1), "data/1", machine)?;
 ///
-/// let id = replica.propose("Ada".to_owned())?;
+/// let id = replica.propose(&"Ada".to_owned())?;
 /// let name = replica.read(|tx| -> Result<_, redb::Error> {
 ///     let names = tx.open_table(NAMES)?;
 ///     let name = names.get(id)?;

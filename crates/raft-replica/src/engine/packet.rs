@@ -279,6 +279,7 @@ pub(crate) struct StatusResponse {
     pub contacts: BTreeMap<Pid, Duration>,
     /// The members whose [`Content::LinkProbe`] recently arrived without a relay.
     pub probed_by: Vec<MemberId>,
+    #[serde(with = "encoding::with_names")]
     pub report: ServerReport,
 }
 

@@ -344,7 +344,7 @@ impl SnapshotCoordinator {
         }
         raft.compact(last.index, self.settings.trailing_bytes);
         output.log.push(LogJob::Compact(last));
-        output.events.push(Event::Snapshot(last.index.0));
+        output.events.push(Event::Snapshot(last.index.position()));
     }
 
     fn handle_failure(&mut self, error: &io::Error, output: &mut Output) {

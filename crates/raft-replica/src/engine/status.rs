@@ -16,9 +16,9 @@ impl Engine {
         Status {
             leader: self.router.leader(&self.raft),
             term: self.raft.term().0,
-            committed: self.raft.commit().0,
-            applied: self.applying.applied().0,
-            snapshot: self.snapshots.compaction().latest_index().0,
+            committed: self.raft.commit().position(),
+            applied: self.applying.applied().position(),
+            snapshot: self.snapshots.compaction().latest_index().position(),
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
             members: self.member_statuses(),
@@ -43,7 +43,7 @@ impl Engine {
                 role: status.role,
                 term: status.term,
                 committed: status.committed,
-                durable: self.raft.durable().0,
+                durable: self.raft.durable().position(),
                 applied: status.applied,
                 conditions: status.conditions,
             },
@@ -80,7 +80,7 @@ impl Engine {
             let Some(pid) = self.router.pid_of(id) else { continue };
             peers.push(PeerStatus {
                 pid,
-                durable: progress.matched().0,
+                durable: progress.matched().position(),
                 since_last_contact: progress.since_last_contact(),
                 needs_snapshot: progress.needs_snapshot(),
             });

@@ -63,7 +63,7 @@ pub struct Feed<T: Clone> {
 }
 
 /// A [`Feed`] cannot continue at a cursor: it dropped later events, or a restore undid that event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the feed cannot continue at this cursor; read the whole state again")]
 pub struct Gone;
 

@@ -1,5 +1,7 @@
 //! Operates a running server from another process, as `raftctl` does.
 //!
+//! This module exists for `raftctl`. It is not part of the API, and may change in any version.
+//!
 //! Each server listens on the Unix socket `admin.sock` in its data directory. Only the server's user and root can
 //! connect to it.
 //!

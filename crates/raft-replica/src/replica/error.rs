@@ -1,13 +1,11 @@
 //! The errors of a replica. The error of a command is defined in `pending`.
 
 use std::error::Error;
-use std::fmt;
 use std::path::PathBuf;
 
 use raft_cluster::Pid;
 
 use crate::machine::Unreadable;
-use crate::status::ReconfigureError;
 
 /// Why a server does not start.
 #[derive(thiserror::Error)]
@@ -15,6 +13,7 @@ use crate::status::ReconfigureError;
 pub enum StartError {
     /// The data directory cannot be used.
     #[error("cannot use the data directory {}", .directory.display())]
+    #[non_exhaustive]
     Directory {
         /// The data directory.
         directory: PathBuf,
@@ -23,6 +22,7 @@ pub enum StartError {
     },
     /// The connections to the other servers cannot be set up.
     #[error("cannot connect server {pid} with the cluster")]
+    #[non_exhaustive]
     Network {
         /// This server.
         pid: Pid,
@@ -31,6 +31,7 @@ pub enum StartError {
     },
     /// The cluster needs a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it needs keys.
     #[error("{reason}")]
+    #[non_exhaustive]
     Incompatible {
         /// The cause, and how to correct it.
         reason: String,
@@ -40,6 +41,7 @@ pub enum StartError {
     NoVoters,
     /// The operating system failed to start a thread or to provide a random number.
     #[error("cannot start the threads of the server")]
+    #[non_exhaustive]
     Threads {
         /// The cause.
         source: std::io::Error,
@@ -70,6 +72,7 @@ pub enum ReadError {
 pub enum TransferError {
     /// The server did not become the leader in time. It may be down, or its log may be incomplete.
     #[error("server {to} has not become the leader in time")]
+    #[non_exhaustive]
     TimedOut {
         /// The server that should lead.
         to: Pid,
@@ -87,21 +90,3 @@ impl From<Unreadable> for ReadError {
         }
     }
 }
-
-/// Implements `Debug` like `Display`, with all causes: `main` and `unwrap` print errors with `Debug`.
-macro_rules! print_with_causes {
-    ($($error:ty),+) => {
-        $(impl fmt::Debug for $error {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{self}")?;
-                let causes = std::iter::successors(self.source(), |&cause| cause.source());
-                for cause in causes {
-                    write!(f, ": {cause}")?;
-                }
-                Ok(())
-            }
-        })+
-    };
-}
-
-print_with_causes!(StartError, ReadError, ReconfigureError, TransferError);

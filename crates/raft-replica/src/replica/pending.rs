@@ -9,14 +9,12 @@ use std::time::Duration;
 use raft_cluster::Pid;
 use serde::de::DeserializeOwned;
 
-use super::error::ReadError;
 use crate::engine::Refusal;
 use crate::machine::{CodecError, NoResponse, Outcome, assert_outside, decode_response};
 use crate::runtime::Claim;
 use crate::status::list;
 
-/// The response to a [submitted](crate::Replica::submit) command, the end of a [barrier](crate::Replica::barrier), or
-/// the next [change](crate::Replica::changed_since). Dropping it cancels nothing.
+/// The response to a [submitted](crate::Replica::submit) command. Dropping it cancels nothing.
 ///
 /// A thread calls [`wait`](Self::wait). An async task awaits it, on any runtime. The future has no timeout of its own.
 #[must_use = "the response is lost if this is dropped"]
@@ -34,20 +32,43 @@ impl<R: DeserializeOwned> Pending<R> {
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](ProposeError::TimedOut) gives the pending command back. Each other [`ProposeError`] says whether
-    /// the command was applied.
+    /// [`TimedOut`](ProposeError::TimedOut) gives the pending command back. Each [`ProposeError`] says whether the command
+    /// [may have been applied](ProposeError::may_have_been_applied).
     ///
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
     pub fn wait(self, timeout: Duration) -> Result<R, ProposeError<R>> {
-        assert_outside();
-        self.claim.wait(timeout);
+        self.wait_until_ready(timeout);
         self.result().unwrap_or_else(|| Err(ProposeError::TimedOut(self)))
     }
 
+    /// Blocks like [`wait`](Self::wait), but keeps the handle, so that you can ask for the [`index`](Self::index) before you
+    /// take the response. Returns whether the response or an error has arrived.
+    ///
+    /// ```no_run
+    /// # use raft_replica::{ProposeError, Replica, StateMachine};
+    /// # use std::time::Duration;
+    /// # fn example<M: StateMachine<Command = u64>>(replica: &Replica<M>) -> Result<(), ProposeError<M::Response>> {
+    /// let pending = replica.submit(&5)?;
+    /// pending.wait_until_ready(Duration::from_secs(10));
+    /// let index = pending.index();
+    /// let response = pending.wait(Duration::ZERO)?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state machine, or a closure that reads it, calls this.
+    pub fn wait_until_ready(&self, timeout: Duration) -> bool {
+        assert_outside();
+        self.claim.wait(timeout);
+        self.claim.is_ready()
+    }
+
     /// Returns the [`Entry::index`](crate::Entry::index) of the command, for example to log it.
-    /// Call this after `(&mut pending).await`.
+    /// Call this after [`wait_until_ready`](Self::wait_until_ready), or after `(&mut pending).await`.
     ///
     /// Each attempt with a request id gets its own index. The result is `None` while the command is under way, if it
     /// was never proposed, or if this server took the response from a snapshot.
@@ -113,6 +134,7 @@ pub enum ProposeError<R> {
     Diverged,
     /// The command is too large. Nothing was proposed.
     #[error("the command has {size} bytes, and the limit is {limit}; nothing was proposed")]
+    #[non_exhaustive]
     TooLarge {
         /// The size of the command in bytes.
         size: usize,
@@ -175,20 +197,40 @@ pub enum ProposeError<R> {
 }
 
 impl<R> ProposeError<R> {
+    /// Returns whether the command was applied, may have been, or may still be. If not, it is safe to propose it again.
+    ///
+    /// With a [request id](crate::Replica::propose_once), `false` describes only this attempt. An earlier attempt may have
+    /// been applied, so a retry must keep the id.
+    ///
+    /// ```
+    /// use raft_replica::ProposeError;
+    ///
+    /// assert!(!ProposeError::<()>::Busy.may_have_been_applied());
+    /// assert!(ProposeError::<()>::Stopped.may_have_been_applied());
+    /// ```
+    pub fn may_have_been_applied(&self) -> bool {
+        match self {
+            Self::Busy
+            | Self::NoSpace
+            | Self::Diverged
+            | Self::TooLarge { .. }
+            | Self::InvalidCommand(_)
+            | Self::NotUpgraded(_)
+            | Self::Reused => false,
+            Self::InvalidResponse(_)
+            | Self::AlreadyApplied
+            | Self::TimedOut(_)
+            | Self::ResponseLost
+            | Self::Stopped => true,
+            // This attempt did nothing, but another one with the same id may take effect. The caller must not conclude that
+            // it can repeat the command under a new id.
+            Self::Expired | Self::WrongClock => true,
+        }
+    }
+
     #[expect(clippy::needless_pass_by_value, reason = "this is an argument of `map_err`")]
     pub(super) fn invalid(error: CodecError) -> Self {
         Self::InvalidCommand(error.to_string())
-    }
-}
-
-impl ProposeError<()> {
-    /// Converts the error of a barrier, or of a wait for a change.
-    pub(super) fn into_read_error(self) -> ReadError {
-        match self {
-            Self::TimedOut(_) => ReadError::TimedOut,
-            Self::Diverged => ReadError::Diverged,
-            _ => ReadError::Stopped,
-        }
     }
 }
 
@@ -199,12 +241,6 @@ impl<R> From<Refusal> for ProposeError<R> {
             Refusal::NoSpace => Self::NoSpace,
             Refusal::Diverged => Self::Diverged,
         }
-    }
-}
-
-impl<R> fmt::Debug for ProposeError<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::backup::LogExcerpt;
 use crate::engine::{Call, CallError, InquiryResult, Question};
 use crate::id::Index;
 use crate::membership::Servers;
+use crate::position::LogPosition;
 use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
 
 /// Sends requests to the engine, and blocks until it replies. A result is `None` if the server stops before.
@@ -23,13 +24,13 @@ pub(super) enum Request {
     Inquire(Question, Duration, Sender<InquiryResult>),
     Plan(Servers, ClusterStatus, Sender<Result<Plan, ReconfigureError>>),
     Target(Sender<Servers>),
-    Snapshot(Sender<Result<u64, SnapshotError>>),
+    Snapshot(Sender<Result<LogPosition, SnapshotError>>),
     Excerpt(Index, Sender<LogExcerpt>),
     Shutdown,
 }
 
 /// Why a snapshot was not written.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The server knows no committed entry yet.
@@ -93,7 +94,7 @@ impl Control {
     }
 
     /// Blocks until a new snapshot is durable. Returns the index of its last entry.
-    pub(crate) fn snapshot(&self, timeout: Duration) -> Result<u64, SnapshotError> {
+    pub(crate) fn snapshot(&self, timeout: Duration) -> Result<LogPosition, SnapshotError> {
         let (reply, response) = bounded(1);
         deliver(&self.requests, Request::Snapshot(reply));
         match response.recv_timeout(timeout) {

@@ -10,6 +10,7 @@ use crate::engine::output::Output;
 use crate::engine::{CallError, CallId, Engine, InquiryId, InquiryResult};
 use crate::event::Event;
 use crate::id::Index;
+use crate::position::LogPosition;
 
 /// The requests that still await a result. Dropping this tells their callers that the server stopped.
 #[derive(Debug, Default)]
@@ -23,7 +24,7 @@ pub(super) struct Replies {
 struct AwaitedSnapshot {
     /// The snapshot must reach this index.
     index: Index,
-    reply: Sender<Result<u64, SnapshotError>>,
+    reply: Sender<Result<LogPosition, SnapshotError>>,
 }
 
 impl Replies {
@@ -63,8 +64,8 @@ impl Replies {
             }
         }
         for event in &output.events {
-            if let Event::Snapshot(index) = *event {
-                self.handle_snapshot(Index(index));
+            if let Event::Snapshot(position) = *event {
+                self.handle_snapshot(position.into());
             }
         }
         if let Some(cause) = &output.snapshot_failure {
@@ -77,7 +78,7 @@ impl Replies {
     fn handle_snapshot(&mut self, index: Index) {
         for awaited in std::mem::take(&mut self.snapshots) {
             if index >= awaited.index {
-                deliver(&awaited.reply, Ok(index.0));
+                deliver(&awaited.reply, Ok(index.position()));
             } else {
                 self.snapshots.push(awaited);
             }

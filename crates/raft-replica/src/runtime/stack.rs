@@ -6,8 +6,9 @@ use std::thread;
 
 use super::memory;
 
-/// A stack takes memory only as far as it is used.
-const MAX_STACK_BYTES: usize = 256 << 20;
+/// A stack takes memory only as far as it is used, but it takes all its addresses at once. With 32 bits, a process has
+/// only 2 to 4 GiB of those, and `--local` runs several servers in one process.
+const MAX_STACK_BYTES: usize = if usize::BITS >= 64 { 256 << 20 } else { 16 << 20 };
 
 /// The usual size of the main thread's stack.
 const MIN_STACK_BYTES: usize = 8 << 20;
@@ -21,7 +22,8 @@ const LIMIT_DIVISOR: u64 = 64;
 /// Cloning, encoding or dropping a nested value recurses once for each level, and a stack overflow aborts the process.
 /// Use such a thread to [read](crate::Replica::read) a state whose depth depends on clients, such as a tree of folders.
 ///
-/// The stack spans 256 MiB, but takes memory only as far as it is used. If the process has a resource limit on its data
+/// The stack spans 256 MiB, or 16 MiB in a 32-bit program, but takes memory only as far as it is used.
+/// If the process has a resource limit on its data
 /// or address space, such as `ulimit -v`, the stack gets 1/64 of that limit, and at least 8 MiB. It counts in full
 /// towards the limit, so start only a few of these threads.
 ///

@@ -6,6 +6,7 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::{Capability, Condition, Role, Status, first_problem, list};
+use crate::position::LogPosition;
 
 /// The state of all servers. [`Replica::cluster_status`](crate::Replica::cluster_status) returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,7 @@ pub struct ServerStatus {
 }
 
 /// A server's own description of its state.
+// Servers exchange this with the names of its fields, so a new field needs `#[serde(default)]`, but no new protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerReport {
@@ -61,12 +63,12 @@ pub struct ServerReport {
     pub role: Role,
     /// Its current term.
     pub term: u64,
-    /// The index of the last committed entry that it knows.
-    pub committed: u64,
-    /// The index of the last entry on its disk.
-    pub durable: u64,
-    /// The index of its last applied entry.
-    pub applied: u64,
+    /// The position of the last committed entry that it knows.
+    pub committed: LogPosition,
+    /// The position of the last entry on its disk.
+    pub durable: LogPosition,
+    /// The position of its last applied entry.
+    pub applied: LogPosition,
     /// Its conditions, with the most severe ones first.
     pub conditions: Vec<Condition>,
 }
@@ -79,7 +81,7 @@ impl ServerReport {
 }
 
 /// Why a server is not [ready](crate::Replica::ready), or [cannot stop](crate::Replica::can_stop).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckError {
     /// This server cannot serve, for this reason.

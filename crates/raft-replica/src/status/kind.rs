@@ -133,7 +133,7 @@ condition_kinds! {
 
     // The process
 
-    /// The server runs without its [admin socket](crate::admin).
+    /// The server runs without its admin socket, so `raftctl` cannot reach it.
     AdminSocketFailed = "admin_socket_failed",
     /// The program [announced](crate::Replica::announce_shutdown) that it will stop the server.
     Stopping = "stopping",

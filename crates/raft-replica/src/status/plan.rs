@@ -51,8 +51,8 @@ pub enum ReconfigureError {
     /// Another call, on any server, replaced this one. Some of its steps may have happened.
     #[error("another change of the members has replaced this one")]
     Superseded,
-    /// The cluster's list of servers differs from the list that the change is [based
-    /// on](crate::admin::Client::reconfigure_from). Nothing was changed.
+    /// The cluster's list of servers differs from the list that the change is based on, as for
+    /// `raftctl member`. Nothing was changed.
     #[error("another change of the members came first; check the members, and try again")]
     ListChanged,
     /// None of the members is in the new configuration. Keep at least one of them, and replace it later.

@@ -54,17 +54,17 @@ fn a_server_that_cannot_open_its_socket_works_and_says_so() {
     fs::create_dir_all(cluster.data(1).join("admin.sock")).unwrap();
     let server = cluster.start(1).unwrap();
     wait_for_event(
-        &server.events(),
+        &server.subscribe(),
         |event| matches!(event, Event::ConditionRaised(it) if it.kind == ConditionKind::AdminSocketFailed),
     );
-    assert_eq!(server.propose(vec![1]).unwrap(), 1);
+    assert_eq!(server.propose(&vec![1]).unwrap(), 1);
 }
 
 #[test]
 fn stuck_and_hostile_clients_disturb_neither_probes_nor_commands_nor_the_shutdown() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
-    server.propose(vec![1; 1 << 20]).unwrap();
+    server.propose(&vec![1; 1 << 20]).unwrap();
     assert!(first_line(&connect(&cluster, b"\xff\n")).contains("cannot read the request"));
     io::copy(&mut io::repeat(b' '), &mut connect(&cluster, b"")).unwrap_err();
     let backups = (0..40).map(|_| connect(&cluster, BACKUP));
@@ -74,7 +74,7 @@ fn stuck_and_hostile_clients_disturb_neither_probes_nor_commands_nor_the_shutdow
     assert_eq!(io::read_to_string(&silent[0]).unwrap(), "", "a later client replaces it");
 
     Client::new(cluster.data(1)).timeout(BOUND).cluster_status().unwrap();
-    assert_eq!(server.propose(vec![1]).unwrap(), 2);
+    assert_eq!(server.propose(&vec![1]).unwrap(), 2);
     assert_eq!(server.shutdown().failure, None);
     assert_eq!(cluster.start(1).unwrap().read(|sum| sum.0), Ok(2));
 }
@@ -85,7 +85,7 @@ fn the_status_tells_a_cloned_server_from_a_stopped_one() {
     let elsewhere = Cluster::new(2);
     let [one, two] = [1, 2].map(Pid::new);
     let mut servers = cluster.start_all();
-    servers[0].propose(vec![1]).unwrap();
+    servers[0].propose(&vec![1]).unwrap();
     let config = Config::builder().server(one, cluster.config.url(one).unwrap());
     let config = config.server(two, elsewhere.config.url(two).unwrap()).build().unwrap();
     servers.push(elsewhere.start_with(&config, 2).unwrap());

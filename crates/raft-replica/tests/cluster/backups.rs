@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 use std::{fs, thread};
 
-use raft_replica::{BackupError, ConditionKind, Config, Pid, ProposeError, SnapshotError, backup};
+use raft_replica::{BackupError, ConditionKind, Config, Pid, ReadError, SnapshotError, backup};
 
 use crate::directories::contents;
 use crate::support::{Cluster, wait_for_condition, wait_for_status, wait_until_ready};
@@ -14,7 +14,7 @@ use crate::support::{Cluster, wait_for_condition, wait_for_status, wait_until_re
 fn a_cluster_continues_from_its_last_directory() {
     let cluster = Cluster::new(3);
     let servers = cluster.start_all();
-    assert_eq!(servers[2].propose(vec![7]).unwrap(), 7);
+    assert_eq!(servers[2].propose(&vec![7]).unwrap(), 7);
     wait_until_ready(&servers[2]);
     drop(servers);
     let before = contents(cluster.data(3));
@@ -40,15 +40,15 @@ fn a_cluster_continues_from_its_last_directory() {
         status.to_string().contains("another cluster has data on server 3;")
     });
     let read = two.barrier();
-    assert!(matches!(read.wait(Duration::from_millis(100)), Err(ProposeError::TimedOut(_))));
+    assert_eq!(read.wait(Duration::from_millis(100)), Err(ReadError::TimedOut));
     three.shutdown();
-    assert_eq!(one.propose(vec![1]).unwrap(), 8);
+    assert_eq!(one.propose(&vec![1]).unwrap(), 8);
 }
 
 #[test]
 fn the_status_reports_a_survivor_whose_pid_has_moved_as_a_clone() {
     let old = Cluster::new(2);
-    assert_eq!(old.start_all()[0].propose(vec![7]).unwrap(), 7);
+    assert_eq!(old.start_all()[0].propose(&vec![7]).unwrap(), 7);
     let mut file = Vec::new();
     backup::from_directory(&old.data(1), &mut file).unwrap();
 
@@ -62,12 +62,12 @@ fn the_status_reports_a_survivor_whose_pid_has_moved_as_a_clone() {
         .unwrap();
     backup::restore(&file[..], &new.data(1), &new.config, stays).unwrap();
     let servers = new.start_all();
-    assert_eq!(servers[1].propose(vec![1]).unwrap(), 8);
+    assert_eq!(servers[1].propose(&vec![1]).unwrap(), 8);
 
     let survivor = old.start(2).unwrap();
     wait_for_condition(&servers[0], ConditionKind::DuplicatePid, &[moves]);
     drop(survivor);
-    assert_eq!(servers[1].propose(vec![1]).unwrap(), 9);
+    assert_eq!(servers[1].propose(&vec![1]).unwrap(), 9);
     wait_for_status(&servers[0], |status| !status.has(ConditionKind::DuplicatePid));
 }
 
@@ -76,22 +76,22 @@ fn a_blocked_backup_delays_neither_commands_nor_snapshots_nor_a_restart() {
     let old = Cluster::new(1);
     let new = Cluster::new(1);
     let server = old.start(1).unwrap();
-    server.propose(vec![1]).unwrap();
+    server.propose(&vec![1]).unwrap();
     let snapshot = server.snapshot().unwrap();
-    server.propose(vec![2; 2 << 20]).unwrap();
+    server.propose(&vec![2; 2 << 20]).unwrap();
     thread::scope(|scope| {
         let (writer, mut reader) = UnixStream::pair().unwrap();
         let mut first = [0];
         scope.spawn(|| server.backup(writer).unwrap());
         reader.read_exact(&mut first).unwrap();
-        server.propose(vec![4]).unwrap();
+        server.propose(&vec![4]).unwrap();
         assert!(server.snapshot().unwrap() > snapshot);
         assert_eq!(server.shutdown().failure, None);
         assert_eq!(old.start(1).unwrap().read(|sum| sum.0), Ok(7));
         let info = backup::restore(first.chain(reader), &new.data(1), &new.config, Pid::new(1));
         assert_eq!(info.unwrap().snapshot, snapshot);
     });
-    assert_eq!(new.start(1).unwrap().propose(vec![8]).unwrap(), 11);
+    assert_eq!(new.start(1).unwrap().propose(&vec![8]).unwrap(), 11);
     assert_eq!(server.snapshot(), Err(SnapshotError::Stopped));
     assert!(matches!(server.backup(io::sink()), Err(BackupError::Stopped)));
 }

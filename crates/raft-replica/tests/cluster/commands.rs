@@ -12,7 +12,7 @@ use crate::support::{Cluster, Sum};
 fn concurrent_callers_on_all_servers_agree_and_the_servers_remember() {
     let cluster = Cluster::new(3);
     let sum = add_concurrently(&cluster.start_all());
-    assert_eq!(cluster.start_all()[0].propose(vec![1]).unwrap(), sum + 1);
+    assert_eq!(cluster.start_all()[0].propose(&vec![1]).unwrap(), sum + 1);
 }
 
 /// A heartbeat would hide a lost wake-up.
@@ -29,7 +29,7 @@ fn add_concurrently(servers: &[Replica<Sum>]) -> u64 {
     const COMMANDS: u64 = 50;
     let server = |number: u64| &servers[number as usize % servers.len()];
     let add = &|number| {
-        let sum = server(number).propose(vec![1]).unwrap();
+        let sum = server(number).propose(&vec![1]).unwrap();
         assert!(server(number + 1).read(|state| state.0).unwrap() >= sum);
         sum
     };
@@ -48,7 +48,7 @@ fn wrong_use_has_clear_errors() {
     let server = cluster.start(1).unwrap();
     let in_use = format!("{:?}", cluster.start(1).unwrap_err());
     assert!(in_use.contains("another process uses the data directory"), "{in_use}");
-    let too_large = format!("{:?}", server.propose(vec![0; 9 << 20]).unwrap_err());
+    let too_large = format!("{:?}", server.propose(&vec![0; 9 << 20]).unwrap_err());
     assert!(too_large.contains("the limit is 8388608"), "{too_large}");
     let renamed = Config::builder().cluster("other").server(Pid::new(1), "127.0.0.1:4001");
     let renamed = server.reconfigure(&renamed.build().unwrap()).unwrap_err().to_string();
@@ -67,14 +67,14 @@ fn a_request_id_is_applied_once_on_any_server_and_after_a_restart() {
     let servers = cluster.start_all();
     let now = servers[1].cluster_time().unwrap();
     let id = RequestId::at(now);
-    assert_eq!(servers[0].propose_once(id, vec![5]).unwrap(), 5);
-    assert_eq!(servers[1].propose_once(RequestId::new(), vec![1]).unwrap(), 6);
-    assert_eq!(servers[1].propose_once(id, vec![5]).unwrap(), 5);
-    assert!(matches!(servers[1].propose_once(id, vec![7]), Err(ProposeError::Reused)));
+    assert_eq!(servers[0].propose_once(id, &vec![5]).unwrap(), 5);
+    assert_eq!(servers[1].propose_once(RequestId::new(), &vec![1]).unwrap(), 6);
+    assert_eq!(servers[1].propose_once(id, &vec![5]).unwrap(), 5);
+    assert!(matches!(servers[1].propose_once(id, &vec![7]), Err(ProposeError::Reused)));
 
     servers[1].snapshot().unwrap();
     drop(servers);
     let servers = cluster.start_all();
-    assert_eq!(servers[1].propose_once(id, vec![5]).unwrap(), 5);
+    assert_eq!(servers[1].propose_once(id, &vec![5]).unwrap(), 5);
     assert_eq!(servers[1].read(|sum| sum.0), Ok(6));
 }

@@ -42,15 +42,15 @@ fn a_restart_applies_no_command_twice_while_the_old_handle_exists() {
     let cluster = Cluster::new(1);
     let old = start(&cluster, 1);
     assert_eq!(old.read(sum), Ok(0));
-    old.propose(1).unwrap();
+    old.propose(&1).unwrap();
     old.snapshot().unwrap();
-    old.propose(10).unwrap();
+    old.propose(&10).unwrap();
     old.shutdown();
 
     let new = start(&cluster, 1);
-    assert_eq!(new.propose(100).unwrap(), 111);
+    assert_eq!(new.propose(&100).unwrap(), 111);
     new.snapshot().unwrap();
-    old.read_local(|_| ());
+    old.read_local(|_| ()).unwrap();
     drop(old);
     drop(new);
     assert_eq!(start(&cluster, 1).read(sum), Ok(111));
@@ -60,9 +60,9 @@ fn a_restart_applies_no_command_twice_while_the_old_handle_exists() {
 fn a_cluster_continues_from_a_backup_and_sends_its_database() {
     let old = Cluster::new(1);
     let server = start(&old, 1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     server.snapshot().unwrap();
-    server.propose(10).unwrap();
+    server.propose(&10).unwrap();
     let mut online = Vec::new();
     admin::Client::new(old.data(1)).backup(&mut online).unwrap();
     drop(server);
@@ -75,7 +75,7 @@ fn a_cluster_continues_from_a_backup_and_sends_its_database() {
         let new = Cluster::new(2);
         backup::restore(&file[..], &new.data(1), &new.config, Pid::new(1)).unwrap();
         let servers = [1, 2].map(|pid| start(&new, pid));
-        servers[0].submit(100).unwrap().wait(BOUND).unwrap();
+        servers[0].submit(&100).unwrap().wait(BOUND).unwrap();
         assert_eq!(servers[1].wait_for(BOUND, |tx| (sum(tx) == 111).then_some(())), Ok(()));
     }
 }
@@ -86,7 +86,7 @@ fn a_table_that_outlives_its_read_causes_a_warning() {
     let server = start(&cluster, 1);
     let _table = server.read(|tx| tx.open_table(SUM).unwrap()).unwrap();
     for _ in 0..2 {
-        server.propose(1).unwrap();
+        server.propose(&1).unwrap();
         server.snapshot().unwrap();
     }
     wait_for_status(&server, |status| status.has(ConditionKind::OldReadTransaction));
@@ -96,7 +96,7 @@ fn a_table_that_outlives_its_read_causes_a_warning() {
 fn an_error_of_apply_stops_the_server() {
     let cluster = Cluster::new(1);
     let server = start(&cluster, 1);
-    assert!(server.propose(0).is_err());
+    assert!(server.propose(&0).is_err());
     wait_for_stop(&server, "`apply` has returned an error at entry");
 }
 

@@ -13,7 +13,7 @@ use crate::support::{Cluster, wait_for_event, wait_for_stop, wait_until_ready};
 fn a_deleted_directory_stops_its_server() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
-    server.propose(vec![1]).unwrap();
+    server.propose(&vec![1]).unwrap();
     // The server may create its next segment meanwhile.
     while let Err(error) = fs::remove_dir_all(cluster.data(1)) {
         assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
@@ -25,7 +25,7 @@ fn a_deleted_directory_stops_its_server() {
 fn a_server_with_a_corrupt_directory_rejoins_and_counts_for_the_majority() {
     let cluster = Cluster::new(3);
     let [one, two, three] = [1, 2, 3].map(|pid| cluster.start(pid).unwrap());
-    assert_eq!(one.propose(vec![5]).unwrap(), 5);
+    assert_eq!(one.propose(&vec![5]).unwrap(), 5);
     for server in [&one, &two, &three] {
         wait_until_ready(server);
     }
@@ -33,13 +33,13 @@ fn a_server_with_a_corrupt_directory_rejoins_and_counts_for_the_majority() {
     corrupt_log(&cluster.data(1));
     let one = cluster.start(1).unwrap();
     wait_for_event(
-        &one.events(),
+        &one.subscribe(),
         |event| matches!(event, Event::ConditionRaised(it) if it.kind == ConditionKind::Corruption),
     );
     assert_eq!(one.read(|sum| sum.0), Ok(5));
     wait_until_ready(&one);
     drop(three);
-    assert_eq!(two.propose(vec![1]).unwrap(), 6);
+    assert_eq!(two.propose(&vec![1]).unwrap(), 6);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_refused_directory_is_not_changed() {
         assert!(error.contains(reason), "{error}");
         assert!(contents(cluster.data(1)) == before);
     };
-    start("orders").unwrap().propose(vec![1]).unwrap();
+    start("orders").unwrap().propose(&vec![1]).unwrap();
     assert_refused("locks", r#"belongs to the cluster "orders", not to "locks""#);
     corrupt_log(&cluster.data(1));
     assert_refused("orders", "00000001.log is missing, corrupt or incomplete");

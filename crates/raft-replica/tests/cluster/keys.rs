@@ -34,15 +34,15 @@ fn a_rotation_loses_nothing_and_revokes_the_old_key_despite_an_old_file() {
         [&[old][..], &[old, new], &[new]].map(|keys| with_keys(&cluster, [&[a], &[b], keys]));
     let [one, two, three] =
         [(1, a), (2, b), (3, old)].map(|(pid, key)| start(&cluster, &before, pid, key));
-    assert_eq!(three.propose(vec![1]).unwrap(), 1);
+    assert_eq!(three.propose(&vec![1]).unwrap(), 1);
     assert_eq!(one.reconfigure(&after), Err(ReconfigureError::KeyInUse(THREE)));
 
     one.reconfigure(&during).unwrap();
-    let pending: Vec<_> = (0..100).map(|_| two.submit(vec![1]).unwrap()).collect();
+    let pending: Vec<_> = (0..100).map(|_| two.submit(&vec![1]).unwrap()).collect();
     drop(three);
     let three = start(&cluster, &during, 3, new);
     assert!(pending.into_iter().map(|pending| pending.wait(BOUND).unwrap()).eq(2..=101));
-    assert_eq!(three.propose(vec![1]).unwrap(), 102);
+    assert_eq!(three.propose(&vec![1]).unwrap(), 102);
     one.reconfigure(&after).unwrap();
     assert_eq!(one.reconfigure(&during), Err(ReconfigureError::KeyReused(THREE)));
 
@@ -66,7 +66,7 @@ fn a_server_that_has_missed_the_rotation_of_all_other_keys_asks_for_a_restart() 
     let during = with_keys(&cluster, [&[a, new_a], &[b, new_b], &[c]]);
     let one = start(&cluster, &before, 1, a);
     let two = start(&cluster, &before, 2, b);
-    start(&cluster, &before, 3, c).propose(vec![1]).unwrap();
+    start(&cluster, &before, 3, c).propose(&vec![1]).unwrap();
     one.reconfigure(&during).unwrap();
     drop((one, two));
     let _one = start(&cluster, &during, 1, new_a);
@@ -76,5 +76,5 @@ fn a_server_that_has_missed_the_rotation_of_all_other_keys_asks_for_a_restart() 
     let others = vec![Pid::new(1), Pid::new(2)];
     wait_for_condition(&three, ConditionKind::KeyRejected, &others);
     drop(three);
-    assert_eq!(start(&cluster, &during, 3, c).propose(vec![1]).unwrap(), 2);
+    assert_eq!(start(&cluster, &during, 3, c).propose(&vec![1]).unwrap(), 2);
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 
 use raft_replica::admin::Client;
 use raft_replica::backup::{self, RestoreOptions};
-use raft_replica::{Bytes, Entry, Pid, Replica, StateMachine};
+use raft_replica::{Bytes, Entry, LogPosition, Pid, Replica, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::support::Cluster;
@@ -41,7 +41,7 @@ fn a_cluster_starts_from_a_restored_log_of_256_mib() {
     // The whole history would barely hold these commands, so the second backup continues the first.
     for (name, commands) in [("second.backup", 200), ("third.backup", 57)] {
         for _ in 0..commands {
-            server.propose(command.clone()).unwrap();
+            server.propose(&command.clone()).unwrap();
         }
         server.snapshot().unwrap();
         let base = File::open(&latest).unwrap();
@@ -56,9 +56,9 @@ fn a_cluster_starts_from_a_restored_log_of_256_mib() {
     let options = RestoreOptions::new().before(mistake.index);
     let file = File::open(&latest).unwrap();
     let restore = options.prepare(file, &new.data(1), &new.config, Pid::new(1)).unwrap();
-    assert_eq!(restore.commit().unwrap().snapshot, 0);
+    assert_eq!(restore.commit().unwrap().snapshot, LogPosition::default());
     let servers = [1, 2, 3].map(|pid| start(&new, pid));
-    assert_eq!(servers[2].propose(Bytes::new()).unwrap(), 256 * MIB);
+    assert_eq!(servers[2].propose(&Bytes::new()).unwrap(), 256 * MIB);
     let after_first_snapshot = servers[0].backup(std::io::sink()).unwrap();
     assert!(after_first_snapshot.size < MIB, "{after_first_snapshot:?}");
 }

@@ -9,10 +9,10 @@ use crate::support::{Cluster, Sum, config, wait_for_condition, wait_for_stop};
 #[test]
 fn servers_find_each_other_after_all_have_moved() {
     let mut cluster = Cluster::new(3);
-    assert_eq!(cluster.start_all()[0].propose(vec![1]).unwrap(), 1);
+    assert_eq!(cluster.start_all()[0].propose(&vec![1]).unwrap(), 1);
     let elsewhere = Site::empty();
     cluster.config = config(&elsewhere, 1..=3);
-    assert_eq!(cluster.start_all()[1].propose(vec![1]).unwrap(), 2);
+    assert_eq!(cluster.start_all()[1].propose(&vec![1]).unwrap(), 2);
 }
 
 #[test]
@@ -20,29 +20,29 @@ fn a_new_server_takes_the_url_of_a_former_one() {
     let site = Site::empty();
     let cluster = Cluster { config: config(&site, [1, 2, 4]), site };
     let mut servers = cluster.start_all();
-    assert_eq!(servers[0].propose(vec![5]).unwrap(), 5);
+    assert_eq!(servers[0].propose(&vec![5]).unwrap(), 5);
     drop(servers.pop());
     let url = |pid: u32| cluster.config.url(Pid::new(pid)).unwrap().to_owned();
     let builder = Config::builder().server(Pid::new(1), url(1)).server(Pid::new(2), url(2));
     let config = builder.server(Pid::new(3), url(4)).build().unwrap();
     let new = cluster.start_with(&config, 3).unwrap();
     servers[0].reconfigure(&config).unwrap();
-    assert_eq!(new.propose(vec![1]).unwrap(), 6);
+    assert_eq!(new.propose(&vec![1]).unwrap(), 6);
 }
 
 #[test]
 fn a_removed_server_can_be_added_again() {
     let cluster = Cluster::new(2);
     let [one, two] = [1, 2].map(|pid| cluster.start(pid).unwrap());
-    assert_eq!(two.propose(vec![1]).unwrap(), 1);
+    assert_eq!(two.propose(&vec![1]).unwrap(), 1);
     one.reconfigure(&config(&cluster.site, [1])).unwrap();
     wait_for_stop(&two, "the server was removed");
-    assert!(matches!(two.propose(vec![1]), Err(ProposeError::Stopped)));
+    assert!(matches!(two.propose(&vec![1]), Err(ProposeError::Stopped)));
     drop(two);
-    assert_eq!(one.propose(vec![1]).unwrap(), 2, "server 1 continues without any peer");
+    assert_eq!(one.propose(&vec![1]).unwrap(), 2, "server 1 continues without any peer");
     let two = cluster.start(2).unwrap();
     one.reconfigure(&cluster.config).unwrap();
-    assert_eq!(two.propose(vec![1]).unwrap(), 3);
+    assert_eq!(two.propose(&vec![1]).unwrap(), 3);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn the_configuration_demotes_and_promotes() {
         [(&with_learner.entry(entry(2)).build().unwrap(), false), (&cluster.config, true)]
     {
         servers[0].reconfigure(config).unwrap();
-        servers[0].propose(vec![1]).unwrap();
+        servers[0].propose(&vec![1]).unwrap();
         assert_eq!(servers[0].status().members[0].voter, is_voter);
     }
 }

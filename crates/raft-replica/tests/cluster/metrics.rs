@@ -20,7 +20,7 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 fn the_metrics_are_documented_and_on_the_dashboard() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
-    server.propose(vec![1]).unwrap();
+    server.propose(&vec![1]).unwrap();
     let unfinished = cluster.data(1).join("0000000000000001-9-1-100.incoming");
     std::fs::write(unfinished, [0; 42]).unwrap();
     let mut registry = prometheus_client::registry::Registry::default();

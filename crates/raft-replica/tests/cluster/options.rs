@@ -35,7 +35,7 @@ fn a_join_only_server_joins_a_cluster_but_bootstraps_none() {
     drop(one);
     let one = cluster.start_with(&config(&cluster.site, [1]), 1).unwrap();
     one.reconfigure(&cluster.config).unwrap();
-    assert_eq!(two.propose(vec![1]).unwrap(), 1);
+    assert_eq!(two.propose(&vec![1]).unwrap(), 1);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_server_listens_at_the_address_of_the_builder() {
     let address = format!("127.0.0.1:{}", reserved.number);
     cluster.config = Config::builder().server(Pid::new(1), url).build().unwrap();
     let server = cluster.builder(1).listen(&address).start(Sum::default()).unwrap();
-    assert_eq!(server.propose(vec![1]).unwrap(), 1);
+    assert_eq!(server.propose(&vec![1]).unwrap(), 1);
     TcpStream::connect(address).unwrap();
 }
 
@@ -65,19 +65,19 @@ fn a_server_that_listens_elsewhere_connects_with_new_members() {
         first().server(Pid::new(2), cluster.config.url(Pid::new(2)).unwrap()).build().unwrap();
     let two = cluster.start_with(&both, 2).unwrap();
     one.reconfigure(&both).unwrap();
-    assert_eq!(two.propose(vec![1]).unwrap(), 1);
+    assert_eq!(two.propose(&vec![1]).unwrap(), 1);
 }
 
 #[test]
 fn an_early_snapshot_replaces_the_log_for_a_new_server() {
     let cluster = Cluster::new(1);
     let one = cluster.builder(1).snapshot_after(1_000).start(Sum::default()).unwrap();
-    let events = one.events();
-    one.propose(vec![7; 1_000]).unwrap();
+    let events = one.subscribe();
+    one.propose(&vec![7; 1_000]).unwrap();
     wait_for_event(&events, |event| matches!(event, Event::Snapshot(_)));
     let both = config(&cluster.site, [1, 2]);
     let two = cluster.start_with(&both, 2).unwrap();
-    let events = two.events();
+    let events = two.subscribe();
     one.reconfigure(&both).unwrap();
     wait_for_event(&events, |event| matches!(event, Event::SnapshotReceived(_)));
     drop(two);
@@ -87,7 +87,7 @@ fn an_early_snapshot_replaces_the_log_for_a_new_server() {
 #[test]
 fn no_server_campaigns_before_its_election_timeout() {
     let cluster = Cluster::new(2);
-    cluster.start_all()[0].propose(vec![1]).unwrap();
+    cluster.start_all()[0].propose(&vec![1]).unwrap();
     let start_both = |election_timeout, timeout| {
         let builder =
             |pid| cluster.builder(pid).election_timeout(election_timeout).timeout(timeout);

@@ -52,10 +52,10 @@ impl<const VERSION: u32> StateMachine for Alarm<VERSION> {
 fn values_that_do_not_survive_encoding_are_errors() {
     let cluster = Cluster::new(1);
     let server = cluster.builder(1).start(Alarm::<1>(None)).unwrap();
-    let refused = server.propose(Command::Set(Some(None)));
+    let refused = server.propose(&Command::Set(Some(None)));
     assert!(matches!(refused, Err(ProposeError::InvalidCommand(_))));
-    server.propose(Command::Set(Some(Some(BOUND)))).unwrap();
-    assert!(matches!(server.propose(Command::Cancel), Err(ProposeError::InvalidResponse(_))));
+    server.propose(&Command::Set(Some(Some(BOUND)))).unwrap();
+    assert!(matches!(server.propose(&Command::Cancel), Err(ProposeError::InvalidResponse(_))));
     assert_eq!(server.read(|alarm| alarm.0), Ok(None));
 }
 
@@ -63,7 +63,7 @@ fn values_that_do_not_survive_encoding_are_errors() {
 fn a_deadline_wakes_a_waiter() {
     let cluster = Cluster::new(2);
     let [one, two] = [1, 2].map(|pid| cluster.builder(pid).start(Alarm::<0>(None)).unwrap());
-    one.propose(Command::Set(Some(Some(Duration::from_millis(200))))).unwrap();
+    one.propose(&Command::Set(Some(Some(Duration::from_millis(200))))).unwrap();
     two.wait_for(BOUND, |alarm| alarm.0.is_none().then_some(())).unwrap();
 }
 
@@ -74,19 +74,21 @@ fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
     let start_new = |pid| cluster.builder(pid).start(Alarm::<1>(None)).unwrap();
     let one = start_new(1);
     let two = start_old().unwrap();
-    let refused = one.propose(Command::Cancel);
+    let refused = one.propose(&Command::Cancel);
     assert!(matches!(refused, Err(ProposeError::NotUpgraded(pids)) if pids == [Pid::new(2)]));
     drop(two);
     let two = start_new(2);
     // The second command shows in the log that the first one is committed.
-    two.propose(Command::Cancel).unwrap();
-    two.propose(Command::Cancel).unwrap();
+    two.propose(&Command::Cancel).unwrap();
+    two.propose(&Command::Cancel).unwrap();
     drop(two);
     let before = data(&cluster.data(2));
-    let Err(StartError::Incompatible { reason }) = start_old() else { panic!("it has started") };
+    let Err(StartError::Incompatible { reason, .. }) = start_old() else {
+        panic!("it has started")
+    };
     assert!(reason.contains("start a program of version 1 or later"), "{reason}");
     assert!(data(&cluster.data(2)) == before);
-    start_new(2).propose(Command::Cancel).unwrap();
+    start_new(2).propose(&Command::Cancel).unwrap();
 }
 
 /// Returns the files without the notes and the empty spare segment. Opening a directory renews these.

@@ -39,10 +39,10 @@ fn back_up_two_charges() -> (Vec<u8>, RestoreOptions) {
     let cluster = Cluster::new(1);
     let server = cluster.builder(1).start(Till::<0>::default()).unwrap();
     let id = RequestId::new();
-    server.propose_once(id, 10).unwrap();
-    server.propose_once(id, 10).unwrap();
-    server.propose(20).unwrap();
-    server.propose(30).unwrap();
+    server.propose_once(id, &10).unwrap();
+    server.propose_once(id, &10).unwrap();
+    server.propose(&20).unwrap();
+    server.propose(&30).unwrap();
     let mut file = Vec::new();
     server.backup(&mut file).unwrap();
     let second_charge = backup::commands(&file[..]).unwrap().nth(2).unwrap().unwrap();
@@ -63,7 +63,7 @@ fn start_copy<const FEE: u64>(cluster: &Cluster, rehearsal: &Rehearsal) -> Vec<R
 fn rehearse<const FEE: u64>(own_amount: u64) -> (u64, u64) {
     let cluster = Cluster::new(1);
     let rehearsal = Rehearsal::new();
-    start_copy::<FEE>(&cluster, &rehearsal)[0].propose(own_amount).unwrap();
+    start_copy::<FEE>(&cluster, &rehearsal)[0].propose(&own_amount).unwrap();
     (rehearsal.commands(), rehearsal.checksum())
 }
 
@@ -82,7 +82,7 @@ fn a_copy_runs_the_deadlines_within_its_backup_and_no_later_ones() {
         let servers = start_copy::<0>(&cluster, &Rehearsal::new());
         for server in &servers {
             // The entry of this command would run the deadline of the second charge.
-            server.propose(1).unwrap();
+            server.propose(&1).unwrap();
             assert_eq!(server.read(|till| till.invoices), Ok(1));
         }
     }

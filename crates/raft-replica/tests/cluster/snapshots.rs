@@ -38,7 +38,7 @@ fn a_deep_state_survives_its_snapshot_a_shutdown_and_a_restart() {
     let start = || cluster.builder(1).start(Folder::default()).unwrap();
     let mut server = start();
     for (levels, fits) in [(511, true), (512, false), (20_000, false)] {
-        server.propose(levels).unwrap();
+        server.propose(&levels).unwrap();
         match server.snapshot() {
             Ok(_) => assert!(fits),
             Err(error) => assert!(!fits && error.to_string().contains("nests deeper"), "{error}"),
@@ -74,12 +74,12 @@ impl State for Picky {
 fn the_check_of_a_custom_state_runs_unless_the_builder_turns_it_off() {
     let cluster = Cluster::new(1);
     let server = cluster.builder(1).start(Picky).unwrap();
-    server.propose(()).unwrap();
+    server.propose(&()).unwrap();
     let cause = "the state cannot be read back: the application has panicked: rejects state";
     assert_eq!(server.snapshot(), Err(SnapshotError::Failed(cause.into())));
     drop(server);
 
     let server = cluster.builder(1).skip_snapshot_check().start(Picky).unwrap();
-    server.propose(()).unwrap();
+    server.propose(&()).unwrap();
     server.snapshot().unwrap();
 }

@@ -1,7 +1,6 @@
 //! State machines that panic, hang or ignore errors.
 
 use std::io::{self, BufWriter, Read, Write};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::Duration;
 
@@ -73,7 +72,7 @@ fn start(builder: Builder<Paused>) -> (Replica<Paused>, impl Fn() -> Pause) {
 /// Returns a server that is writing a snapshot of the sum 7.
 fn start_snapshot(cluster: &Cluster) -> (Replica<Paused>, Pause) {
     let (server, next_pause) = start(cluster.builder(1).snapshot_after(1_000));
-    let pending = server.submit(vec![7; 1_000]).unwrap();
+    let pending = server.submit(&vec![7; 1_000]).unwrap();
     drop(next_pause());
     pending.wait(BOUND).unwrap();
     (server, next_pause())
@@ -106,10 +105,10 @@ fn a_panic_in_the_snapshot_closure_is_a_warning() {
 fn a_panic_in_apply_stops_the_server_and_hides_the_state() {
     let cluster = Cluster::new(1);
     let (server, next_pause) = start(cluster.builder(1));
-    let pending = server.submit(vec![1]).unwrap();
+    let pending = server.submit(&vec![1]).unwrap();
     next_pause().panic();
     assert_eq!(server.read(|_| ()), Err(ReadError::Stopped));
-    assert!(catch_unwind(AssertUnwindSafe(|| server.read_local(|_| ()))).is_err());
+    assert_eq!(server.read_local(|_| ()), Err(ReadError::Stopped));
     assert!(matches!(pending.wait(BOUND), Err(ProposeError::Stopped)));
     let reason = "the application's `apply` has panicked at entry 3";
     wait_for_stop(&server, reason);
@@ -120,7 +119,7 @@ fn a_panic_in_apply_stops_the_server_and_hides_the_state() {
 fn reads_and_shutdown_do_not_wait_for_a_hanging_apply() {
     let cluster = Cluster::new(1);
     let (server, next_pause) = start(cluster.builder(1).timeout(Duration::from_millis(100)));
-    let pending = server.submit(vec![1]).unwrap();
+    let pending = server.submit(&vec![1]).unwrap();
     let _applying = next_pause();
     assert_eq!(server.read(|_| ()), Err(ReadError::TimedOut));
     wait_for_condition(&server, ConditionKind::ApplyStalled, &[]);
@@ -133,5 +132,5 @@ fn reads_and_shutdown_do_not_wait_for_a_hanging_apply() {
 fn a_read_closure_cannot_shut_its_replica_down() {
     let cluster = Cluster::new(1);
     let replica = cluster.start(1).unwrap();
-    replica.read_local(|_| replica.shutdown());
+    replica.read_local(|_| replica.shutdown()).unwrap();
 }

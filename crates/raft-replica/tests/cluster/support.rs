@@ -106,7 +106,7 @@ pub(crate) fn wait_until_ready(server: &Replica<impl Machine>) {
 #[track_caller]
 pub(crate) fn wait_for_stop(server: &Replica<impl Machine>, reason: &str) {
     let deadline = Instant::now() + BOUND;
-    let events = server.events();
+    let events = server.subscribe();
     let end = std::iter::repeat_with(|| events.recv_deadline(deadline)).find_map(Result::err);
     let status = server.status().to_string();
     assert_eq!(end, Some(RecvTimeoutError::Disconnected), "{status}");

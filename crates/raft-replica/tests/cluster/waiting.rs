@@ -38,8 +38,8 @@ fn waiters_on_all_servers_see_a_change() {
     let servers: Vec<_> = cluster.start_all().into_iter().map(Arc::new).collect();
     let waiters: Vec<_> =
         servers.iter().cycle().take(6).map(|server| wait_for_sum(server, 2)).collect();
-    servers[0].propose(vec![1]).unwrap();
-    servers[0].propose(vec![1]).unwrap();
+    servers[0].propose(&vec![1]).unwrap();
+    servers[0].propose(&vec![1]).unwrap();
     for waiter in waiters {
         assert_eq!(waiter.recv_timeout(BOUND), Ok(Ok(2)));
     }
@@ -63,7 +63,7 @@ fn a_wait_ends_at_its_timeout_or_when_the_server_stops() {
 fn a_server_that_is_cut_off_does_not_report_that_nothing_has_changed() {
     let cluster = Cluster::new(2);
     let mut servers = cluster.start_all();
-    servers[0].propose(vec![1]).unwrap();
+    servers[0].propose(&vec![1]).unwrap();
     servers.truncate(1);
     let result = servers[0].wait_for(Duration::from_millis(50), |_| None::<()>);
     assert_eq!(result, Err(ReadError::TimedOut));
@@ -72,7 +72,7 @@ fn a_server_that_is_cut_off_does_not_report_that_nothing_has_changed() {
 #[test]
 fn a_wait_never_sees_a_stale_state() {
     let cluster = Cluster::new(2);
-    cluster.start_all()[0].propose(vec![5]).unwrap();
+    cluster.start_all()[0].propose(&vec![5]).unwrap();
     assert_eq!(cluster.start_all()[1].wait_for(BOUND, |sum| Some(sum.0)), Ok(5));
 }
 
@@ -82,7 +82,7 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
     let start = |pid| cluster.builder(pid).snapshot_after(1_000).start(Sum::default()).unwrap();
     let [one, two, three] = [1, 2, 3].map(start).map(Arc::new);
     let waiter = wait_for_sum(&three, 200);
-    let events = three.events();
+    let events = three.subscribe();
     two.read(|_| ()).unwrap();
     drop((one, two));
     // Two servers continue at sockets that the third one does not know, and cannot reach it either.
@@ -97,7 +97,7 @@ fn a_waiter_sees_a_change_that_arrives_in_a_snapshot() {
     });
     // The command does not fit into the first segment, so a snapshot deletes entries that the third
     // server lacks.
-    majority[0].propose(vec![200; 1 << 20]).unwrap();
+    majority[0].propose(&vec![200; 1 << 20]).unwrap();
     for server in &majority {
         server.read(|_| ()).unwrap();
         server.snapshot().unwrap();
@@ -140,14 +140,14 @@ fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
     let cluster = Cluster::new(2);
     let start = |pid| cluster.start(pid).unwrap();
     let one = start(1);
-    assert_eq!(complete(one.submit(vec![5]).unwrap(), || start(2)).unwrap(), 5);
+    assert_eq!(complete(one.submit(&vec![5]).unwrap(), || start(2)).unwrap(), 5);
     drop(one);
     let two = start(2);
     complete(two.barrier(), || start(1)).unwrap();
-    assert_eq!(two.read_local(|sum| sum.0), 5);
-    let result = complete(two.submit(vec![1]).unwrap(), || two.shutdown());
+    assert_eq!(two.read_local(|sum| sum.0), Ok(5));
+    let result = complete(two.submit(&vec![1]).unwrap(), || two.shutdown());
     assert!(matches!(result, Err(ProposeError::Stopped)));
-    assert!(matches!(two.barrier().wait(BOUND), Err(ProposeError::Stopped)));
+    assert_eq!(two.barrier().wait(BOUND), Err(ReadError::Stopped));
 }
 
 /// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it yet.
@@ -172,7 +172,7 @@ fn a_task_waits_for_a_state_until_the_server_stops() {
     let servers = cluster.start_all();
     let reaches_three = servers[0].wait_for_async(|sum| (sum.0 >= 3).then_some(()));
     let add_one = || {
-        servers[1].propose(vec![1]).unwrap();
+        servers[1].propose(&vec![1]).unwrap();
     };
     assert_eq!(block_on(reaches_three, add_one), Ok(()));
 
@@ -184,17 +184,34 @@ fn a_task_waits_for_a_state_until_the_server_stops() {
 }
 
 #[test]
-fn the_applied_index_covers_each_response_and_each_barrier() {
+fn the_applied_position_covers_each_response_and_each_barrier() {
     let cluster = Cluster::new(2);
     let servers = cluster.start_all();
-    let before = servers[1].applied_index();
-    servers[0].propose(vec![1]).unwrap();
-    let answered = servers[0].applied_index();
+    let before = servers[1].applied_position();
+    servers[0].propose(&vec![1]).unwrap();
+    let answered = servers[0].applied_position();
     assert!(answered > before);
 
     servers[1].barrier().wait(BOUND).unwrap();
-    assert!(servers[1].applied_index() >= answered);
+    assert!(servers[1].applied_position() >= answered);
     servers[1].changed_since(before).wait(BOUND).unwrap();
+}
+
+#[test]
+fn a_barrier_and_a_command_that_time_out_can_be_awaited_again() {
+    let cluster = Cluster::new(2);
+    let one = cluster.start(1).unwrap();
+    let barrier = one.barrier();
+    let command = one.submit(&vec![5]).unwrap();
+    assert_eq!(barrier.wait(Duration::ZERO), Err(ReadError::TimedOut));
+    assert!(!command.wait_until_ready(Duration::ZERO));
+    assert_eq!(command.index(), None);
+
+    let _two = cluster.start(2).unwrap();
+    assert_eq!(barrier.wait(BOUND), Ok(()));
+    assert!(command.wait_until_ready(BOUND));
+    assert!(command.index().is_some());
+    assert_eq!(command.wait(Duration::ZERO).unwrap(), 5);
 }
 
 #[test]
@@ -202,14 +219,14 @@ fn each_subscriber_gets_all_events_until_the_server_stops() {
     let cluster = Cluster::new(1);
     let server = cluster.builder(1).snapshot_after(1_000).start(Sum::default()).unwrap();
     server.read(|_| ()).unwrap();
-    let subscribers = [server.events(), server.events()];
-    server.propose(vec![1; 1_000]).unwrap();
+    let subscribers = [server.subscribe(), server.subscribe()];
+    server.propose(&vec![1; 1_000]).unwrap();
     for events in &subscribers {
         wait_for_event(events, |event| *event == Event::Leader(Some(Pid::new(1))));
         wait_for_event(events, |event| matches!(event, Event::Snapshot(_)));
     }
     server.shutdown();
-    for events in subscribers.into_iter().chain([server.events()]) {
+    for events in subscribers.into_iter().chain([server.subscribe()]) {
         while events.try_recv().is_ok() {}
         assert_eq!(events.recv_timeout(BOUND), Err(RecvTimeoutError::Disconnected));
     }

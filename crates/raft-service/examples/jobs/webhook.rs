@@ -52,7 +52,7 @@ fn notify(agent: &Agent, url: &Uri, id: EventId, change: &Change) -> Result<(), 
 
 /// If the server stops before this succeeds, the next leader repeats the notification with the same key.
 fn acknowledge(worker: &Worker<Queues>, id: EventId) {
-    while let Err(error) = worker.replica().propose(Command::Notified { through: id }) {
+    while let Err(error) = worker.replica().propose(&Command::Notified { through: id }) {
         tracing::warn!("cannot acknowledge the notification {id}: {error}");
         if worker.is_stopping() {
             return;

@@ -70,7 +70,7 @@ impl Handlers {
         let scrape_pool = Pool::start("service-scrape", 1).context(failed)?;
 
         Ok(Self {
-            leader: Leader::follow(backend.events())?,
+            leader: Leader::follow(backend.subscribe())?,
             drain: Stop::default(),
             stop: Stop::default(),
             readiness: Readiness::follow(&backend)?,

@@ -24,7 +24,7 @@ impl Readiness {
     pub(super) fn follow(backend: &Arc<dyn Backend>) -> Result<Self, Error> {
         let readiness = Self(Arc::default());
         let result = Arc::downgrade(&readiness.0);
-        let events = backend.events();
+        let events = backend.subscribe();
         let backend = Arc::downgrade(backend);
         let builder = thread::Builder::new().name("service-ready".to_owned());
         let thread = builder.spawn(move || keep_checking(&backend, &events, &result));

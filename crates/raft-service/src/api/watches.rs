@@ -13,6 +13,7 @@ use std::mem;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use raft_replica::LogPosition;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -122,7 +123,7 @@ async fn run_rounds(
     loop {
         metrics.watchers.set(topics.count_watchers());
         let has_watchers = !topics.by_query.is_empty();
-        let index = topics.index;
+        let position = topics.position;
         let mut arrived = Vec::new();
         tokio::select! {
             // New watchers go first. Otherwise a state that always changes could keep them out.
@@ -131,7 +132,7 @@ async fn run_rounds(
                 return;
             },
             // If this fails, the read below fails too.
-            _ = async { queries.backend.changed_since(index).await }, if has_watchers => {}
+            _ = async { queries.backend.changed_since(position).await }, if has_watchers => {}
             () = sleep(SWEEP_INTERVAL), if has_watchers => {
                 topics.sweep();
                 continue;
@@ -164,8 +165,8 @@ async fn run_rounds(
 #[derive(Default)]
 struct Topics {
     by_query: HashMap<Payload, Topic>,
-    /// The last round saw at least this index.
-    index: u64,
+    /// The last round saw at least this position.
+    position: LogPosition,
 }
 
 #[derive(Default)]
@@ -184,9 +185,9 @@ impl Topics {
     /// Evaluates the queries whose answers may be new to a watcher. This runs the user's code.
     fn evaluate(&mut self, queries: &Queries, metrics: &Metrics) {
         self.sweep();
-        let index = queries.backend.applied_index();
-        let has_changed = index != self.index;
-        self.index = index;
+        let position = queries.backend.applied_position();
+        let has_changed = position != self.position;
+        self.position = position;
         self.by_query.retain(|query, topic| {
             if has_changed || topic.has_new_watchers {
                 metrics.watch_evaluations.inc();

@@ -1,5 +1,6 @@
 //! The client and the service agree on the protocol.
 
+use harness::loopback_host;
 use raft_service_client::{Error, ProposeError, RequestId};
 
 use crate::cluster::{Client, Cluster, READ_TOKEN, WRITE_TOKEN};
@@ -73,5 +74,38 @@ fn a_server_with_an_unknown_certificate_is_not_trusted() {
     let builder = Client::builder(&cluster.urls).root_certificate(stranger.cert.pem());
     let error = builder.build().unwrap().query(&()).unwrap_err();
     assert!(matches!(error, Error::Untrusted { .. }), "{error}");
-    assert!(error.to_string().contains("invalid peer certificate"), "{error}");
+    assert!(error.to_string().contains("pass the certificate of its issuer"), "{error}");
+}
+
+#[test]
+fn a_refused_certificate_is_explained() {
+    let valid = || rcgen::CertificateParams::new([loopback_host().to_string()]).unwrap();
+    let mut authority = valid();
+    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let mut expired = valid();
+    expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let other_host = rcgen::CertificateParams::new(["elsewhere".to_owned()]).unwrap();
+
+    for (certificate, explanation) in [
+        (authority, "issue it again with `-addext basicConstraints=CA:FALSE`"),
+        (expired, "certificate expired"),
+        (other_host, "certificate not valid for name"),
+    ] {
+        let cluster = Cluster::with_certificate(&certificate);
+        let error = cluster.client(&cluster.urls).query(&()).unwrap_err();
+        assert!(matches!(error, Error::Untrusted { .. }), "{error}");
+        assert!(error.to_string().contains(explanation), "{error}");
+    }
+}
+
+#[test]
+fn the_client_and_the_replica_accept_the_same_request_ids() {
+    for version in 0..16 {
+        for variant in 0..16 {
+            let text = format!("017f22e2-79b0-{version:x}cc3-{variant:x}8c4-dc0c0c07398f");
+            let client = text.parse::<RequestId>();
+            let replica = text.parse::<raft_replica::RequestId>();
+            assert_eq!(client.is_ok(), replica.is_ok(), "{text}");
+        }
+    }
 }

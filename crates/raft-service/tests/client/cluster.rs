@@ -7,6 +7,7 @@ use clap::Parser;
 use harness::{Site, loopback_host};
 use raft_service::raft_replica::Replica;
 use raft_service::{Entry, Options, Server, Service, StateMachine};
+use rcgen::{CertificateParams, KeyPair};
 use serde::{Deserialize, Serialize};
 
 pub type Client = raft_service_client::Client<u64, u64, (), u64>;
@@ -63,11 +64,16 @@ struct RunningServer {
 
 impl Cluster {
     pub fn start() -> Self {
+        Self::with_certificate(&CertificateParams::new([loopback_host().to_string()]).unwrap())
+    }
+
+    /// Starts servers that share a self-signed certificate.
+    pub fn with_certificate(params: &CertificateParams) -> Self {
         let site = Site::with_clients(3);
-        let identity = rcgen::generate_simple_self_signed([loopback_host().to_string()]).unwrap();
-        let certificate = identity.cert.pem();
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
         site.write("tls-cert", &certificate);
-        site.write("tls-key", identity.signing_key.serialize_pem());
+        site.write("tls-key", key.serialize_pem());
         site.write("tokens", format!("{WRITE_TOKEN}\n{READ_TOKEN} read\n"));
 
         let mut urls = Vec::new();

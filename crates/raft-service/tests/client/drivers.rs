@@ -194,7 +194,7 @@ impl RustClient {
 fn describe_proposal(error: ProposeError) -> Value {
     match error {
         ProposeError::NotApplied(error) => describe(error),
-        ProposeError::Unknown { id, source } => json!({"Unknown": code(source), "id": id}),
+        ProposeError::Unknown { id, source, .. } => json!({"Unknown": code(source), "id": id}),
     }
 }
 

@@ -31,7 +31,7 @@ fn the_client_trusts_the_root_certificates_of_the_system() {
     };
 
     assert_eq!(start_client("cert.pem").stdout.after("restocked to "), "2");
-    start_client("empty.pem").stderr.until("NoRootCertificates");
+    start_client("empty.pem").stderr.until("the system has no root certificates");
 }
 
 #[test]

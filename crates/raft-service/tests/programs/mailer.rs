@@ -68,7 +68,7 @@ fn deliver(worker: &Worker<Outbox>, relay: &str) {
     while let Some(mail) = worker.wait_as_leader(|outbox| outbox.0.front().cloned()) {
         assert_ne!(mail, "poison");
         match send(relay, &mail) {
-            Ok(()) => worker.replica().propose(Command::Sent(mail)).unwrap(),
+            Ok(()) => worker.replica().propose(&Command::Sent(mail)).unwrap(),
             Err(_) => worker.pause(Duration::MAX),
         }
     }

@@ -40,9 +40,9 @@ fn a_command_with_a_key_is_applied_once_on_whichever_servers_it_arrives() {
 fn ids_and_responses_have_the_time_of_the_cluster_without_an_entry() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
-    let before = server.replica.applied_index();
+    let before = server.replica.applied_position();
     let response = post("/v1/ids", "").send(&server.url);
-    assert_eq!(server.replica.applied_index(), before);
+    assert_eq!(server.replica.applied_position(), before);
 
     let id: RequestId = serde_json::from_value(response.ok()).unwrap();
     let time = UNIX_EPOCH + Duration::from_millis(response.header("raft-time").parse().unwrap());

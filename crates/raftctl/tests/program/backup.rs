@@ -10,11 +10,11 @@ use crate::support::Operate;
 fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     site.expect("-d 1 snapshot", 0, "the snapshot has all entries");
-    server.propose(2).unwrap();
+    server.propose(&2).unwrap();
     site.expect("-d 1 backup online", 0, "written and verified");
-    server.propose(4).unwrap();
+    server.propose(&4).unwrap();
     drop(server);
     site.expect("-d 1 backup offline", 0, "The server does not run");
     site.expect("-d 1 inspect", 0, "intact");
@@ -28,7 +28,7 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
         site.expect(&format!("inspect {file} --json"), 0, r#""corruption": null"#);
         let restore = format!("-d 1 restore {file} --config config.json --pid 1 {time}");
         site.expect(&restore, 0, text);
-        assert_eq!(site.start(1).propose(0).unwrap(), sum);
+        assert_eq!(site.start(1).propose(&0).unwrap(), sum);
     }
 }
 
@@ -37,7 +37,7 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
     let site = Site::of(&[1]);
     let server = site.start(1);
     for add in [1, 2, 4] {
-        server.propose(add).unwrap();
+        server.propose(&add).unwrap();
     }
     site.expect("-d 1 backup file", 0, "written and verified");
     drop(server);
@@ -52,23 +52,23 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
     site.expect(&format!("{restore} --before {index}"), 1, "deadlines that fired from there on");
     assert!(!site.path("1").exists());
     site.expect(&format!("{restore} --before {index} --yes --json"), 0, r#""dropped_commands": 2"#);
-    assert_eq!(site.start(1).propose(0).unwrap(), 1);
+    assert_eq!(site.start(1).propose(&0).unwrap(), 1);
 }
 
 #[test]
 fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     server.snapshot().unwrap();
-    server.propose(2).unwrap();
+    server.propose(&2).unwrap();
     site.expect("-d 1 backup monday", 0, "written and verified");
-    server.propose(4).unwrap();
-    server.propose(8).unwrap();
+    server.propose(&4).unwrap();
+    server.propose(&8).unwrap();
     server.snapshot().unwrap();
     assert_eq!(site.stdout("-d 1 log"), "");
     site.expect("-d 1 backup online --base monday", 0, "written and verified");
-    server.propose(16).unwrap();
+    server.propose(&16).unwrap();
     drop(server);
     let base = File::open(site.path("online")).unwrap();
     let output = site.raftctl("-d 1 backup offline --base -").stdin(base).output().unwrap();
@@ -85,7 +85,7 @@ fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
         format!("-d 1 restore offline --config config.json --pid 1 --before {index} --yes");
     site.expect(&restore, 0, "This drops 2 applied commands");
     let server = site.start(1);
-    assert_eq!(server.propose(0).unwrap(), 7);
+    assert_eq!(server.propose(&0).unwrap(), 7);
 
     site.expect("-d 1 backup later --base offline", 1, "another cluster");
     site.expect("-d 1 backup later --base config.json", 1, "cannot use the base");
@@ -95,19 +95,19 @@ fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
 #[test]
 fn a_restore_without_the_state_prepares_the_directory_for_one_kind_of_machine() {
     let site = Site::of(&[1]);
-    site.start(1).propose(5).unwrap();
+    site.start(1).propose(&5).unwrap();
     site.expect("-d 1 backup file", 0, "written and verified");
     fs::remove_dir_all(site.path("1")).unwrap();
     let restore = "restore file --config config.json --pid 1 --without-state";
     site.expect(&format!("-d 1 {restore} in-memory"), 0, "Restored without the state");
-    assert_eq!(site.start(1).propose(1).unwrap(), 1);
+    assert_eq!(site.start(1).propose(&1).unwrap(), 1);
 }
 
 #[test]
 fn the_directory_of_a_removed_server_needs_allow_stale() {
     let site = Site::of(&[1, 2]);
     let servers = site.start_all();
-    servers[1].propose(1).unwrap();
+    servers[1].propose(&1).unwrap();
     site.expect("-d 1 member remove 2 --config config.json", 0, "does not list server 2");
     wait_until(|| {
         let mut files = fs::read_dir(site.path("2")).unwrap();
@@ -123,7 +123,7 @@ fn the_directory_of_a_removed_server_needs_allow_stale() {
 fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(5).unwrap();
+    server.propose(&5).unwrap();
     for (backup, consumer, conclusion) in [
         ("-d 1 backup - --json", "inspect -", "intact"),
         ("-d 1 backup -", "-d restored restore - --config config.json --pid 1", "Restored"),
@@ -146,7 +146,7 @@ fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
     drop(server);
     fs::remove_dir_all(site.path("1")).unwrap();
     fs::rename(site.path("restored"), site.path("1")).unwrap();
-    assert_eq!(site.start(1).propose(0).unwrap(), 5);
+    assert_eq!(site.start(1).propose(&0).unwrap(), 5);
 }
 
 #[test]

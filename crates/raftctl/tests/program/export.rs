@@ -42,6 +42,6 @@ fn a_backup_and_a_stopped_server_give_a_plain_database() {
 fn a_machine_in_memory_has_nothing_to_export() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     site.expect("-d 1 export --to plain.redb", 1, "belongs to a machine in memory");
 }

@@ -16,11 +16,11 @@ fn lines(site: &Site, args: &str) -> Vec<Value> {
 fn a_running_server_a_stopped_one_and_a_backup_list_the_commands_after_the_snapshot() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     site.expect("-d 1 snapshot", 0, "the snapshot has all entries");
     let id = RequestId::new();
-    server.propose_once(id, 2).unwrap();
-    server.propose(4).unwrap();
+    server.propose_once(id, &2).unwrap();
+    server.propose(&4).unwrap();
 
     let log = lines(&site, "log 1");
     let contents: Vec<_> =
@@ -41,9 +41,9 @@ fn each_line_says_whether_its_command_was_applied() {
     let site = Site::of(&[1]);
     let server = site.start(1);
     let id = RequestId::new();
-    server.propose_once(id, 1).unwrap();
-    server.propose_once(id, 1).unwrap();
-    server.propose_once(id, 2).unwrap_err();
+    server.propose_once(id, &1).unwrap();
+    server.propose_once(id, &1).unwrap();
+    server.propose_once(id, &2).unwrap_err();
 
     let outcomes: Vec<_> = lines(&site, "log 1").iter().map(|it| it["outcome"].clone()).collect();
     assert_eq!(outcomes, ["applied", "retry", "refused"]);
@@ -52,7 +52,7 @@ fn each_line_says_whether_its_command_was_applied() {
 #[test]
 fn corrupt_input_fails_with_its_cause() {
     let site = Site::of(&[1]);
-    site.start(1).propose(7).unwrap();
+    site.start(1).propose(&7).unwrap();
     site.expect("-d 1 backup file", 0, "written and verified");
     let mut content = fs::read(site.path("file")).unwrap();
     content.pop();
@@ -70,7 +70,7 @@ fn corrupt_input_fails_with_its_cause() {
 #[test]
 fn inspect_escapes_the_urls_in_a_file() {
     let site = Site::of(&[1]);
-    site.start(1).propose(1).unwrap();
+    site.start(1).propose(&1).unwrap();
     let mut original = Vec::new();
     backup::from_directory(&site.data(1), &mut original).unwrap();
     let server = ServerEntry::new(Pid::new(1), "ipc:///tmp/\u{202e}tekcos");

@@ -9,7 +9,7 @@ use crate::consensus::Raft;
 use crate::engine::availability::{Availability, Obstacle, surplus};
 use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
 use crate::engine::routing::Router;
-use crate::id::{Index, MemberId, Term};
+use crate::id::{MemberId, Term};
 use crate::machine::Sessions;
 use crate::membership::{Address, Membership, Servers};
 use crate::status::{Capability, CheckError, ServerStatus, Status};
@@ -155,7 +155,7 @@ impl Evidence {
     ) -> ServerStatus {
         let response = id.and_then(|id| self.responses.get(&id));
         let committed =
-            self.responses.values().map(|other| other.report.committed).max().unwrap_or(0);
+            self.responses.values().map(|other| other.report.committed).max().unwrap_or_default();
         let contacts =
             self.responses.values().filter_map(|other| other.contacts.get(&pid).copied());
         let logged_version = || Some(sessions.of(id?)?.version);
@@ -167,7 +167,7 @@ impl Evidence {
             capability: id.and_then(|id| self.capability(id)),
             healthy: id.is_some_and(|id| self.is_healthy(id)),
             version: response.map(|response| response.version).or_else(logged_version),
-            lag: response.map(|response| committed.saturating_sub(response.report.applied)),
+            lag: response.map(|response| committed.entries_since(response.report.applied)),
             since_last_contact: response.map(|_| Duration::ZERO).or(contacts.min()),
             report: response.map(|response| response.report.clone()),
         }
@@ -198,7 +198,7 @@ impl Evidence {
             return None;
         }
         let shown =
-            Capability::shown(baseline.index, Index(report.durable), Index(report.applied))?;
+            Capability::shown(baseline.index, report.durable.into(), report.applied.into())?;
         if shown == Capability::Apply && response.is_serving && report.problem().is_none() {
             return Some(Capability::Serve);
         }
@@ -214,6 +214,8 @@ fn unconfirmed(local: &Status) -> CheckError {
 mod tests {
     use super::*;
     use crate::engine::packet::{InquiryId, StatusRequest};
+    use crate::id::Index;
+    use crate::position::LogPosition;
     use crate::status::{Role, ServerReport};
 
     const RECENT: u64 = 7;
@@ -235,9 +237,9 @@ mod tests {
             report: ServerReport {
                 role: Role::Follower,
                 term,
-                committed: applied,
-                durable: applied,
-                applied,
+                committed: LogPosition(applied),
+                durable: LogPosition(applied),
+                applied: LogPosition(applied),
                 conditions: Vec::new(),
             },
         }

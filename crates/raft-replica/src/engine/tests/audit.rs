@@ -163,7 +163,7 @@ impl Audit {
                 LogJob::Write(write) => self.check_write(write),
                 LogJob::Compact(last) => {
                     assert!(last.index <= self.stored, "no durable snapshot includes {last:?}");
-                    if output.events.contains(&Event::SnapshotReceived(last.index.0)) {
+                    if output.events.contains(&Event::SnapshotReceived(last.index.position())) {
                         self.logged = last.index;
                     }
                 }

@@ -32,7 +32,7 @@ pub struct EventId {
 }
 
 /// A text is not an [`EventId`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an event id has 16, 8 and 16 lowercase hexadecimal digits, separated by hyphens")]
 #[non_exhaustive]
 pub struct InvalidEventId;

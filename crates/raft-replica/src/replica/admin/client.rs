@@ -1,6 +1,7 @@
 //! The client of the admin socket.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use super::protocol::{Operation, Request, ResponseLine, receive, send};
 use super::socket::connect;
 use crate::backup::BackupInfo;
 use crate::engine::Until;
+use crate::position::LogPosition;
 use crate::status::{ClusterStatus, Plan, Status};
 
 /// How much longer the client waits than the server, so that it receives the server's more specific
@@ -32,7 +34,7 @@ pub struct Client {
 }
 
 /// Why a call of a [`Client`] failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
     /// No server listens in this directory.
@@ -129,8 +131,8 @@ impl Client {
         self.call(operation)
     }
 
-    /// Makes the server write a snapshot. Returns the index of its last entry.
-    pub fn snapshot(&self) -> Result<u64, AdminError> {
+    /// Makes the server write a snapshot. Returns the position of its last entry.
+    pub fn snapshot(&self) -> Result<LogPosition, AdminError> {
         self.call(Operation::Snapshot)
     }
 
@@ -185,8 +187,18 @@ impl Client {
                 ResponseLine::Done(result) => return Ok(result),
                 ResponseLine::Failed(reason) => return Err(AdminError::Failed(reason)),
             }
-            reader.get_ref().set_read_timeout(Some(DATA_TIMEOUT)).map_err(connection_error)?;
+            allow_long_pauses(reader.get_ref()).map_err(connection_error)?;
         }
+    }
+}
+
+/// Raises the timeout of reads to [`DATA_TIMEOUT`].
+fn allow_long_pauses(stream: &UnixStream) -> io::Result<()> {
+    match stream.set_read_timeout(Some(DATA_TIMEOUT)) {
+        // macOS refuses all options once the server has closed the connection. The rest of the response is in the buffer of
+        // the socket then, so no read can block.
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+        result => result,
     }
 }
 

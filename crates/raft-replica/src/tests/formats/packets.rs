@@ -9,6 +9,7 @@ use crate::encoding::Slice;
 use crate::engine::packet::*;
 use crate::id::{Index, LogId, MachineKind, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
+use crate::position::LogPosition;
 use crate::status::{Condition, ConditionKind, Role, ServerReport, Severity};
 use crate::timestamp::Timestamp;
 
@@ -173,9 +174,9 @@ fn inquiries() -> impl Iterator<Item = Content> {
         report: ServerReport {
             role,
             term: 9,
-            committed: 10,
-            durable: 11,
-            applied: 12,
+            committed: LogPosition(10),
+            durable: LogPosition(11),
+            applied: LogPosition(12),
             conditions: conditions(),
         },
     };

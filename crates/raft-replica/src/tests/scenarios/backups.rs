@@ -13,7 +13,7 @@ fn wiped() -> (Scenario, Vec<u8>) {
     cluster.write(ONE, 3..5);
     let backup = cluster.backup(ONE).unwrap();
     let info = verify(&backup[..]).unwrap();
-    assert!((1..info.index).contains(&info.snapshot));
+    assert!((1..info.index.0).contains(&info.snapshot.0));
     cluster.wipe(ONE);
     (cluster, backup)
 }
@@ -21,7 +21,7 @@ fn wiped() -> (Scenario, Vec<u8>) {
 fn take_snapshot(cluster: &mut Scenario) {
     let index = cluster.server(ONE).process.as_mut().unwrap().parts.engine.snapshot().unwrap();
     cluster.run(millis(200));
-    assert_eq!(cluster.events(ONE).last(), Some(&Event::Snapshot(index.0)));
+    assert_eq!(cluster.events(ONE).last(), Some(&Event::Snapshot(index.position())));
 }
 
 #[track_caller]

@@ -28,7 +28,7 @@ fn assert_restores(backup: &[u8], options: RestoreOptions, ids: Range<u64>) {
 #[track_caller]
 fn oldest_index(result: Result<Vec<u8>, BackupError>) -> u64 {
     match result {
-        Err(BackupError::Gap { oldest }) => oldest,
+        Err(BackupError::Gap { oldest }) => oldest.0,
         other => panic!("{:?}", other.map(|backup| verify(&backup[..]))),
     }
 }
@@ -104,11 +104,11 @@ fn the_error_about_a_gap_names_the_index_that_a_base_must_reach() {
     }
     let oldest = oldest_index(cluster.backup_with_base(ONE, &bases[0]));
     let snapshot = verify(&bases[bases.len() - 1][..]).unwrap().snapshot;
-    assert!(oldest + 50 < snapshot, "the history begins at {oldest}");
+    assert!(oldest + 50 < snapshot.0, "the history begins at {oldest}");
 
     for base in &bases {
         let result = cluster.backup_with_base(ONE, base);
-        if verify(&base[..]).unwrap().index < oldest {
+        if verify(&base[..]).unwrap().index.0 < oldest {
             assert_eq!(oldest_index(result), oldest);
         } else {
             result.unwrap();
@@ -143,7 +143,7 @@ fn an_installed_snapshot_ends_the_history_of_that_server_only() {
     cluster.start(THREE);
     write_slowly(&mut cluster, ONE, 1_600..1_700);
     let installed = cluster.events(THREE).iter().find_map(|event| match event {
-        Event::SnapshotReceived(index) => Some(*index),
+        Event::SnapshotReceived(position) => Some(position.0),
         _ => None,
     });
 
@@ -169,7 +169,7 @@ fn a_base_must_end_within_the_terms_that_the_server_remembers() {
     }
 
     let oldest = oldest_index(cluster.backup_with_base(ONE, &first_base));
-    assert!(oldest <= verify(&later_base[..]).unwrap().index);
+    assert!(oldest <= verify(&later_base[..]).unwrap().index.0);
     let backup = cluster.backup_with_base(ONE, &later_base).unwrap();
     assert_restores(&backup, RestoreOptions::new(), 0..10);
 }

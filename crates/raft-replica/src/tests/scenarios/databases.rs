@@ -114,7 +114,7 @@ fn each_command_takes_effect_once_however_the_servers_end() {
         }
         assert_has(&mut cluster, THREE, (round + 1) * 25);
     }
-    assert!(cluster.status(THREE).unwrap().snapshot > 0);
+    assert!(cluster.status(THREE).unwrap().snapshot.0 > 0);
     assert_eq!(count_events(&cluster, THREE, is_transfer), 0);
 }
 
@@ -134,7 +134,10 @@ fn the_servers_take_turns_with_their_checkpoints() {
     }
     checkpoints.sort_unstable();
     assert!(checkpoints.len() >= 6, "{checkpoints:?}");
-    assert!(checkpoints.windows(2).all(|pair| pair[1] - pair[0] > 4), "{checkpoints:?}");
+    assert!(
+        checkpoints.windows(2).all(|pair| pair[1].entries_since(pair[0]) > 4),
+        "{checkpoints:?}"
+    );
 }
 
 #[test]
@@ -252,7 +255,7 @@ fn changed_pages_cause_checkpoints_even_within_a_backlog() {
     for _ in 0..50 {
         add_ballast(&mut cluster, 3_000);
     }
-    assert!(cluster.status(ONE).unwrap().snapshot > 0);
+    assert!(cluster.status(ONE).unwrap().snapshot.0 > 0);
 
     // The checkpoint that the engine asks for must wait behind this job.
     cluster.run(seconds(1));
@@ -553,7 +556,7 @@ fn backups_of_a_running_and_of_a_crashed_server_restore_all_commands() {
     let offline = cluster.backup(TWO).unwrap();
     assert_eq!(cluster.disk(TWO).changes(), changes);
     for backup in [online, offline] {
-        assert!(verify(&backup[..]).unwrap().snapshot > 0);
+        assert!(verify(&backup[..]).unwrap().snapshot.0 > 0);
         assert!(backup.len() < 500_000, "the backup has holes");
         cluster.rebuild(&file(ALL), TWO, &backup);
         for pid in ALL {

@@ -186,7 +186,7 @@ fn a_state_that_cannot_be_written_or_read_keeps_its_log_until_a_command_repairs_
         cluster.run(seconds(6));
         for pid in ALL {
             let status = cluster.status(pid).unwrap();
-            assert!(status.snapshot > 0 && !status.has(Kind::SnapshotFailed), "{status:?}");
+            assert!(status.snapshot.0 > 0 && !status.has(Kind::SnapshotFailed), "{status:?}");
         }
         assert_survives_a_power_cut(&mut cluster);
     }
@@ -222,7 +222,7 @@ fn the_check_is_skipped_with_a_warning_if_memory_is_low() {
     take_snapshots(&mut cluster);
     assert_eq!(cluster.warnings(ONE), [(Kind::SnapshotUnchecked, vec![])]);
     assert_eq!(cluster.warnings(TWO), []);
-    assert_eq!(ALL.map(|pid| cluster.status(pid).unwrap().snapshot > 0), [true, true, false]);
+    assert_eq!(ALL.map(|pid| cluster.status(pid).unwrap().snapshot.0 > 0), [true, true, false]);
 }
 
 /// Follows the procedure "Snapshots fail" of the guide for operators.
@@ -241,7 +241,7 @@ fn roll_out_the_correction(cluster: &mut Registries) {
     take_snapshots(cluster);
     for pid in ALL {
         let status = cluster.status(pid).unwrap();
-        assert!(status.snapshot > 0 && !status.has(Kind::SnapshotFailed), "{status:?}");
+        assert!(status.snapshot.0 > 0 && !status.has(Kind::SnapshotFailed), "{status:?}");
     }
     change(cluster, padding());
 }

@@ -94,14 +94,14 @@ fn only_an_entry_after_the_snapshot_can_be_dropped() {
     let backup = cluster.backup(ONE).unwrap();
     let info = verify(&backup[..]).unwrap();
 
-    let too_early = restore(&mut cluster, &backup, before(info.snapshot));
+    let too_early = restore(&mut cluster, &backup, before(info.snapshot.0));
     assert!(matches!(too_early, Err(BackupError::InSnapshot { .. })), "{too_early:?}");
     assert!(cluster.disk(ONE).names().is_empty());
-    let too_late = restore(&mut cluster, &backup, before(info.index + 1));
+    let too_late = restore(&mut cluster, &backup, before(info.index.0 + 1));
     assert!(matches!(too_late, Err(BackupError::NoSuchEntry { .. })), "{too_late:?}");
     assert!(cluster.disk(ONE).names().is_empty());
 
-    assert_eq!(restore(&mut cluster, &backup, before(info.snapshot + 1)).unwrap(), 2);
+    assert_eq!(restore(&mut cluster, &backup, before(info.snapshot.0 + 1)).unwrap(), 2);
     cluster.start(ONE);
     cluster.assert_reads(ONE, 0..3);
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::id::{Index, Term};
+use crate::position::LogPosition;
 
 #[test]
 fn a_snapshot_is_loaded_before_the_next_one_arrives() {
@@ -33,7 +34,7 @@ fn a_late_snapshot_does_not_hide_a_newer_one() {
     // Before that ends, it gets one from the leader.
     cluster.repair();
     cluster.assert_reads(THREE, 1..200);
-    assert!(cluster.status(THREE).unwrap().snapshot > 100);
+    assert!(cluster.status(THREE).unwrap().snapshot.0 > 100);
     cluster.elect(THREE);
     cluster.add(&[FOUR], &[ONE, TWO, THREE, FOUR]);
     cluster.change(ONE, &[ONE, TWO, THREE, FOUR]);
@@ -81,7 +82,7 @@ fn a_delayed_write_does_not_continue_the_log_after_a_snapshot() {
         cluster.write(THREE, [Command::sized(1, 5_000)]);
         cluster.run(millis(10));
         cluster.repair();
-        cluster.until(|it| it.events(ONE).contains(&Event::SnapshotReceived(7)));
+        cluster.until(|it| it.events(ONE).contains(&Event::SnapshotReceived(LogPosition(7))));
         cluster.isolate(ONE);
         cluster.repair_disk(ONE);
         cluster.run(seconds(2));

@@ -86,7 +86,7 @@ impl Archive {
     fn check_and_keep(&mut self, site: &Site, attempt: Attempt, bytes: Vec<u8>) {
         let Attempt { pid, is_running, seen, has_base } = attempt;
         let info = verify(&bytes[..]).unwrap();
-        let end = LogId { term: Term(info.term), index: Index(info.index) };
+        let end = LogId { term: Term(info.term), index: Index::from(info.index) };
         let checks = site.checks.borrow();
         // A backup ends inside a batch only if the server's checkpoint does, and its log lacks that batch.
         let may_be_shortened = has_base || info.index == info.snapshot;
@@ -106,7 +106,7 @@ impl Archive {
         }
         check_info(&info, &model);
         assert!(model.log().ends_with(&entries(&bytes)), "a backup contains other entries");
-        let snapshot = Index(info.snapshot);
+        let snapshot = Index::from(info.snapshot);
         let limits = site.cluster.settings.requests;
         let listed = list_commands(&bytes, limits);
         check_list(&listed, &model, snapshot);
@@ -392,7 +392,7 @@ fn check_directory(site: &Site, pid: Pid, info: &BackupInfo, model: &Model) {
     let is_removed = checks.model.membership.removed.contains(&member);
     assert!(is_accepted == is_member || is_removed && !is_accepted, "{info:?} is wrongly stale");
     if let Some(last) = recover(&disk, member).and_then(|mut it| it.entries.pop()) {
-        assert!(!is_own || info.index == last.id.index.0, "{info:?} lacks entries");
+        assert!(!is_own || info.index == last.id.index.position(), "{info:?} lacks entries");
     }
 }
 

@@ -79,7 +79,7 @@ impl Base {
     }
 
     fn last(&self) -> LogId {
-        LogId { term: Term(self.info.term), index: Index(self.info.index) }
+        LogId { term: Term(self.info.term), index: Index::from(self.info.index) }
     }
 
     /// Continues this base at a server. Returns `None` after a fault or a justified refusal.
@@ -140,7 +140,7 @@ impl Base {
         let is_justified = match *error {
             BackupError::OtherCluster => before.is_stopped,
             BackupError::BehindBase => before.is_stopped || !before.is_base_committed,
-            BackupError::Gap { oldest } => self.last_committed(&checks.safety).0 < oldest,
+            BackupError::Gap { oldest } => self.last_committed(&checks.safety).position() < oldest,
             _ => false,
         };
         assert!(is_justified, "a server refuses {:?}: {error}", self.info);

@@ -34,7 +34,7 @@ pub(super) fn restore_and_back_up(original: &[u8], machine: MachineKind) {
     backup::from_directory_with_base(&directory, &first[..], &mut continued).unwrap();
     assert_eq!(entries(&continued), entries(&first));
 
-    if machine == MachineKind::OnDisk && info.snapshot > 0 {
+    if machine == MachineKind::OnDisk && info.snapshot.0 > 0 {
         backup::compact_directory(&directory).unwrap();
     }
     let mut last = Vec::new();

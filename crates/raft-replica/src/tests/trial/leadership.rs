@@ -138,7 +138,8 @@ pub(super) fn has_fit_voter(cluster: &Journals, leader: Pid) -> bool {
     let membership = cluster.raft(leader).unwrap().log().membership();
     cluster.rafts().any(|(pid, raft)| {
         let is_connected = cluster.reaches(leader, pid) && cluster.reaches(pid, leader);
-        let is_current = raft.durable().0 >= status.committed && raft.term().0 == status.term;
+        let is_current =
+            raft.durable().position() >= status.committed && raft.term().0 == status.term;
         let own = cluster.status(pid).unwrap();
         let is_fit = own.problem().is_none() && !is_unfit(&own);
         membership.is_voter(raft.id()) && is_connected && is_current && is_fit

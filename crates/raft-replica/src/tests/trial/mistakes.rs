@@ -175,7 +175,9 @@ impl Trial<'_> {
     fn can_take_snapshot(&mut self, server: Pid) -> bool {
         let index = self.cluster.request_snapshot(server).unwrap();
         let limit = self.cluster.settings.election_timeouts(15);
-        self.cluster.run_until(limit, |cluster| cluster.status(server).unwrap().snapshot >= index.0)
+        self.cluster.run_until(limit, |cluster| {
+            cluster.status(server).unwrap().snapshot >= index.position()
+        })
     }
 
     fn put(&mut self, server: Pid, command: Put) {

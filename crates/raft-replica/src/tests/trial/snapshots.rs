@@ -21,7 +21,7 @@ pub(super) fn rot_snapshot(site: &mut Site, pid: Pid, random: &mut Rng) {
     let member = site.cluster.raft(pid).unwrap().id().to_string();
     let is_own = |name: &String| name.starts_with(&member) && name.ends_with(".snapshot");
     let Some(name) = disk.names().into_iter().rfind(is_own) else { return };
-    if site.cluster.status(pid).unwrap().snapshot == 0 {
+    if site.cluster.status(pid).unwrap().snapshot.0 == 0 {
         return;
     }
     trace(&site.cluster, format_args!("operator: corrupts {name} of {pid}"));

@@ -9,7 +9,7 @@ use crossbeam_channel::Receiver;
 use http_body_util::BodyExt;
 use raft_replica::prometheus::prometheus_client::metrics::gauge::Gauge;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
-use raft_replica::{CheckError, Event, ExitReport, Pending};
+use raft_replica::{CheckError, Event, ExitReport, LogPosition, PendingRead};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -208,15 +208,15 @@ impl Backend for Cluster {
 
     fn announce_shutdown(&self) {}
 
-    fn barrier(&self) -> Pending<()> {
+    fn barrier(&self) -> PendingRead {
         unreachable!()
     }
 
-    fn applied_index(&self) -> u64 {
+    fn applied_position(&self) -> LogPosition {
         unreachable!()
     }
 
-    fn changed_since(&self, _: u64) -> Pending<()> {
+    fn changed_since(&self, _: LogPosition) -> PendingRead {
         unreachable!()
     }
 
@@ -224,7 +224,7 @@ impl Backend for Cluster {
         unreachable!()
     }
 
-    fn events(&self) -> Receiver<Event> {
+    fn subscribe(&self) -> Receiver<Event> {
         unreachable!()
     }
 

@@ -98,6 +98,7 @@ fn a_chain_expires_with_its_earliest_certificate() {
 }
 
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn the_usual_kinds_of_keys_and_files_are_accepted() {
     let issue = "openssl req -x509 -key server.key -subj /CN=a -addext subjectAltName=DNS:a -out server.pem";
     for script in [
@@ -111,7 +112,24 @@ fn the_usual_kinds_of_keys_and_files_are_accepted() {
     }
 }
 
+/// The `openssl` of macOS is LibreSSL, whose default is to write the parameters of a curve instead of its name.
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
+fn the_certificate_of_the_book_is_accepted_with_the_defaults_of_libressl() {
+    let page = include_str!("../../../../../docs/operating/deploying.md");
+    let (_, rest) = page.split_once("openssl req -x509 -newkey ec").unwrap();
+    let (options, _) = rest.split_once("\n```").unwrap();
+    let script = format!(
+        "mkdir clients
+        openssl req -x509 -newkey ec -pkeyopt ec_param_enc:explicit {options}
+        mv clients/key.pem server.key
+        mv clients/chain.pem server.pem"
+    );
+    assert_eq!(load_after(&script).err().map(|error| format!("{error:?}")), None);
+}
+
+#[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn an_unusable_key_is_refused_with_its_cause() {
     let p521 = "it is a key on the curve P-521";
     for (script, cause) in [
@@ -137,6 +155,7 @@ fn an_unusable_key_is_refused_with_its_cause() {
 }
 
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn an_unusable_certificate_is_refused_with_its_cause() {
     for (script, cause) in [
         ("rm server.pem", "cannot read the file: No such file"),
@@ -158,12 +177,14 @@ fn an_unusable_certificate_is_refused_with_its_cause() {
 }
 
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn a_chain_in_the_wrong_order_is_refused() {
     let error = load_after("cat other.pem server.pem >new; mv new server.pem").err().unwrap();
     assert!(format!("{error:?}").contains("belongs to certificate 2 of the chain"), "{error:?}");
 }
 
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn version_1_is_refused_only_for_the_certificate_of_the_server() {
     // Later versions of OpenSSL need an option to write version 1, which earlier ones lack.
     let version_1 = |name: &str| {
@@ -175,6 +196,7 @@ fn version_1_is_refused_only_for_the_certificate_of_the_server() {
 }
 
 #[test]
+#[ignore = "needs openssl; `.ci/run` runs it"]
 fn an_error_does_not_quote_a_key_without_line_breaks() {
     let error = load_after(r"tr -d '\n' <other.key >server.key").err().unwrap();
     let error = format!("{error:?}");

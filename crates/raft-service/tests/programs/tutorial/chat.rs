@@ -15,7 +15,7 @@ pub fn deliver(worker: &Worker<Board>) {
             worker.pause(Duration::from_secs(1));
             continue;
         }
-        while let Err(error) = worker.replica().propose(Command::Announced { id }) {
+        while let Err(error) = worker.replica().propose(&Command::Announced { id }) {
             eprintln!("cannot acknowledge message {id}: {error}");
             if worker.is_stopping() {
                 return;

@@ -196,7 +196,7 @@ impl Server {
     }
 
     fn watch_events(&self) -> Result<()> {
-        for event in self.replica.events() {
+        for event in self.replica.subscribe() {
             if matches!(&event, Event::ConditionRaised(it) if it.kind == ConditionKind::WriteFailed)
             {
                 self.full_disks.fetch_add(1, Ordering::SeqCst);

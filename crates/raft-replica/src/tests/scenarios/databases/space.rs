@@ -367,7 +367,7 @@ fn assert_restores_applied_part(cluster: &mut Databases, server: Pid) {
     let found = inspect(cluster.disk(server).start_process()).unwrap();
     let backup = cluster.backup(server).unwrap();
     let included = verify(&backup[..]).unwrap().snapshot;
-    let applied_commands = included - found.recovered.snapshot.unwrap().last.index.0;
+    let applied_commands = included.0 - found.recovered.snapshot.unwrap().last.index.0;
     cluster.rebuild(&file([ONE]), ONE, &backup);
     cluster.try_start(ONE).unwrap();
     // Every second command of the batch appends an id.
@@ -458,7 +458,7 @@ fn a_backup_after_a_cut_inside_the_batch_of_its_checkpoint_lacks_the_dropped_com
     let mut cluster = crashed_inside_batch();
     let original = cluster.backup(ONE).unwrap();
     let old = verify(&original[..]).unwrap();
-    let cut = old.snapshot + 2;
+    let cut = old.snapshot.0 + 2;
     cluster.wipe(ONE);
     let prepared = cluster.prepare_restore(ONE, &original, RestoreOptions::new().before(cut));
     prepared.unwrap().commit().unwrap();

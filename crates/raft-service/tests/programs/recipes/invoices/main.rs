@@ -29,7 +29,7 @@ fn remind(event: Result<(EventId, String), redb::Error>) -> io::Result<EventId> 
 }
 
 fn acknowledge(worker: &Worker<OnDisk<Invoices>>, id: EventId) {
-    while let Err(error) = worker.replica().propose(Command::Sent { id }) {
+    while let Err(error) = worker.replica().propose(&Command::Sent { id }) {
         eprintln!("cannot acknowledge mail {id}: {error}");
         if worker.is_stopping() {
             return;

@@ -14,7 +14,7 @@ pub fn deliver(worker: &Worker<Shop>) {
             worker.pause(Duration::from_secs(1));
             continue;
         }
-        while let Err(error) = worker.replica().propose(Command::Sent { id }) {
+        while let Err(error) = worker.replica().propose(&Command::Sent { id }) {
             eprintln!("cannot acknowledge mail {id}: {error}");
             if worker.is_stopping() {
                 return;

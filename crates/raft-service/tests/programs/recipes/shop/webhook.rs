@@ -32,7 +32,7 @@ async fn receive(replica: &Replica<Shop>, body: &[u8]) -> Result<(), StatusCode>
     let event: Event = serde_json::from_slice(body).map_err(|_| StatusCode::BAD_REQUEST)?;
     let command = Command::Forwarded { event: event.id, item: event.item };
     Shop::check(&command).map_err(|_| StatusCode::BAD_REQUEST)?;
-    let pending = replica.submit(command).map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+    let pending = replica.submit(&command).map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     match tokio::time::timeout(Duration::from_secs(5), pending).await {
         Ok(Ok(Ok(()))) => Ok(()),
         // A timeout, a failure or a refusal. The sender will try again.

@@ -1,0 +1,52 @@
+//! Implements `Debug` for all public errors. It prints the message and its causes.
+//!
+//! `fn main() -> Result<(), E>` and `unwrap` print errors with `Debug`. A derived `Debug` would print the names of
+//! variants and fields instead of the message.
+
+use std::error::Error;
+use std::fmt::{self, Debug, Formatter};
+
+use crate::admin::AdminError;
+use crate::{
+    BackupError, CheckError, Gone, InvalidEventId, InvalidRequestId, ProposeError, ReadError,
+    ReconfigureError, SnapshotError, StartError, TransferError,
+};
+
+macro_rules! print_with_causes {
+    ($($error:ty),* $(,)?) => {
+        $(impl Debug for $error {
+            fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+                write_with_causes(self, f)
+            }
+        })*
+    };
+}
+
+print_with_causes!(
+    AdminError,
+    BackupError,
+    CheckError,
+    Gone,
+    InvalidEventId,
+    InvalidRequestId,
+    ReadError,
+    ReconfigureError,
+    SnapshotError,
+    StartError,
+    TransferError
+);
+
+impl<R> Debug for ProposeError<R> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write_with_causes(self, f)
+    }
+}
+
+/// Writes the message and all causes, separated by colons.
+fn write_with_causes(error: &dyn Error, f: &mut Formatter<'_>) -> fmt::Result {
+    write!(f, "{error}")?;
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        write!(f, ": {cause}")?;
+    }
+    Ok(())
+}
