@@ -74,7 +74,7 @@ impl Store for Replica<OnDisk<Rows>> {
     fn write_batch(&self, keys: &[u64], value: &Bytes) -> Result<()> {
         let mut responses = Vec::new();
         for &key in keys {
-            responses.push(self.submit((key, value.clone()))?);
+            responses.push(self.submit(&(key, value.clone()))?);
         }
         for response in responses {
             response.wait(BOUND)?;

@@ -1,7 +1,7 @@
 //! Limits the memory, the CPU time or the disk writes of a process.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -49,12 +49,12 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    /// Returns a command that runs a program in this cgroup. The program ends with the calling thread at the latest.
-    pub fn command(&self, program: &Path) -> Command {
+    /// Returns a command that runs another one in this cgroup. The program ends with the calling thread at the latest.
+    pub fn wrap(&self, original: &Command) -> Command {
         let mut command = Command::new("sh");
         command.args(["-ec", r#"echo $$ >"$0"; exec setpriv --pdeathsig KILL "$@""#]);
-        command.arg(self.directory.join("cgroup.procs")).arg(program);
-        command
+        command.arg(self.directory.join("cgroup.procs"));
+        harness::wrap(command, original)
     }
 }
 

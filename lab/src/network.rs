@@ -7,7 +7,7 @@ mod delay;
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
-use std::process;
+use std::process::{self, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +48,18 @@ impl Namespace {
         result
     }
 
+    /// Returns a command that runs another one in the namespace.
+    pub fn wrap(&self, command: &Command) -> Command {
+        let mut nsenter = harness::command("nsenter");
+        nsenter.arg(format!("--net={}", self.path()));
+        harness::wrap(nsenter, command)
+    }
+
+    /// Returns a path by which other processes can name the namespace.
+    fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", process::id(), self.0.as_raw_fd())
+    }
+
     /// Runs a shell script in the namespace, and returns its output.
     pub fn run(&self, script: &str) -> Result<String> {
         self.enter(|| run(&mut shell(script)))
@@ -72,7 +84,7 @@ impl Machine {
         let namespace = Namespace::new()?;
         let address = Ipv4Addr::new(10, 0, 0, number);
         let port = format!("port{number}");
-        let path = format!("/proc/{}/fd/{}", process::id(), namespace.0.as_raw_fd());
+        let path = namespace.path();
         switch.run(&format!(
             "ip link add {port} up master switch type veth peer eth0 netns {path}"
         ))?;

@@ -22,7 +22,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use socket2::SockRef;
 
-const ROLE: &str = "LAB_WORKER_ROLE";
+/// The environment variable that has the role of a worker, as JSON.
+pub const ROLE: &str = "LAB_WORKER_ROLE";
 
 /// The parent's handle of a worker. Dropping it kills the worker and handles its last notifications.
 pub struct Worker {
@@ -35,18 +36,11 @@ pub struct Worker {
 impl Worker {
     /// Starts a worker. It ends with the calling thread at the latest.
     pub fn spawn(role: &impl Serialize) -> Result<Self> {
-        Self::spawn_with(role, |command| {
-            command.args(["worker", "--ignored", "--nocapture"]).stdout(Stdio::piped());
-        })
-    }
-
-    /// Starts a worker without notifications. `configure` sets its arguments, environment and output.
-    pub fn spawn_with(role: &impl Serialize, configure: impl FnOnce(&mut Command)) -> Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_read_timeout(Some(2 * BOUND))?;
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(program());
         command.env(ROLE, serde_json::to_string(role)?).stdin(OwnedFd::from(remote));
-        configure(&mut command);
+        command.args(["worker", "--ignored", "--nocapture"]).stdout(Stdio::piped());
         let mut child = command.spawn().context("cannot start a worker")?;
         let notifications = child.stdout.take();
         let process = Process::adopt(child);
@@ -114,6 +108,11 @@ impl Drop for Worker {
             subscriber.join().expect("the subscriber does not panic");
         }
     }
+}
+
+/// Returns a path to the current program, which stays valid if a build replaces its file meanwhile.
+pub fn program() -> String {
+    format!("/proc/{}/exe", process::id())
 }
 
 /// Returns the role of this process if it is a worker. A panic in any thread then ends the process.

@@ -109,7 +109,14 @@ impl Request {
     /// Sends the request on a new connection, and waits for the response.
     #[track_caller]
     pub fn send(&self, url: &str) -> Response {
-        self.begin(url).response().unwrap()
+        self.try_send(url).unwrap()
+    }
+
+    /// Works like [`send`](Self::send), for a server that may be down.
+    pub(crate) fn try_send(&self, url: &str) -> io::Result<Response> {
+        let mut connection = Connection::try_open(url, BOUND)?;
+        connection.write(&self.to_bytes())?;
+        connection.response()
     }
 }
 
@@ -169,18 +176,22 @@ impl Connection {
     /// Works like [`open`](Self::open), for a client that writes until the server stops reading.
     #[track_caller]
     pub fn with_write_timeout(url: &str, timeout: Duration) -> Self {
+        Self::try_open(url, timeout).unwrap()
+    }
+
+    fn try_open(url: &str, write_timeout: Duration) -> io::Result<Self> {
         let (scheme, address) = url.split_once("://").unwrap();
-        let mut socket = TcpStream::connect(address).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(BOUND)).unwrap();
-        socket.set_write_timeout(Some(timeout)).unwrap();
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(BOUND))?;
+        socket.set_write_timeout(Some(write_timeout))?;
         if scheme == "http" {
-            return Self(BufReader::new(Box::new(socket)));
+            return Ok(Self(BufReader::new(Box::new(socket))));
         }
-        let name = ServerName::from(socket.peer_addr().unwrap().ip());
+        let name = ServerName::from(socket.peer_addr()?.ip());
         let mut session = ClientConnection::new(tls_config(), name).unwrap();
-        session.complete_io(&mut socket).unwrap();
-        Self(BufReader::new(Box::new(StreamOwned::new(session, socket))))
+        session.complete_io(&mut socket)?;
+        Ok(Self(BufReader::new(Box::new(StreamOwned::new(session, socket)))))
     }
 
     /// Sends any bytes.

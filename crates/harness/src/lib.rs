@@ -2,7 +2,8 @@
 //!
 //! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
 //! - A [`Process`] is a child process whose output a test reads line by line.
-//! - A [`Server`] is a process of `raft-kv` or of a service, which can be killed and restarted.
+//! - A [`Server`] is one process of `raft-kv` or of a service, for a test of that process.
+//! - A [`Cluster`] starts and stops all servers of a service, for a test, a soak or a benchmark that injects faults.
 //! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
 //! - [`http`] is a client for services that can also misbehave.
 //! - [`seeds`] selects and runs the seeds of the simulations.
@@ -28,6 +29,7 @@
 
 mod address;
 mod blocked;
+mod cluster;
 pub mod http;
 mod open_files;
 mod process;
@@ -43,9 +45,10 @@ pub use rustix::process::Signal;
 
 pub use self::address::{free_address, loopback_host};
 pub use self::blocked::BlockedOutput;
+pub use self::cluster::Cluster;
 pub use self::open_files::raise_open_file_limit;
 pub use self::process::{Finished, Lines, Process, status_field};
-pub use self::programs::{command, example, in_shell};
+pub use self::programs::{command, example, in_shell, wrap};
 pub use self::server::Server;
 pub use self::site::{Site, configuration};
 #[cfg(target_os = "linux")]

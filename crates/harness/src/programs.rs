@@ -27,15 +27,21 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 pub fn in_shell(setup: &str, original: &Command) -> Command {
     let mut shell = command("sh");
     shell.arg("-c").arg(format!("{setup}\nexec \"$0\" \"$@\""));
-    shell.arg(original.get_program()).args(original.get_args());
+    wrap(shell, original)
+}
+
+/// Appends a command to one that runs its arguments, such as `nsenter`. The wrapper takes over the directory and the
+/// environment of the original, but keeps its own input and outputs.
+pub fn wrap(mut wrapper: Command, original: &Command) -> Command {
+    wrapper.arg(original.get_program()).args(original.get_args());
     if let Some(directory) = original.get_current_dir() {
-        shell.current_dir(directory);
+        wrapper.current_dir(directory);
     }
     for (name, value) in original.get_envs() {
         match value {
-            Some(value) => shell.env(name, value),
-            None => shell.env_remove(name),
+            Some(value) => wrapper.env(name, value),
+            None => wrapper.env_remove(name),
         };
     }
-    shell
+    wrapper
 }

@@ -69,6 +69,13 @@ impl Site {
         self.edit_entries(|pid, entry| entry["info"][field] = value(pid));
     }
 
+    /// Returns a text in the `info` of a server.
+    pub(crate) fn info(&self, pid: u32, field: &str) -> Option<String> {
+        let config: Value = self.read(CONFIG).parse().unwrap();
+        let entry = config["object"]["Servers"].as_array()?.iter().find(|it| it["mypid"] == pid)?;
+        entry["info"][field].as_str().map(str::to_owned)
+    }
+
     /// Calls `edit` with the pid and the entry of each server, and saves the configuration.
     pub fn edit_entries(&self, edit: impl Fn(u32, &mut Value)) {
         let mut config: Value = self.read(CONFIG).parse().unwrap();

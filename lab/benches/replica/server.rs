@@ -124,7 +124,7 @@ impl Service for Replica<Counter> {
     }
 
     fn write(&self, command: &[u8]) -> Result<()> {
-        Ok(self.propose(Bytes::copy_from_slice(command))?)
+        Ok(self.propose(&Bytes::copy_from_slice(command))?)
     }
 
     fn pipeline(&self, command: &[u8], outstanding: usize, end: Instant) -> Result<Vec<Duration>> {
@@ -132,7 +132,7 @@ impl Service for Replica<Counter> {
         let mut window = VecDeque::new();
         loop {
             while window.len() < outstanding && Instant::now() < end {
-                window.push_back((Instant::now(), self.submit(Bytes::copy_from_slice(command))?));
+                window.push_back((Instant::now(), self.submit(&Bytes::copy_from_slice(command))?));
             }
             let Some((started, pending)) = window.pop_front() else { return Ok(latencies) };
             pending.wait(BOUND)?;

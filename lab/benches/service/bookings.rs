@@ -5,7 +5,8 @@ use std::process::Command;
 use std::{env, fmt};
 
 use anyhow::{Context, Error, Result, ensure};
-use lab::service::Cluster;
+use harness::Cluster;
+use lab::service;
 use lab::table::{Sample, Table};
 use serde_json::{Value, json};
 
@@ -41,8 +42,9 @@ pub struct Bookings {
 
 impl Bookings {
     pub fn start(wrk: Wrk) -> Result<Self> {
-        let cluster = Cluster::on_loopback(&Role::Bookings)?;
-        let client = Client::new([cluster.url(cluster.settle()?)])?;
+        let mut cluster = service::on_loopback(&Role::Bookings)?;
+        let leader = cluster.settle()?;
+        let client = Client::new([cluster.url(leader)])?;
         for item in 0..ITEMS {
             client.propose(&json!({"Restock": {"item": wrk::key(item), "count": STOCK}}))?;
         }
@@ -59,19 +61,22 @@ impl Bookings {
     /// Takes two turns of each side for each row, in the order A B B A.
     pub fn run_round(&mut self) -> Result<()> {
         for row in &ROWS {
-            self.table.record(row.name, "raft-service", self.measure_service(row)?);
+            let rate = self.measure_service(row)?;
+            self.table.record(row.name, "raft-service", rate);
             for _ in 0..2 {
                 let rate = self.measure_postgres(row)?;
                 self.table.record(row.name, "Postgres", rate);
             }
-            self.table.record(row.name, "raft-service", self.measure_service(row)?);
+            let rate = self.measure_service(row)?;
+            self.table.record(row.name, "raft-service", rate);
         }
         Ok(())
     }
 
     /// Fails if a success was not a booking. A repeated id or a refusal would cause that.
-    fn measure_service(&self, row: &Row) -> Result<Sample> {
-        let url = self.cluster.url(self.cluster.settle()?);
+    fn measure_service(&mut self, row: &Row) -> Result<Sample> {
+        let leader = self.cluster.settle()?;
+        let url = self.cluster.url(leader);
         let client = Client::new([&url])?;
         let before = stock(&client, row.items)?;
         let outcome = self.wrk.book(&format!("{url}/v1/command"), row.clients, row.items)?;

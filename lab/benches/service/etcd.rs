@@ -7,7 +7,7 @@ use harness::{Process, free_address, try_poll};
 use lab::disk::durable_directory;
 use lab::http;
 use lab::process::run;
-use lab::service::SERVERS;
+use lab::service::PIDS;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -26,12 +26,12 @@ impl Etcd {
         let version = about.lines().next().context("etcd has no version")?.to_owned();
         let directory = durable_directory()?;
         let new_url = |_| format!("http://{}", free_address());
-        let urls: Vec<_> = (0..SERVERS).map(new_url).collect();
-        let peer_urls: Vec<_> = (0..SERVERS).map(new_url).collect();
-        let members: Vec<_> = (0..SERVERS).map(|at| format!("{at}={}", peer_urls[at])).collect();
+        let urls: Vec<_> = (0..PIDS.len()).map(new_url).collect();
+        let peer_urls: Vec<_> = (0..PIDS.len()).map(new_url).collect();
+        let members: Vec<_> = (0..PIDS.len()).map(|at| format!("{at}={}", peer_urls[at])).collect();
 
         let mut processes = Vec::new();
-        for at in 0..SERVERS {
+        for at in 0..PIDS.len() {
             let mut command = Command::new("etcd");
             command.current_dir(&directory);
             command.args(["--name", &at.to_string()]);

@@ -5,7 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use lab::service::Cluster;
+use harness::Cluster;
+use lab::service;
 use lab::table::{Sample, Table};
 
 use crate::store::{Client, Put, Role};
@@ -22,7 +23,7 @@ pub struct Failover {
 
 impl Failover {
     pub fn start() -> Result<Self> {
-        Ok(Self { cluster: Cluster::on_loopback(&Role::Store)?, table: Table::default() })
+        Ok(Self { cluster: service::on_loopback(&Role::Store)?, table: Table::default() })
     }
 
     pub fn run_round(&mut self) -> Result<()> {
@@ -51,7 +52,7 @@ impl Failover {
         let time = killed.elapsed();
 
         ensure!(next_revision == revision + 1, "revision {next_revision} follows {revision}");
-        self.cluster.start_server(leader)?;
+        self.cluster.start(leader)?;
         Ok(time)
     }
 }

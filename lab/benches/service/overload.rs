@@ -79,7 +79,7 @@ fn measure(row: Row, options: &Options) -> Result<Measurement> {
     let machines = machines(2)?;
     let server_machine = &machines[0];
     let client_machine = &machines[1];
-    let servers = Servers::start(&options.program, &workload, server_machine, client_machine)?;
+    let mut servers = Servers::start(&options.program, &workload, server_machine, client_machine)?;
 
     client_machine.namespace.enter(|| {
         let clients = Clients::new(&workload, servers.await_leader()?, servers.certificate())?;

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use harness::{Process, Signal, free_address, try_poll};
 use lab::disk::durable_directory;
 use lab::process::run;
-use lab::service::SERVERS;
+use lab::service::PIDS;
 use lab::table::Sample;
 use tempfile::TempDir;
 
@@ -55,7 +55,7 @@ impl Postgres {
             directory: durable_directory()?,
         };
         postgres.start_primary()?;
-        for _ in 1..SERVERS {
+        for _ in 1..PIDS.len() {
             postgres.start_standby()?;
         }
         postgres.await_standbys()?;
@@ -133,7 +133,7 @@ impl Postgres {
         let query = "SELECT count(*) FROM pg_stat_replication \
                      WHERE sync_state = 'quorum' AND replay_lsn = pg_current_wal_flush_lsn()";
         let count = || Ok(self.execute(query)?.parse()?);
-        try_poll("the standbys", count, |count: &usize| *count == SERVERS - 1)?;
+        try_poll("the standbys", count, |count: &usize| *count == PIDS.len() - 1)?;
         Ok(())
     }
 

@@ -4,7 +4,8 @@ use std::fs;
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
-use lab::service::Cluster;
+use harness::Cluster;
+use lab::service;
 use lab::table::Table;
 
 use crate::store::Role;
@@ -22,9 +23,9 @@ pub fn measure(wrk: Wrk, rounds: usize) -> Result<Table> {
         eprintln!("round {round} of {rounds}");
         for format in formats {
             // Each turn starts a new cluster, so that no side is slowed by a longer history than the others.
-            let cluster = match format {
-                Some(format) => Cluster::with_request_log(&Role::Store, format)?,
-                None => Cluster::on_loopback(&Role::Store)?,
+            let mut cluster = match format {
+                Some(format) => service::with_request_log(&Role::Store, format)?,
+                None => service::on_loopback(&Role::Store)?,
             };
             let leader = cluster.settle()?;
             let outcome = wrk.put(&format!("{}/v1/command", cluster.url(leader)), KEYS)?;
@@ -39,9 +40,9 @@ pub fn measure(wrk: Wrk, rounds: usize) -> Result<Table> {
 }
 
 /// Fails unless each write was logged, because a server that drops lines would look too fast.
-fn check_log(mut cluster: Cluster, leader: usize, writes: u64) -> Result<()> {
+fn check_log(mut cluster: Cluster, leader: u32, writes: u64) -> Result<()> {
     cluster.terminate(leader)?;
-    let log = fs::read_to_string(cluster.log_file(leader))?;
+    let log = fs::read_to_string(service::log_file(cluster.site(), leader))?;
     let lines = log.matches("/v1/command").count() as u64;
     ensure!(lines >= writes, "{writes} writes, but {lines} lines in the log");
     Ok(())

@@ -6,8 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use harness::Cluster;
 use harness::{status_field, try_poll};
-use lab::service::Cluster;
+use lab::service;
 use lab::table::{Sample, Table};
 
 use crate::store::{Query, Role};
@@ -33,14 +34,15 @@ pub struct Watches {
 
 impl Watches {
     pub fn start(wrk: Wrk) -> Result<Self> {
-        let cluster = Cluster::on_loopback(&Role::Store)?;
-        let watches = Self {
+        let cluster = service::on_loopback(&Role::Store)?;
+        let mut watches = Self {
             cluster,
             wrk,
             rates: Table::with_baseline(WITHOUT),
             resources: Table::default(),
         };
-        watches.write(watches.cluster.settle()?, 0..OTHER_KEYS.end)?;
+        let leader = watches.cluster.settle()?;
+        watches.write(leader, 0..OTHER_KEYS.end)?;
         Ok(watches)
     }
 
@@ -87,12 +89,12 @@ impl Watches {
         Ok(())
     }
 
-    fn write(&self, leader: usize, keys: Range<usize>) -> Result<Sample> {
+    fn write(&self, leader: u32, keys: Range<usize>) -> Result<Sample> {
         let url = format!("{}/v1/command", self.cluster.url(leader));
         Ok(self.wrk.put(&url, keys)?.rate())
     }
 
-    fn await_watchers(&self, leader: usize, count: usize) -> Result<()> {
+    fn await_watchers(&self, leader: u32, count: usize) -> Result<()> {
         let observe = || {
             thread::sleep(SCRAPE_INTERVAL);
             self.cluster.metric(leader, "raft_service_watchers")
@@ -101,8 +103,8 @@ impl Watches {
         Ok(())
     }
 
-    fn record_resources(&mut self, leader: usize, column: &str) -> Result<()> {
-        let process_id = self.cluster.worker(leader)?.process_id();
+    fn record_resources(&mut self, leader: u32, column: &str) -> Result<()> {
+        let process_id = self.cluster.process(leader)?.id();
         let threads = status_field(process_id, "Threads")?;
         let memory_mib = status_field(process_id, "VmRSS")? >> 10;
         self.resources.record("threads of the server", column, Sample::Count(threads));

@@ -4,7 +4,8 @@ use std::fmt;
 use std::ops::Range;
 
 use anyhow::{Result, bail, ensure};
-use lab::service::Cluster;
+use harness::Cluster;
+use lab::service;
 use lab::table::{Sample, Table};
 
 use crate::etcd::Etcd;
@@ -26,7 +27,7 @@ pub struct Writes {
 
 impl Writes {
     pub fn start(wrk: Wrk) -> Result<Self> {
-        let cluster = Cluster::on_loopback(&Role::Store)?;
+        let cluster = service::on_loopback(&Role::Store)?;
         let writes =
             Self { cluster, etcd: Etcd::start()?, wrk, table: Table::with_baseline("etcd") };
         for _ in 0..WARM_UP_TURNS {
@@ -38,15 +39,18 @@ impl Writes {
 
     /// Takes two turns of each side, in the order A B B A.
     pub fn run_round(&mut self) -> Result<()> {
-        self.table.record(ROW, "raft-service", self.measure_service()?);
+        let rate = self.measure_service()?;
+        self.table.record(ROW, "raft-service", rate);
         self.table.record(ROW, "etcd", self.measure_etcd()?);
         self.table.record(ROW, "etcd", self.measure_etcd()?);
-        self.table.record(ROW, "raft-service", self.measure_service()?);
+        let rate = self.measure_service()?;
+        self.table.record(ROW, "raft-service", rate);
         Ok(())
     }
 
-    fn measure_service(&self) -> Result<Sample> {
-        let url = self.cluster.url(self.cluster.settle()?);
+    fn measure_service(&mut self) -> Result<Sample> {
+        let leader = self.cluster.settle()?;
+        let url = self.cluster.url(leader);
         let client = Client::new([&url])?;
         let revision = || match client.query(&Query::Revision)? {
             Answer::Revision(revision) => Ok(revision),

@@ -16,15 +16,13 @@ const PAGES: [&str; 2] = [
 #[test]
 fn healthy_servers_raise_no_alert_and_killing_all_of_them_does() {
     Deployment::run(|deployment| {
-        let _prometheus = start_prometheus(&deployment.site);
+        let _prometheus = start_prometheus(deployment.servers.site());
         poll("the first scrapes", || evaluate("raft_service_connections"), |it| it.len() == 3);
         poll("the rules to know the job", || evaluate("raft_cluster:job"), |it| it.len() == 1);
         poll("all rules to be evaluated", unhealthy_rules, Vec::is_empty);
         poll("all alerts to end", || evaluate("ALERTS"), Vec::is_empty);
 
-        for server in &mut deployment.servers {
-            server.process.kill();
-        }
+        deployment.servers.kill_all().unwrap();
         let alert = "ALERTS{alertname='RaftClusterAllServersDown', alertstate='firing'}";
         poll("the alert", || evaluate(alert), |series| series.len() == 1);
     });

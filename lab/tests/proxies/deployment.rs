@@ -1,10 +1,10 @@
 //! Three servers with TLS and tokens on machines of their own, and a fourth machine for a proxy and its clients.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::{panic, thread};
 
 use harness::http::{Request, command, get, query, trust};
-use harness::{Server, Signal, Site, configuration, poll};
+use harness::{Cluster, Site, configuration, poll};
 use lab::network::{Impairment, Machine, machines};
 use lab::process::{bookings, isolate_mounts, run, shell};
 use serde_json::{Value, json};
@@ -20,10 +20,8 @@ const CREATE_CERTIFICATE: &str = "
         -addext subjectAltName=DNS:bookings.example.com,IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3,IP:10.0.0.4";
 
 pub struct Deployment {
-    pub servers: [Server; 3],
+    pub servers: Cluster,
     machines: Vec<Machine>,
-    /// Dropped after the servers.
-    pub site: Site,
 }
 
 impl Deployment {
@@ -34,7 +32,7 @@ impl Deployment {
             isolate_mounts()?;
             let machines = machines(4)?;
             machines[3].namespace.clone().enter(|| {
-                test(&mut Self::start(&program, machines));
+                test(&mut Self::start(program, machines));
                 Ok(())
             })
         };
@@ -42,7 +40,7 @@ impl Deployment {
         result.unwrap_or_else(|payload| panic::resume_unwind(payload)).unwrap();
     }
 
-    fn start(program: &Path, machines: Vec<Machine>) -> Self {
+    fn start(program: PathBuf, machines: Vec<Machine>) -> Self {
         let machine = |pid: u32| &machines[pid as usize - 1];
         let site = Site::empty();
         site.configure(&configuration(&[1, 2, 3].map(|pid| (pid, machine(pid).url()))));
@@ -54,27 +52,20 @@ impl Deployment {
         run(shell(CREATE_CERTIFICATE).current_dir(site.directory())).unwrap();
         trust(&site.path("chain.pem"));
 
-        let servers = [1, 2, 3].map(|pid| {
-            let command = site.server_command(program, pid, OPTIONS);
-            machine(pid).namespace.enter(|| Ok(Server::start(command))).unwrap()
-        });
-        for server in &servers {
-            server.await_ready();
-        }
-        Self { servers, machines, site }
+        let namespaces = [1, 2, 3].map(|pid| machine(pid).namespace.clone());
+        let command = move |site: &Site, pid| {
+            namespaces[pid as usize - 1].wrap(&site.server_command(&program, pid, OPTIONS))
+        };
+        let mut servers = Cluster::new(site, command).with_https();
+        servers.start_all().unwrap();
+        Self { servers, machines }
     }
 
     /// Stops a server with SIGTERM, starts it again, and waits until it is ready.
-    pub fn restart(&mut self, at: usize) {
-        let server = &mut self.servers[at];
-        server.process.signal(Signal::TERM);
-        assert_eq!(server.process.finish().code, Some(0));
-        let restart = || {
-            server.restart();
-            Ok(())
-        };
-        self.machines[at].namespace.enter(restart).unwrap();
-        server.await_ready();
+    pub fn restart(&mut self, pid: u32) {
+        self.servers.terminate(pid).unwrap();
+        self.servers.start(pid).unwrap();
+        self.servers.await_ready(pid).unwrap();
     }
 
     /// Separates the first server from its peers but not from the proxy, and waits until only the peers are ready.
@@ -85,7 +76,7 @@ impl Deployment {
             rules.push(first.drop_packets_from(peer).unwrap());
             rules.push(peer.drop_packets_from(first).unwrap());
         }
-        let probe = || self.servers.each_ref().map(|it| get("/ready").send(&it.url).status);
+        let probe = || [1, 2, 3].map(|pid| get("/ready").send(&self.servers.url(pid)).status);
         poll("the partition", probe, |statuses| *statuses == [503, 200, 200]);
         rules.into_iter().collect()
     }
@@ -93,8 +84,8 @@ impl Deployment {
     /// Returns the sum over all servers of the series that begin with this text.
     pub fn total(&self, prefix: &str) -> u64 {
         let mut total = 0;
-        for server in &self.servers {
-            let metrics = authorized(get("/metrics")).send(&server.url);
+        for url in self.servers.urls() {
+            let metrics = authorized(get("/metrics")).send(&url);
             assert_eq!(metrics.status, 200, "{metrics:?}");
             let metrics = String::from_utf8(metrics.body).unwrap();
             for line in metrics.lines().filter(|line| line.starts_with(prefix)) {

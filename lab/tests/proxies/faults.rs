@@ -11,8 +11,8 @@ use crate::proxy::{PROXY, await_checks, behind_each_proxy, start_haproxy, start_
 fn a_rolling_restart_under_load_fails_no_request() {
     behind_each_proxy(|deployment| {
         assert_harmless(|| {
-            for at in 0..3 {
-                deployment.restart(at);
+            for pid in 1..=3 {
+                deployment.restart(pid);
             }
         });
     });
@@ -21,7 +21,7 @@ fn a_rolling_restart_under_load_fails_no_request() {
 #[test]
 fn haproxy_avoids_a_server_for_as_long_as_it_has_no_majority() {
     Deployment::run(|deployment| {
-        let _haproxy = start_haproxy(&deployment.site, "");
+        let _haproxy = start_haproxy(deployment.servers.site(), "");
         let partition = deployment.cut_off_first_server();
         await_checks("bookings", ["DOWN L7STS", "UP L7OK", "UP L7OK"]);
         assert_eq!(send_commands(), [200; 6]);
@@ -35,7 +35,7 @@ fn haproxy_avoids_a_server_for_as_long_as_it_has_no_majority() {
 #[test]
 fn nginx_repeats_only_queries_and_learns_from_them_to_avoid_a_server() {
     Deployment::run(|deployment| {
-        let _nginx = start_nginx(&deployment.site);
+        let _nginx = start_nginx(deployment.servers.site());
         let _partition = deployment.cut_off_first_server();
         let statuses = send_commands();
         assert!(statuses.contains(&503), "{statuses:?}");

@@ -35,7 +35,7 @@ fn each_kind_of_http_check_finds_the_server_without_a_majority() {
     sections += &backend("live", "option httpchk /live", TARGETS[0]);
 
     Deployment::run(|deployment| {
-        let _haproxy = start_haproxy(&deployment.site, &sections);
+        let _haproxy = start_haproxy(deployment.servers.site(), &sections);
         for name in &names {
             await_checks(name, ["UP L7OK"; 3]);
         }
@@ -52,7 +52,7 @@ fn each_kind_of_http_check_finds_the_server_without_a_majority() {
 fn tcp_checks_are_not_counted_as_failures() {
     Deployment::run(|deployment| {
         drop(TcpStream::connect("10.0.0.1:8080").unwrap());
-        let _haproxy = start_haproxy(&deployment.site, &backend("tcp", "", "8080"));
+        let _haproxy = start_haproxy(deployment.servers.site(), &backend("tcp", "", "8080"));
         await_checks("tcp", ["UP L4OK"; 3]);
         assert_eq!(deployment.total("raft_service_handshake_failures_total"), 0);
         assert_eq!(deployment.total("raft_service_disconnects_total"), 0);

@@ -28,12 +28,12 @@ const INSTALL: &str = "
 pub fn behind_each_proxy(test: fn(&mut Deployment)) {
     Deployment::run(|deployment| {
         println!("behind nginx");
-        let _nginx = start_nginx(&deployment.site);
+        let _nginx = start_nginx(deployment.servers.site());
         test(deployment);
     });
     Deployment::run(|deployment| {
         println!("behind haproxy");
-        let _haproxy = start_haproxy(&deployment.site, "");
+        let _haproxy = start_haproxy(deployment.servers.site(), "");
         test(deployment);
     });
 }

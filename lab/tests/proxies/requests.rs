@@ -80,8 +80,8 @@ fn busy_servers_stay_in_the_pool() {
         let large = json!({"Stock": {"item": item}});
         let current = authorized(query(&large)).send(PROXY);
         let request = authorized(watch(&large, current.header("etag"), 300));
-        let servers = deployment.servers.iter().cycle().take(12);
-        let _watchers: Vec<_> = servers.map(|server| request.begin(&server.url)).collect();
+        let urls = deployment.servers.urls().into_iter().cycle().take(12);
+        let _watchers: Vec<_> = urls.map(|url| request.begin(&url)).collect();
         poll("the watchers", || deployment.total("raft_service_watchers"), |count| *count == 12);
 
         for _ in 0..3 {

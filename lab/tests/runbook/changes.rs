@@ -163,7 +163,7 @@ fn go_back(site: &Site, setting: &str) -> String {
 /// Repeats a command under one id until it gets a response, or until that id expires.
 fn propose_until_final(client: &Client, command: &Command) -> Result<u64, ProposeError> {
     let mut result = client.propose(command);
-    while let Err(ProposeError::Unknown { id, source }) = &result {
+    while let Err(ProposeError::Unknown { id, source, .. }) = &result {
         if matches!(source, Error::Service(problem) if problem.code == "expired") {
             break;
         }

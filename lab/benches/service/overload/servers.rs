@@ -6,29 +6,24 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
 
-use anyhow::{Context, Result};
-use harness::{Process, Site, configuration, try_poll};
+use anyhow::Result;
+use harness::{Cluster, Site, configuration, wrap};
 use lab::cgroup::{Cgroup, Limit};
 use lab::disk::{Disk, durable_directory};
-use lab::http;
 use lab::network::{Impairment, Machine};
 use lab::process::{run, shell};
+use lab::service::PIDS;
 use serde_json::json;
 
 use super::rows::{
     Bottleneck, CPU_CORES, DISK_BYTES_PER_SECOND, Kind, LINE_BYTES_PER_SECOND, Workload,
 };
 
-const PIDS: [u32; 3] = [1, 2, 3];
-
-/// The fields are dropped in order: each process ends before its cgroup and its disk are removed.
+/// The fields are dropped in order: each process ends before its disk is removed.
 pub struct Servers {
-    processes: Vec<Process>,
-    cgroups: Vec<Cgroup>,
-    disks: Vec<Disk>,
+    cluster: Cluster,
+    _disks: Vec<Disk>,
     _line: Impairment,
-    site: Site,
-    host: Ipv4Addr,
     certificate: Option<PathBuf>,
 }
 
@@ -44,26 +39,36 @@ impl Servers {
             Bottleneck::LineToServers => client_machine.limit(8 * LINE_BYTES_PER_SECOND)?,
             Bottleneck::Disk | Bottleneck::Cpu => Impairment::default(),
         };
-        let mut servers = Self {
-            processes: Vec::new(),
-            cgroups: Vec::new(),
-            disks: Vec::new(),
-            _line: line,
-            site: Site::from(durable_directory()?),
-            host: machine.address,
-            certificate: None,
-        };
+        let mut disks = Vec::new();
         if workload.bottleneck == Bottleneck::Disk {
-            servers.disks = PIDS.iter().map(|_| Disk::new()).collect::<Result<_>>()?;
+            disks = PIDS.iter().map(|_| Disk::new()).collect::<Result<_>>()?;
         }
+        let site = create_site(machine.address, &disks)?;
+        let mut options = vec!["--insecure"];
+        let mut certificate = None;
         if workload.kind == Kind::Handshake {
-            servers.certificate = Some(servers.create_certificate()?);
+            certificate = Some(create_certificate(&site, machine.address)?);
+            options.extend(["--tls-cert", "certificate.pem", "--tls-key", "key.pem"]);
         }
-        servers.configure();
+
+        let cgroups = create_cgroups(workload.bottleneck, &disks)?;
+        let program = program.canonicalize()?;
+        let namespace = machine.namespace.clone();
+        // Warnings about the overload and about missing keys would interrupt the table.
+        let log = env::var_os("RUST_LOG").unwrap_or("error".into());
+        let mut cluster = Cluster::new(site, move |site, pid| {
+            let server = namespace.wrap(&site.server_command(&program, pid, &options));
+            let mut server = match cgroups.get(pid as usize - 1) {
+                Some(cgroup) => cgroup.wrap(&server),
+                None => ending_with_this_process(&server),
+            };
+            server.env("RUST_LOG", &log).stdout(Stdio::null());
+            server
+        });
         for pid in PIDS {
-            machine.namespace.enter(|| servers.spawn(program, pid, workload.bottleneck))?;
+            cluster.start(pid)?;
         }
-        Ok(servers)
+        Ok(Self { cluster, _disks: disks, _line: line, certificate })
     }
 
     /// Returns the certificate of the servers, if they use TLS.
@@ -72,91 +77,53 @@ impl Servers {
     }
 
     /// Waits until all servers are ready, and returns the leader's address for clients.
-    pub fn await_leader(&self) -> Result<SocketAddr> {
-        let pid = try_poll("a leader", || Ok(self.leader()), Result::is_ok)??;
-        Ok(self.client_address(pid))
+    pub fn await_leader(&mut self) -> Result<SocketAddr> {
+        let leader = self.cluster.settle()?;
+        Ok(self.cluster.address(leader))
     }
+}
 
-    fn leader(&self) -> Result<u32> {
-        let agent = http::agent();
-        for pid in PIDS {
-            agent.get(format!("http://{}/ready", self.metrics_address(pid))).call()?;
-        }
-        let url = format!("http://{}/metrics", self.metrics_address(PIDS[0]));
-        let metrics = agent.get(url).call()?.body_mut().read_to_string()?;
-        let leader = metrics.lines().find_map(|line| line.strip_prefix("raft_replica_leader "));
-        let leader: f64 = leader.context("the metrics name no leader")?.parse()?;
-        PIDS.into_iter().find(|pid| f64::from(*pid) == leader).context("there is no leader")
-    }
+/// The peers use loopback, so a limited line carries only the traffic of the clients.
+fn create_site(host: Ipv4Addr, disks: &[Disk]) -> Result<Site> {
+    let site = Site::from(durable_directory()?);
+    site.configure(&configuration(&PIDS.map(|pid| (pid, format!("127.0.0.1:400{pid}")))));
+    site.set_info("clients", |pid| json!(format!("{host}:808{pid}")));
+    site.set_info("metrics", |pid| json!(format!("{host}:909{pid}")));
+    site.set_info("folder", |pid| match disks.get(pid as usize - 1) {
+        Some(disk) => json!(disk.root().join("data")),
+        None => json!(site.data(pid)),
+    });
+    Ok(site)
+}
 
-    fn create_certificate(&self) -> Result<PathBuf> {
-        let script = format!(
-            "openssl req -x509 -newkey rsa:4096 -nodes -keyout key.pem -out certificate.pem -subj /CN=server \
-                -addext subjectAltName=IP:{} -addext basicConstraints=CA:FALSE",
-            self.host
-        );
-        run(shell(&script).current_dir(self.site.directory()))?;
-        Ok(self.site.path("certificate.pem"))
-    }
+fn create_certificate(site: &Site, host: Ipv4Addr) -> Result<PathBuf> {
+    let script = format!(
+        "openssl req -x509 -newkey rsa:4096 -nodes -keyout key.pem -out certificate.pem -subj /CN=server \
+            -addext subjectAltName=IP:{host} -addext basicConstraints=CA:FALSE"
+    );
+    run(shell(&script).current_dir(site.directory()))?;
+    Ok(site.path("certificate.pem"))
+}
 
-    /// The peers use loopback, so a limited line carries only the traffic of the clients.
-    fn configure(&self) {
-        let urls = PIDS.map(|pid| (pid, format!("127.0.0.1:400{pid}")));
-        self.site.configure(&configuration(&urls));
-        self.site.set_info("clients", |pid| json!(self.client_address(pid)));
-        self.site.set_info("metrics", |pid| json!(self.metrics_address(pid)));
-        self.site.set_info("folder", |pid| match self.disk(pid) {
-            Some(disk) => json!(disk.root().join("data")),
-            None => json!(self.site.data(pid)),
-        });
-    }
-
-    fn spawn(&mut self, program: &Path, pid: u32, bottleneck: Bottleneck) -> Result<()> {
-        let mut command = match self.limit(pid, bottleneck)? {
-            Some(limit) => {
-                let name = format!("lab-overload-{}-{pid}", process::id());
-                let cgroup = Cgroup::create(&name, limit)?;
-                let command = cgroup.command(program);
-                self.cgroups.push(cgroup);
-                command
-            }
-            None => {
-                let mut command = Command::new("setpriv");
-                command.args(["--pdeathsig", "KILL"]).arg(program);
-                command
+/// Returns a cgroup for each server, or none if the bottleneck is a line.
+fn create_cgroups(bottleneck: Bottleneck, disks: &[Disk]) -> Result<Vec<Cgroup>> {
+    let mut cgroups = Vec::new();
+    for pid in PIDS {
+        let limit = match bottleneck {
+            Bottleneck::LineToClients | Bottleneck::LineToServers => break,
+            Bottleneck::Cpu => Limit::Cpu { cores: CPU_CORES },
+            Bottleneck::Disk => {
+                let device = disks[pid as usize - 1].root().metadata()?.dev();
+                Limit::Writes { device, bytes_per_second: DISK_BYTES_PER_SECOND }
             }
         };
-        command.args(["--insecure", "--pid", &pid.to_string()]);
-        command.arg("--config").arg(self.site.config_file());
-        if let Some(certificate) = &self.certificate {
-            command.arg("--tls-cert").arg(certificate);
-            command.arg("--tls-key").arg(self.site.path("key.pem"));
-        }
-        if env::var_os("RUST_LOG").is_none() {
-            // Warnings about the overload and about missing keys would interrupt the table.
-            command.env("RUST_LOG", "error");
-        }
-        self.processes.push(Process::spawn(command.stdout(Stdio::null())));
-        Ok(())
+        cgroups.push(Cgroup::create(&format!("lab-overload-{}-{pid}", process::id()), limit)?);
     }
+    Ok(cgroups)
+}
 
-    fn limit(&self, pid: u32, bottleneck: Bottleneck) -> Result<Option<Limit>> {
-        if let Some(disk) = self.disk(pid) {
-            let device = disk.root().metadata()?.dev();
-            return Ok(Some(Limit::Writes { device, bytes_per_second: DISK_BYTES_PER_SECOND }));
-        }
-        Ok((bottleneck == Bottleneck::Cpu).then_some(Limit::Cpu { cores: CPU_CORES }))
-    }
-
-    fn disk(&self, pid: u32) -> Option<&Disk> {
-        self.disks.get(pid as usize - 1)
-    }
-
-    fn client_address(&self, pid: u32) -> SocketAddr {
-        SocketAddr::from((self.host, 8080 + pid as u16))
-    }
-
-    fn metrics_address(&self, pid: u32) -> SocketAddr {
-        SocketAddr::from((self.host, 9090 + pid as u16))
-    }
+fn ending_with_this_process(server: &Command) -> Command {
+    let mut setpriv = Command::new("setpriv");
+    setpriv.args(["--pdeathsig", "KILL"]);
+    wrap(setpriv, server)
 }

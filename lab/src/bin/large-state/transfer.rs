@@ -1,11 +1,12 @@
 //! Interrupts the transfer to an empty server, and watches its files.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use harness::Cluster;
 
-use crate::servers::Server;
+use crate::servers::{Servers, incoming, received_snapshots, traffic};
 
 #[derive(Default)]
 pub struct Transfer {
@@ -17,37 +18,39 @@ pub struct Transfer {
 
 impl Transfer {
     /// Starts a server, and restarts it once this many bytes have arrived. Returns when it is ready.
-    pub fn run_interrupted(
-        &mut self,
-        server: &mut Server,
-        config: &Path,
-        bytes: u64,
-    ) -> Result<()> {
-        server.start(config)?;
-        server.wait_until("gets a part of the state", |server| {
-            ensure!(server.received_snapshots()? == 0, "the transfer was too quick to interrupt");
-            Ok(self.observe(server).is_some_and(|stored| stored >= bytes))
+    pub fn run_interrupted(&mut self, servers: &mut Servers, pid: u32, bytes: u64) -> Result<()> {
+        servers.start(pid)?;
+        servers.cluster.retry(|cluster| {
+            let has_enough = self.observe(cluster, pid).is_some_and(|stored| stored >= bytes);
+            let has_ended = received_snapshots(cluster, pid)? > 0;
+            ensure!(has_enough || has_ended, "server {pid} has too little of the state");
+            Ok(())
         })?;
-        server.kill()?;
-        let kept = self.observe(server).context("the transfer was too quick to interrupt")?;
+        servers.cluster.kill(pid)?;
+        let kept = self.observe(&servers.cluster, pid);
+        let kept = kept.context("the transfer was too quick to interrupt")?;
 
-        server.start(config)?;
+        servers.start(pid)?;
         let mut greatest = kept;
-        server.wait_until("gets the rest of the state", |server| {
-            let written = server.traffic()?.written_bytes;
-            if let Some(stored) = self.observe(server).filter(|stored| *stored > greatest) {
+        servers.cluster.retry(|cluster| {
+            let written = traffic(cluster, pid)?.written_bytes;
+            if let Some(stored) = self.observe(cluster, pid).filter(|stored| *stored > greatest) {
                 greatest = stored;
                 self.repeated_bytes = written.saturating_sub(stored - kept);
             }
-            Ok(server.received_snapshots()? > 0)
+            ensure!(
+                received_snapshots(cluster, pid)? > 0,
+                "server {pid} lacks a part of the state"
+            );
+            Ok(())
         })?;
         ensure!(greatest > kept, "the rest of the transfer was too quick to measure");
-        server.await_ready()
+        servers.cluster.await_ready(pid)
     }
 
     /// Returns how many bytes were received, if a transfer is under way.
-    fn observe(&mut self, server: &Server) -> Option<u64> {
-        let incoming = server.incoming()?;
+    fn observe(&mut self, cluster: &Cluster, pid: u32) -> Option<u64> {
+        let incoming = incoming(cluster, pid)?;
         self.names.insert(incoming.name);
         Some(incoming.stored_bytes)
     }

@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
+use harness::Site;
+use lab::service::PIDS;
 use lab::table::percentile;
 use tempfile::TempDir;
 
 use crate::goals::{Goals, MIB};
 use crate::raftctl::Raftctl;
-use crate::servers::{MEMORY_LIMIT, Server, write_config};
+use crate::servers::{MEMORY_LIMIT, Servers, checkpoints, print_log, received_snapshots, traffic};
 use crate::transfer::Transfer;
 use crate::writers::Writers;
 
@@ -39,31 +41,25 @@ pub struct Trial {
     goals: Goals,
     raftctl: Raftctl,
     writers: Writers,
-    config: PathBuf,
-    servers: Vec<Server>,
-    /// Dropped after the servers.
-    directory: TempDir,
+    servers: Servers,
 }
 
 impl Trial {
     pub fn new(programs: Programs, state_bytes: u64) -> Result<Self> {
-        let directory = create_directory()?;
-        let server = |pid| Server::new(pid, &programs.documents, directory.path());
+        let site = Site::from(create_directory()?);
         Ok(Self {
             state_bytes,
             goals: Goals::new(),
             writers: Writers::new(state_bytes),
-            config: directory.path().join("config.json"),
-            servers: (1..=3).map(server).collect::<Result<_>>()?,
+            servers: Servers::new(programs.documents.canonicalize()?, site)?,
             raftctl: Raftctl { program: programs.raftctl },
-            directory,
         })
     }
 
     pub fn run(mut self) -> Result<()> {
         if let Err(error) = self.run_steps() {
-            for server in &self.servers {
-                server.print_log();
+            for pid in PIDS {
+                print_log(&self.servers.cluster, pid);
             }
             return Err(error);
         }
@@ -77,7 +73,7 @@ impl Trial {
         self.catch_up()?;
         let follower = self.follower()?;
         self.restart("a follower", follower)?;
-        let leader = self.leader()?;
+        let leader = self.servers.cluster.settle()?;
         self.restart("the leader", leader)?;
         self.rejoin()
     }
@@ -87,11 +83,10 @@ impl Trial {
         let megabytes = self.state_bytes / 1_000_000;
         let limit = MEMORY_LIMIT / MIB;
         self.goals.begin_step(&format!("load {megabytes} MB into one server with {limit} MiB"));
-        write_config(&self.config, &self.servers[..1])?;
-        let server = &mut self.servers[0];
-        server.start(&self.config)?;
-        server.await_ready()?;
-        let times = self.writers.write(&[server.url()], self.state_bytes)?;
+        self.servers.configure(&[1]);
+        self.servers.start(1)?;
+        self.servers.cluster.await_ready(1)?;
+        let times = self.writers.write(&self.urls(), self.state_bytes)?;
         self.note_responses(times);
         self.check_memory();
         Ok(())
@@ -99,28 +94,28 @@ impl Trial {
 
     fn back_up_and_restore(&mut self) -> Result<()> {
         self.goals.begin_step("back up the running server");
-        let first = &mut self.servers[0];
-        let file = self.directory.path().join("backup");
-        let memory = self.raftctl.run(&first.folder, &[&"backup", &file])?;
+        let folder = self.servers.cluster.folder(1);
+        let file = self.servers.cluster.site().path("backup");
+        let memory = self.raftctl.run(&folder, &[&"backup", &file])?;
         self.goals.check_bytes("memory of raftctl backup", memory, MAX_RAFTCTL_MEMORY);
-        first.wipe()?;
+        self.servers.cluster.wipe(1)?;
 
         self.goals.begin_step("restore the backup");
-        write_config(&self.config, &self.servers)?;
-        let folder = &self.servers[0].folder;
+        self.servers.configure(&PIDS);
+        let config = self.servers.cluster.site().config_file();
         let memory = self
             .raftctl
-            .run(folder, &[&"restore", &file, &"--config", &self.config, &"--pid", &"1"])?;
+            .run(&folder, &[&"restore", &file, &"--config", &config, &"--pid", &"1"])?;
         self.goals.check_bytes("memory of raftctl restore", memory, MAX_RAFTCTL_MEMORY);
         fs::remove_file(file)?;
 
         self.goals.begin_step("start three servers, of which two are empty");
-        for server in &mut self.servers {
-            server.start(&self.config)?;
+        for pid in PIDS {
+            self.servers.start(pid)?;
         }
-        self.settle()?;
-        for server in &self.servers {
-            self.writers.verify(&server.url())?;
+        self.servers.cluster.settle()?;
+        for url in self.urls() {
+            self.writers.verify(&url)?;
         }
         self.check_memory();
         Ok(())
@@ -129,10 +124,10 @@ impl Trial {
     fn take_checkpoints(&mut self) -> Result<()> {
         let bytes = (self.state_bytes / 10).max(2 * CHECKPOINT_BYTES);
         self.goals.begin_step(&format!("overwrite {} MB at full speed", bytes / 1_000_000));
-        let leader = self.leader()?;
-        let before = self.servers[leader].checkpoints()?;
+        let leader = self.servers.cluster.settle()?;
+        let before = checkpoints(&self.servers.cluster, leader)?;
         let times = self.writers.write(&self.urls(), bytes)?;
-        let checkpoints = self.servers[leader].checkpoints()? - before;
+        let checkpoints = checkpoints(&self.servers.cluster, leader)? - before;
         ensure!(checkpoints > 0, "the leader has taken no checkpoint");
 
         let longest = *times.iter().max().context("nothing was written")?;
@@ -146,40 +141,39 @@ impl Trial {
     fn catch_up(&mut self) -> Result<()> {
         let bytes = self.state_bytes / 5;
         self.goals.begin_step(&format!("a follower misses {} MB", bytes / 1_000_000));
-        let at = self.follower()?;
-        self.servers[at].kill()?;
+        let pid = self.follower()?;
+        self.servers.cluster.kill(pid)?;
         self.writers.write(&self.urls(), bytes)?;
 
-        let follower = &mut self.servers[at];
         let started = Instant::now();
-        follower.start(&self.config)?;
-        follower.await_ready()?;
+        self.servers.start(pid)?;
+        self.servers.cluster.await_ready(pid)?;
         self.goals.note(&format!("it is ready after {:.1?}", started.elapsed()));
-        self.writers.verify(&follower.url())?;
-        self.goals.check_count("snapshots for the catch-up", follower.received_snapshots()?, 0);
+        self.writers.verify(&self.servers.cluster.url(pid))?;
+        let snapshots = received_snapshots(&self.servers.cluster, pid)?;
+        self.goals.check_count("snapshots for the catch-up", snapshots, 0);
         self.check_memory();
         Ok(())
     }
 
-    fn restart(&mut self, role: &str, at: usize) -> Result<()> {
+    fn restart(&mut self, role: &str, pid: u32) -> Result<()> {
         let mebibytes = REPLAYED_BYTES / MIB;
         self.goals.begin_step(&format!("kill {role}, {mebibytes} MiB after its checkpoint"));
         let urls = self.urls();
-        let server = &mut self.servers[at];
-        self.raftctl.run(&server.folder, &[&"snapshot"])?;
-        let checkpoint = server.metric("raft_replica_snapshot_index")?;
+        self.raftctl.run(&self.servers.cluster.folder(pid), &[&"snapshot"])?;
+        let checkpoint = self.servers.cluster.metric(pid, "raft_replica_snapshot_index")?;
         self.writers.write(&urls, REPLAYED_BYTES)?;
-        server.await_ready()?;
-        let latest = server.metric("raft_replica_snapshot_index")?;
+        self.servers.cluster.await_ready(pid)?;
+        let latest = self.servers.cluster.metric(pid, "raft_replica_snapshot_index")?;
         ensure!(latest == checkpoint, "another checkpoint has shortened the log");
-        server.kill()?;
+        self.servers.cluster.kill(pid)?;
 
         let started = Instant::now();
-        server.start(&self.config)?;
-        server.await_ready()?;
+        self.servers.start(pid)?;
+        self.servers.cluster.await_ready(pid)?;
         let time = started.elapsed();
-        let traffic = server.traffic()?;
-        self.writers.verify(&server.url())?;
+        let traffic = traffic(&self.servers.cluster, pid)?;
+        self.writers.verify(&self.servers.cluster.url(pid))?;
         self.goals.check_time(&format!("restart of {role}"), time, MAX_RESTART_TIME);
         self.goals.check_bytes("read by the restart", traffic.read_bytes, MAX_RESTART_TRAFFIC);
         let written = traffic.written_bytes;
@@ -190,65 +184,47 @@ impl Trial {
 
     fn rejoin(&mut self) -> Result<()> {
         self.goals.begin_step("wipe a follower, and kill it during its transfer; clients write");
-        let at = self.follower()?;
+        let pid = self.follower()?;
         let urls = self.urls();
-        let server = &mut self.servers[at];
-        server.wipe()?;
-        self.goals.note(&format!("that is server {}", server.pid));
+        self.servers.cluster.wipe(pid)?;
+        self.goals.note(&format!("that is server {pid}"));
 
         let started = Instant::now();
         let mut transfer = Transfer::default();
-        let rejoin = || transfer.run_interrupted(server, &self.config, self.state_bytes / 3);
+        let rejoin = || transfer.run_interrupted(&mut self.servers, pid, self.state_bytes / 3);
         let times = self.writers.write_during(&urls, rejoin)?;
         self.goals.note(&format!("it is ready after {:.1?}", started.elapsed()));
         let what = "written again after the interruption";
         self.goals.check_bytes(what, transfer.repeated_bytes, self.state_bytes / 6);
         self.goals.check_count("transfers that have begun", transfer.names.len(), 1);
-        self.goals.check_count("transfers that have ended", server.received_snapshots()?, 1);
+        let ended = received_snapshots(&self.servers.cluster, pid)?;
+        self.goals.check_count("transfers that have ended", ended, 1);
         self.note_responses(times);
 
-        self.settle()?;
-        for server in &self.servers {
-            self.writers.verify(&server.url())?;
+        self.servers.cluster.settle()?;
+        for url in self.urls() {
+            self.writers.verify(&url)?;
         }
         self.check_memory();
         Ok(())
     }
 
-    /// Waits until all servers are ready, and any one of them may fail.
-    fn settle(&mut self) -> Result<()> {
-        for server in &mut self.servers {
-            server.await_ready()?;
-        }
-        self.servers[0].wait_until("sees three voters", |server| {
-            Ok(server.metric("raft_replica_failure_tolerance")? == 1)
-        })
-    }
-
-    /// Returns the leader's position in `servers`, once the cluster has settled.
-    fn leader(&mut self) -> Result<usize> {
-        self.settle()?;
-        let pid = self.servers[0].metric("raft_replica_leader")?;
-        self.servers
-            .iter()
-            .position(|server| server.pid as i64 == pid)
-            .context("there is no leader")
-    }
-
-    fn follower(&mut self) -> Result<usize> {
-        Ok((self.leader()? + 1) % self.servers.len())
+    /// Returns a follower, once the cluster has settled.
+    fn follower(&mut self) -> Result<u32> {
+        let leader = self.servers.cluster.settle()?;
+        Ok(if leader == 1 { 2 } else { 1 })
     }
 
     fn urls(&self) -> Vec<String> {
-        self.servers.iter().map(Server::url).collect()
+        self.servers.cluster.urls()
     }
 
     fn check_memory(&mut self) {
-        for server in &self.servers {
-            let peak = server.take_peak_memory();
+        for pid in PIDS {
+            let peak = self.servers.take_peak_memory(pid);
             // A server that was never started uses no memory.
             if peak > 0 {
-                let what = format!("own memory of server {}", server.pid);
+                let what = format!("own memory of server {pid}");
                 self.goals.check_bytes(&what, peak, MAX_SERVER_MEMORY);
             }
         }

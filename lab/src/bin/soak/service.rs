@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use fastrand::Rng;
+use harness::Cluster;
 use lab::network::{self, Machine};
-use lab::service::{Cluster, SERVERS};
+use lab::service::{self, PIDS};
 
 use crate::console::log;
 use crate::history::History;
@@ -55,13 +56,13 @@ pub fn control(random: &mut Rng) -> Result<()> {
 }
 
 fn record_history(setup: &Setup, ids: Ids, end: Instant, random: &mut Rng) -> Result<History> {
-    let machines = network::machines(SERVERS + 1)?;
+    let machines = network::machines(PIDS.len() + 1)?;
     let (client_machine, machines) = machines.split_last().context("there is no machine")?;
     let machines = machines.try_into()?;
     client_machine.namespace.enter(|| {
-        let mut cluster = Cluster::on_machines(&setup.role, machines)?;
+        let mut cluster = service::on_machines(&setup.role, machines)?;
         cluster.settle()?;
-        let proxies = Proxies::start((0..SERVERS).map(|at| cluster.address(at)), ids)?;
+        let proxies = Proxies::start(PIDS.into_iter().map(|pid| cluster.address(pid)), ids)?;
         let clients = Clients::start(&cluster.urls(), proxies.urls(), setup.max_padding_bytes)?;
 
         while Instant::now() < end && clients.are_running() {
@@ -82,14 +83,14 @@ fn record_history(setup: &Setup, ids: Ids, end: Instant, random: &mut Rng) -> Re
 /// Injects and repairs one fault. The leader fails more often than all others together.
 fn run_round(cluster: &mut Cluster, machines: &[Machine], random: &mut Rng) -> Result<()> {
     let leader = cluster.settle()?;
-    let at = if random.bool() { leader } else { random.usize(..SERVERS) };
+    let pid = if random.bool() { leader } else { PIDS[random.usize(..PIDS.len())] };
     let fault = Fault::ALL[random.usize(..Fault::ALL.len())];
     thread::sleep(Duration::from_millis(random.u64(..1_000)));
 
-    let role = if at == leader { "the leader" } else { "a follower" };
-    log(&format!("{fault:?} at server {}, {role}", at + 1));
-    let impairment = fault.inject(cluster, machines, at)?;
+    let role = if pid == leader { "the leader" } else { "a follower" };
+    log(&format!("{fault:?} at server {pid}, {role}"));
+    let impairment = fault.inject(cluster, machines, pid)?;
     thread::sleep(Duration::from_millis(random.u64(500..4_000)));
     impairment.heal()?;
-    fault.repair(cluster, at)
+    fault.repair(cluster, pid)
 }

@@ -1,12 +1,11 @@
 //! Three servers of one of the book's programs, and the faults that a recipe must survive.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use harness::http::{Request, Response, command, post, query};
-use harness::{Server, Site, example, poll, wait_until};
+use harness::{Site, example, poll, wait_until, wrap};
 use raft_replica::backup::{self, LoggedCommand, RestoreOptions};
 use raft_replica::{ConditionKind, Pid, Role, Status, admin};
 use serde_json::Value;
@@ -24,11 +23,9 @@ const ON_SMALL_DISK: &str = r#"set -e
 const FULL_AT_BYTES: u64 = 10 << 20;
 
 pub struct Cluster {
-    running: BTreeMap<u32, Server>,
-    recipe: &'static str,
+    servers: harness::Cluster,
     /// The file to which the workers append their mails.
     inbox: &'static str,
-    site: Site,
 }
 
 #[derive(Debug, PartialEq)]
@@ -42,18 +39,26 @@ impl Cluster {
         let site = Site::with_clients(3);
         site.set_info("folder", |pid| format!("disk-{pid}/data").into());
         site.write("received", "");
-        let mut cluster = Self { running: BTreeMap::new(), recipe, inbox, site };
+        let servers = harness::Cluster::new(site, move |site, pid| {
+            let mut isolated = site.command("unshare");
+            isolated.args(["--map-root-user", "--mount", "sh", "-c", ON_SMALL_DISK]);
+            isolated.arg(format!("disk-{pid}"));
+            isolated.env("RECIPE", recipe).env("WEBHOOK_SECRET", WEBHOOK_SECRET);
+            wrap(isolated, &site.server_command(example("recipes"), pid, &[]))
+        });
+        let mut cluster = Self { servers, inbox };
         cluster.start_receiver();
-        cluster.start_servers();
+        cluster.servers.start_all().unwrap();
         cluster
     }
 
-    pub fn urls(&self) -> Vec<&str> {
-        self.running.values().map(|server| server.url.as_str()).collect()
+    /// Returns the urls of the servers that run.
+    pub fn urls(&self) -> Vec<String> {
+        self.servers.running().into_iter().map(|pid| self.servers.url(pid)).collect()
     }
 
     pub fn send(&self, request: &Request) -> Response {
-        request.send(self.urls()[0])
+        request.send(&self.urls()[0])
     }
 
     /// Repeats a request while the cluster fails over, or recovers from a full disk.
@@ -98,31 +103,35 @@ impl Cluster {
 
     /// Fills the disks, and waits until each server refuses ordinary commands.
     pub fn fill_disks(&self) {
-        for &pid in self.running.keys() {
+        for pid in self.servers.running() {
             let free_bytes = poll("a measurement", || self.status(pid).free_bytes, Option::is_some);
             let filler = vec![1; (free_bytes.unwrap() - FULL_AT_BYTES) as usize];
             fs::write(self.disk(pid).join("filler"), filler).unwrap();
         }
-        for &pid in self.running.keys() {
+        for pid in self.servers.running() {
             poll("a full disk", || self.status(pid), |status| status.has(ConditionKind::NoSpace));
         }
     }
 
     pub fn free_disks(&self) {
-        for &pid in self.running.keys() {
+        for pid in self.servers.running() {
             fs::remove_file(self.disk(pid).join("filler")).unwrap();
         }
     }
 
     pub fn kill_leader(&mut self) {
         let is_leader = |pid: &u32| self.status(*pid).role == Role::Leader;
-        let find_leader = || self.running.keys().copied().find(is_leader);
+        let find_leader = || self.servers.running().into_iter().find(is_leader);
         let leader = poll("a leader", find_leader, Option::is_some).unwrap();
-        self.running.remove(&leader);
+        self.servers.kill(leader).unwrap();
     }
 
     pub fn kill_majority(&mut self) {
-        self.running.retain(|pid, _| *pid == 1);
+        for pid in self.servers.running() {
+            if pid != 1 {
+                self.servers.kill(pid).unwrap();
+            }
+        }
     }
 
     /// Restores the state just after the first command that contains this text. The receiver forgets its mails.
@@ -130,44 +139,31 @@ impl Cluster {
     /// Call this before you fill the disks, since that causes a snapshot, which replaces the command.
     pub fn rewind_to(&mut self, text: &str) {
         let mut file = Vec::new();
-        let survivor = *self.running.keys().next().unwrap();
+        let survivor = self.servers.running()[0];
         self.admin(survivor).backup(&mut file).unwrap();
-        self.running.clear();
-        self.site.write("received", "");
+        self.servers.kill_all().unwrap();
+        self.servers.site().write("received", "");
 
         let contains_text =
             |logged: &LoggedCommand| String::from_utf8_lossy(&logged.command).contains(text);
         let mut commands = backup::commands(&file[..]).unwrap().map(Result::unwrap);
         let last_kept = commands.find(contains_text).unwrap();
-        let directory = self.site.path("disk-1.initial/data");
+        let directory = self.servers.site().path("disk-1.initial/data");
         let options = RestoreOptions::new().before(last_kept.index + 1);
-        let restore = options.prepare(&file[..], &directory, &self.site.config(), Pid::new(1));
+        let restore =
+            options.prepare(&file[..], &directory, &self.servers.site().config(), Pid::new(1));
         restore.unwrap().commit().unwrap();
-        self.start_servers();
-    }
-
-    fn start_servers(&mut self) {
-        for pid in 1..=3 {
-            let server = self.site.server_command(example("recipes"), pid, &[]);
-            let mut isolated = self.site.command("unshare");
-            isolated.args(["--map-root-user", "--mount", "sh", "-c", ON_SMALL_DISK]);
-            isolated.arg(format!("disk-{pid}")).arg(server.get_program()).args(server.get_args());
-            isolated.env("RECIPE", self.recipe).env("WEBHOOK_SECRET", WEBHOOK_SECRET);
-            self.running.insert(pid, Server::start(isolated));
-        }
-        for server in self.running.values() {
-            server.await_ready();
-        }
+        self.servers.start_all().unwrap();
     }
 
     fn link_inbox_to(&self, target: &str) {
-        symlink(target, self.site.path("link")).unwrap();
-        fs::rename(self.site.path("link"), self.site.path(self.inbox)).unwrap();
+        symlink(target, self.servers.site().path("link")).unwrap();
+        fs::rename(self.servers.site().path("link"), self.servers.site().path(self.inbox)).unwrap();
     }
 
     fn mails(&self) -> Vec<Mail> {
         let mut mails = Vec::<Mail>::new();
-        let received = self.site.read("received");
+        let received = self.servers.site().read("received");
         for line in received.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
             let (key, text) = line.split_once(' ').unwrap();
             match mails.iter().find(|mail| mail.key == key) {
@@ -180,7 +176,7 @@ impl Cluster {
 
     /// Returns a path to the disk of a server, which is mounted only in that server's namespace.
     fn disk(&self, pid: u32) -> PathBuf {
-        format!("/proc/{}/cwd/disk-{pid}", self.running[&pid].process.id()).into()
+        format!("/proc/{}/cwd/disk-{pid}", self.servers.process(pid).unwrap().id()).into()
     }
 
     fn admin(&self, pid: u32) -> admin::Client {

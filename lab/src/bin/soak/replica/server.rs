@@ -151,7 +151,7 @@ impl Server {
     /// Submits a write as soon as the cluster can accept it.
     fn submit(&self, add: Add, padding: &Bytes) -> Result<Pending<Added>, ProposeError<Added>> {
         loop {
-            match self.replica.submit((add, padding.clone())) {
+            match self.replica.submit(&(add, padding.clone())) {
                 Err(ProposeError::Busy | ProposeError::NoSpace) => thread::sleep(WRITE_INTERVAL),
                 result => return result,
             }

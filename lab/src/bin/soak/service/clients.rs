@@ -148,7 +148,7 @@ impl Shared {
                     self.not_applied.fetch_add(1, Ordering::Relaxed);
                     client.propose(&command)
                 }
-                Err(ProposeError::Unknown { id, source: Error::TimedOut { .. } }) => {
+                Err(ProposeError::Unknown { id, source: Error::TimedOut { .. }, .. }) => {
                     self.unknown.fetch_add(1, Ordering::Relaxed);
                     client.propose_once(id, &command)
                 }

@@ -1,9 +1,9 @@
 //! The faults of the workload.
 
 use anyhow::Result;
+use harness::{Cluster, Signal};
 use lab::network::{Impairment, Machine};
-use lab::service::{Cluster, SERVERS};
-use nix::sys::signal::Signal;
+use lab::service::PIDS;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -36,36 +36,35 @@ impl Fault {
         self,
         cluster: &mut Cluster,
         machines: &[Machine],
-        at: usize,
+        pid: u32,
     ) -> Result<Impairment> {
+        let at = pid as usize - 1;
         match self {
-            Self::Kill => cluster.kill(at)?,
-            Self::Terminate => cluster.terminate(at)?,
-            Self::Suspend => cluster.worker(at)?.signal(Signal::SIGSTOP)?,
+            Self::Kill => cluster.kill(pid)?,
+            Self::Terminate => cluster.terminate(pid)?,
+            Self::Suspend => cluster.process(pid)?.signal(Signal::STOP),
             Self::Partition => return partition(machines, at),
             Self::Isolate => return machines[at].isolate(),
-            Self::Wipe => {
-                cluster.kill(at)?;
-                cluster.wipe(at)?;
-            }
-            Self::KillAll => (0..SERVERS).try_for_each(|at| cluster.kill(at))?,
+            Self::Wipe => cluster.wipe(pid)?,
+            Self::KillAll => cluster.kill_all()?,
         }
         Ok(Impairment::default())
     }
 
-    pub fn repair(self, cluster: &mut Cluster, at: usize) -> Result<()> {
+    pub fn repair(self, cluster: &mut Cluster, pid: u32) -> Result<()> {
         match self {
-            Self::Kill | Self::Terminate | Self::Wipe => cluster.start_server(at),
-            Self::Suspend => cluster.worker(at)?.signal(Signal::SIGCONT),
-            Self::Partition | Self::Isolate => Ok(()),
-            Self::KillAll => (0..SERVERS).try_for_each(|at| cluster.start_server(at)),
+            Self::Kill | Self::Terminate | Self::Wipe => cluster.start(pid)?,
+            Self::Suspend => cluster.process(pid)?.signal(Signal::CONT),
+            Self::Partition | Self::Isolate => {}
+            Self::KillAll => cluster.start_all()?,
         }
+        Ok(())
     }
 }
 
 fn partition(machines: &[Machine], at: usize) -> Result<Impairment> {
     let mut rules = Vec::new();
-    for other in (0..SERVERS).filter(|other| *other != at) {
+    for other in (0..PIDS.len()).filter(|other| *other != at) {
         rules.push(machines[at].drop_packets_from(&machines[other])?);
         rules.push(machines[other].drop_packets_from(&machines[at])?);
     }
