@@ -18,6 +18,7 @@ mod sessions;
 pub(crate) mod shared;
 mod snapshot;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
 use std::time::SystemTime;
@@ -244,6 +245,14 @@ pub trait State {
     ///
     /// If the file cannot be read or decoded. The server stops then.
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()>;
+
+    /// Implements [`Replica::state_checksums`](crate::Replica::state_checksums). The library does not know the parts of a
+    /// format of your own, so the default hashes the whole snapshot.
+    #[doc(hidden)]
+    fn checksums_of_parts(&self) -> io::Result<BTreeMap<String, u64>> {
+        let checksum = self.snapshot().checksum()?;
+        Ok([(codec::fields::WHOLE_STATE.to_owned(), checksum)].into())
+    }
 }
 
 impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
@@ -256,6 +265,10 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()> {
         *self = codec::read_state(file)?;
         Ok(())
+    }
+
+    fn checksums_of_parts(&self) -> io::Result<BTreeMap<String, u64>> {
+        codec::fields::checksums(self).map_err(io::Error::other)
     }
 }
 

@@ -7,13 +7,15 @@ mod operator;
 mod pending;
 mod start;
 
-use std::fmt;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::io::Write;
+use std::io::{self, Write};
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, thread};
 
 use crossbeam_channel::Receiver;
 use raft_cluster::{Config, Pid};
@@ -33,10 +35,10 @@ use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::{
-    Host, Machine, SpaceUse, assert_outside, encode_command, encode_item, encode_once,
+    DynMachine, Host, Machine, SpaceUse, assert_outside, encode_command, encode_item, encode_once,
 };
 use crate::request_id::RequestId;
-use crate::runtime::{Rejection, SnapshotError};
+use crate::runtime::{Rejection, SnapshotError, large_stack_thread};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 use crate::timestamp::Timestamp;
 
@@ -542,6 +544,31 @@ impl<M: Machine> Replica<M> {
     pub fn snapshot(&self) -> Result<u64, SnapshotError> {
         assert_outside();
         self.running().shared.control.snapshot(self.running().timeout)
+    }
+
+    /// Returns a checksum for each part of this server's state, with which a [rehearsal](crate::backup::Rehearsal)
+    /// compares two states without revealing them.
+    ///
+    /// The parts are the fields of a struct, or the declared tables of a machine on disk, with names such as
+    /// `state.jobs`. Any other state is a single part with the name `state`.
+    ///
+    /// The checksum of a field ignores the order within its sequences and maps, because equal `HashSet`s iterate in
+    /// different orders. Tables and [formats of your own](crate::State#your-own-format) are compared byte by byte. Only
+    /// compare checksums that the same program has computed.
+    ///
+    /// This reads the whole state, and a machine in memory applies no command meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// If the state cannot be read or encoded.
+    pub fn state_checksums(&self) -> io::Result<BTreeMap<String, u64>> {
+        assert_outside();
+        let machine: &dyn DynMachine = &*self.machine;
+        thread::scope(|scope| {
+            // A deeply nested state could overflow the stack of the caller.
+            let thread = large_stack_thread().spawn_scoped(scope, || machine.checksums())?;
+            thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+        })
     }
 
     /// Returns the status of this server. If the cluster makes no progress, printing the status explains why.

@@ -36,6 +36,9 @@ pub struct Status {
     pub applied: u64,
     /// The latest snapshot of this server contains all entries up to this index.
     pub snapshot: u64,
+    /// The [version of the cluster](crate::Entry::version), as far as this server knows. A program with a lower
+    /// [`VERSION`](crate::StateMachine::VERSION) can no longer run in the cluster.
+    pub cluster_version: u32,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
     /// The approximate free space on the disk of the data directory in bytes, if its file system
@@ -112,6 +115,7 @@ impl Status {
             committed: 0,
             applied: 0,
             snapshot: 0,
+            cluster_version: 0,
             pending: 0,
             free_bytes: None,
             peers: Vec::new(),

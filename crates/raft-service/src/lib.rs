@@ -85,6 +85,7 @@ mod openapi;
 mod options;
 mod pool;
 mod program;
+mod replay;
 mod sample;
 mod server;
 mod service;

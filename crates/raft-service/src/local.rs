@@ -18,6 +18,7 @@ use crate::api::Access;
 use crate::caller::Caller;
 use crate::error::{Context, Error};
 use crate::options::{HttpSettings, Options, Settings};
+use crate::replay;
 use crate::sample::samples;
 use crate::server::{Extensions, Server};
 
@@ -32,7 +33,7 @@ pub(crate) struct LocalOptions {
     /// Run N temporary servers on this machine, and print `curl` commands to try
     #[arg(long, value_name = "N", required = false, value_parser = clap::value_parser!(u16).range(1..=9))]
     local: u16,
-    /// Start the temporary servers from a backup, and print a checksum of the responses to its commands
+    /// Start the temporary servers from a backup
     ///
     /// The servers run no workers, and no deadlines after the end of the backup.
     #[arg(long, value_name = "FILE", requires = "local")]
@@ -40,6 +41,14 @@ pub(crate) struct LocalOptions {
     /// Leave out the entry of the backup with this index, and all later ones
     #[arg(long, value_name = "INDEX", requires = "from")]
     before: Option<u64>,
+    /// Instead of serving, write checksums of the responses and the state to this file, and exit
+    ///
+    /// `raftctl rehearse` uses this to compare two releases.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    replay_report: Option<PathBuf>,
+    /// Also write the final state of the replay to this file, as a backup
+    #[arg(long, value_name = "FILE", requires = "replay_report")]
+    replay_backup: Option<PathBuf>,
 }
 
 /// Runs until a signal arrives or a server fails, and then deletes the data.
@@ -49,6 +58,12 @@ pub(crate) fn run<S: AnyService>(
     mut extensions: Extensions<S>,
 ) -> Result<(), Error> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+    if let (Some(backup), Some(report)) = (&options.from, &options.replay_report) {
+        let server = plan(1, directory.path())?.remove(0).replica;
+        restore(backup, options.before, &server)?;
+        let save = options.replay_backup.as_deref();
+        return replay::run(&server, extensions, new_state(), report, save);
+    }
     let mut plan = plan(options.local, directory.path())?;
     let rehearsal = options.from.is_some().then(Rehearsal::new);
     for settings in &mut plan {
@@ -91,9 +106,6 @@ pub(crate) fn run<S: AnyService>(
         let threads: Result<Vec<_>, _> = servers.into_iter().map(start).collect();
         let is_ready = threads.is_ok() && replicas.iter().all(|replica| catches_up(replica));
         if is_ready {
-            if let Some(rehearsal) = &rehearsal {
-                STDOUT.print(describe(rehearsal));
-            }
             STDOUT.print(text);
         } else {
             // The scope waits for the servers that still run.
@@ -184,13 +196,6 @@ fn to_json(values: impl Iterator<Item = impl Serialize>) -> Vec<String> {
         values.filter_map(|value| serde_json::to_string(&value).ok()).collect();
     bodies.dedup();
     bodies
-}
-
-/// The runbook compares this line between two programs.
-fn describe(rehearsal: &Rehearsal) -> String {
-    let commands = rehearsal.commands();
-    let checksum = rehearsal.checksum();
-    format!("replayed commands: {commands}, checksum of their responses: {checksum:016x}")
 }
 
 fn introduction(

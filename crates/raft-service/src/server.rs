@@ -207,7 +207,7 @@ impl<S: AnyService> fmt::Debug for Server<S> {
     }
 }
 
-fn start_replica<S: AnyService>(
+pub(crate) fn start_replica<S: AnyService>(
     settings: &ReplicaSettings,
     rehearsal: Option<&Rehearsal>,
     extensions: &Extensions<S>,

@@ -46,6 +46,15 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Write the files that deploy and operate a service into the current directory
+    ///
+    /// These are a configuration, units for systemd, manifests for Kubernetes, and the script `./cluster`, which has one
+    /// command for each common task. No existing file is replaced.
+    #[command(after_help = "\
+Examples:
+  raftctl init board
+  raftctl init raft-kv --port 6379 --options '--password-file clients/password'")]
+    Init(Init),
     /// Show all members, how many more may fail, and any problems
     ///
     /// The server asks all others, so this works without a leader. LAG counts committed entries that are not applied.
@@ -153,7 +162,20 @@ Examples:
         /// Begin at this index
         #[arg(long, value_name = "INDEX")]
         from: Option<u64>,
+        /// Leave out retries and refused commands, which changed nothing
+        #[arg(long)]
+        applied: bool,
     },
+    /// Check that a new release treats the commands in a backup like the old one
+    ///
+    /// Both programs must be built on raft-service. They replay the backup on this machine, one after the other, and load
+    /// each other's snapshots. The command names each difference in their responses, deadlines and state, but prints no
+    /// data. The exit status is 1 if there is a difference that you have not accepted.
+    #[command(after_help = "\
+Examples:
+  raftctl rehearse latest.backup --old ./board --new target/release/board
+  raftctl rehearse latest.backup --old ./board --new ./fixed --accept state.jobs -- --relay mail:25")]
+    Rehearse(Rehearse),
     /// Write the state of a machine on disk as a plain file of redb
     ///
     /// The file has the last checkpoint. This fails if commands follow that checkpoint, so stop the clients and run
@@ -200,6 +222,44 @@ Examples:
 }
 
 #[derive(Debug, clap::Args)]
+pub struct Init {
+    /// The name of the program, with lower-case letters, digits and hyphens
+    #[arg(value_parser = service_name)]
+    pub name: String,
+    /// The port for clients
+    #[arg(long, default_value_t = 8080)]
+    pub port: u16,
+    /// The program's further options. The paths in them must begin with `clients/`
+    #[arg(long, allow_hyphen_values = true)]
+    #[arg(
+        default_value = "--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens"
+    )]
+    pub options: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rehearse {
+    /// The backup whose commands both programs apply
+    #[arg(value_hint = ValueHint::FilePath)]
+    pub backup: PathBuf,
+    /// The program that the cluster runs
+    #[arg(long, value_name = "PROGRAM", value_hint = ValueHint::ExecutablePath)]
+    pub old: PathBuf,
+    /// The new release
+    #[arg(long, value_name = "PROGRAM", value_hint = ValueHint::ExecutablePath)]
+    pub new: PathBuf,
+    /// Leave out the entry with this index and all later ones, such as a command at which the old program panics
+    #[arg(long, value_name = "INDEX")]
+    pub before: Option<u64>,
+    /// Accept an intended difference, by the name that the command has printed for it. You can repeat this option
+    #[arg(long, value_name = "NAME")]
+    pub accept: Vec<String>,
+    /// Options of your own that both programs need
+    #[arg(last = true, value_name = "OPTIONS")]
+    pub options: Vec<OsString>,
+}
+
+#[derive(Debug, clap::Args)]
 pub struct Restore {
     /// The backup, or - for standard input
     #[arg(value_hint = ValueHint::FilePath)]
@@ -225,6 +285,11 @@ pub struct Restore {
     /// and refuses its request ids.
     #[arg(long, value_name = "KIND", conflicts_with = "before")]
     pub without_state: Option<Kind>,
+    /// Restore into a temporary directory beside the data directory, and delete the result
+    ///
+    /// This finds a corrupt backup, a wrong option or a lack of space while the old cluster is still running.
+    #[arg(long)]
+    pub dry_run: bool,
     #[command(flatten)]
     pub time: TimeOptions,
 }
@@ -390,6 +455,16 @@ impl From<OsString> for Location {
 
 pub fn wrong_use(message: &str) -> clap::Error {
     Args::command().error(ErrorKind::InvalidValue, message)
+}
+
+/// Checks that a name is valid for a user, a unit of systemd and an object of Kubernetes, and needs no quotes in a shell.
+fn service_name(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |character| matches!(character, 'a'..='z' | '0'..='9' | '-');
+    let begins_with_letter = text.starts_with(|first: char| first.is_ascii_lowercase());
+    if !begins_with_letter || !text.chars().all(is_allowed) {
+        return Err("use only lower-case letters, digits and hyphens, and begin with a letter");
+    }
+    Ok(text.to_owned())
 }
 
 /// Checks that a text is JSON. It stays a text, so that the file gets its numbers and its order unchanged.

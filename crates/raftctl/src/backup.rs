@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{self, Path};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +11,7 @@ use indicatif::HumanBytes;
 use raft_replica::admin::{AdminError, Client};
 use raft_replica::backup::{RestoreOptions, RestoreTime};
 use raft_replica::{BackupInfo, Config, backup};
+use tempfile::TempDir;
 
 use crate::args::{Location, Restore};
 use crate::new_file::{Existing, NewFile};
@@ -118,7 +119,9 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
         options = options.without_state(kind.into());
     }
     let reader = with_progress(open(&args.file)?, "restoring")?;
-    let prepared = options.prepare(reader, directory, &config, pid)?;
+    let temporary = if args.dry_run { Some(temporary_directory_beside(directory)?) } else { None };
+    let target = temporary.as_ref().map_or(directory, TempDir::path);
+    let prepared = options.prepare(reader, target, &config, pid)?;
     let dropped = prepared.dropped_commands();
     if let Some(index) = before {
         let noun = if dropped == 1 { "command" } else { "commands" };
@@ -130,7 +133,7 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
             "Any deadlines that fired from there on will run again. Their events get new ids, so a receiver cannot tell \
              that they are duplicates."
         ));
-        if !args.yes {
+        if !args.yes && !args.dry_run {
             ask("dropping commands needs --yes; nothing was changed")?;
         }
     }
@@ -149,11 +152,25 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
         (None, Some(_)) => " without the state".to_owned(),
         (None, None) => String::new(),
     };
-    let mut outcome = describe(&info, &format!("Restored{extent}. {advice}."))?;
+    let conclusion = if args.dry_run {
+        "The backup can be restored. This was a dry run: nothing has changed.".to_owned()
+    } else {
+        format!("Restored{extent}. {advice}.")
+    };
+    let mut outcome = describe(&info, &conclusion)?;
     if before.is_some() {
         outcome.json["dropped_commands"] = dropped.into();
     }
     Ok(outcome)
+}
+
+/// Creates a temporary directory on the disk that a data directory is on, or will be on once it is created.
+fn temporary_directory_beside(directory: &Path) -> Result<TempDir> {
+    let directory = path::absolute(directory)?;
+    let parent = directory.ancestors().skip(1).find(|ancestor| ancestor.exists());
+    let parent = parent.context("the data directory has no parent")?;
+    let temporary = TempDir::with_prefix_in("dry-run-", parent);
+    temporary.with_context(|| format!("cannot create a directory in {}", parent.display()))
 }
 
 pub fn inspect_file(from: &Location) -> Result<Outcome> {

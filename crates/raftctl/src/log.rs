@@ -16,8 +16,22 @@ use crate::source;
 /// The library accepts no deeper commands, and a forged one must not overflow the stack.
 const MAX_DEPTH: usize = 128;
 
-pub fn print(args: &Args, source: Option<&Location>, from: Option<u64>) -> Result<()> {
-    let result = source::read(args, source, Stale::Allow, |backup| print_backup(backup, from));
+/// Selects the commands to print.
+#[derive(Clone, Copy)]
+pub struct Filter {
+    pub from: Option<u64>,
+    pub only_applied: bool,
+}
+
+impl Filter {
+    fn admits(self, command: &LoggedCommand) -> bool {
+        let is_in_range = self.from.is_none_or(|from| command.index >= from);
+        is_in_range && (command.outcome == CommandOutcome::Applied || !self.only_applied)
+    }
+}
+
+pub fn print(args: &Args, source: Option<&Location>, filter: Filter) -> Result<()> {
+    let result = source::read(args, source, Stale::Allow, |backup| print_backup(backup, filter));
     match result {
         // A reader such as `head` closed the pipe.
         Err(error) if error.downcast_ref().is_some_and(is_broken_pipe) => Ok(()),
@@ -29,16 +43,16 @@ fn is_broken_pipe(error: &io::Error) -> bool {
     error.kind() == ErrorKind::BrokenPipe
 }
 
-fn print_backup(backup: impl Read, from: Option<u64>) -> Result<()> {
+fn print_backup(backup: impl Read, filter: Filter) -> Result<()> {
     let commands = backup::commands(backup)?;
     let first = commands.first_index();
-    if first > 1 && from.is_none_or(|from| from < first) {
+    if first > 1 && filter.from.is_none_or(|from| from < first) {
         warn(format_args!("a snapshot has replaced the commands before index {first}"));
     }
     let mut stdout = BufWriter::new(io::stdout().lock());
     for command in commands {
         let command = command?;
-        if from.is_none_or(|from| command.index >= from) {
+        if filter.admits(&command) {
             writeln!(stdout, "{}", line(&command)).context("cannot write to stdout")?;
         }
     }

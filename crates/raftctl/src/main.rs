@@ -10,11 +10,13 @@ mod compact;
 mod config;
 #[cfg(feature = "redb")]
 mod export;
+mod init;
 mod log;
 mod member;
 mod new_file;
 mod output;
 mod reconfigure;
+mod rehearse;
 mod source;
 mod status;
 
@@ -52,6 +54,7 @@ fn main() -> ExitCode {
 
 fn run(args: &Args) -> Result<ExitCode> {
     let outcome = match &args.command {
+        Command::Init(init) => init::run(init)?,
         Command::Status => status::describe(&args.client()?.cluster_status()?),
         Command::Ready => check("ready", args.client()?.ready(), "this server is ready")?,
         Command::CanStop => {
@@ -79,10 +82,12 @@ fn run(args: &Args) -> Result<ExitCode> {
             backup::write(&args.client()?, file, existing, &content)?
         }
         Command::Restore(restore) => backup::restore(restore, args.directory()?)?,
-        Command::Log { source, from } => {
-            log::print(args, source.as_ref(), *from)?;
+        Command::Log { source, from, applied } => {
+            let filter = log::Filter { from: *from, only_applied: *applied };
+            log::print(args, source.as_ref(), filter)?;
             return Ok(ExitCode::SUCCESS);
         }
+        Command::Rehearse(rehearse) => rehearse::run(rehearse)?,
         #[cfg(feature = "redb")]
         Command::Export(export) => export::write(args, export)?,
         Command::Inspect { file: Some(file) } => backup::inspect_file(file)?,

@@ -68,7 +68,8 @@ impl NewFile {
 
     /// Gives the file its name, durably. The caller must sync its content first.
     ///
-    /// The system call itself refuses an existing file, so a file that appeared meanwhile is safe too.
+    /// If the file system supports it, the system call itself refuses an existing file, so even a file that appears at
+    /// the last moment is safe.
     pub fn publish(self) -> io::Result<()> {
         check_destination(&self.path, self.existing)?;
         match (&self.name, self.existing) {
@@ -83,7 +84,12 @@ impl NewFile {
                 linked.persist(&self.path)?;
             }
             (Name::Temporary(name), Existing::Keep) => {
-                name.take()?.persist_noclobber(&self.path)?;
+                // This needs hard links or `RENAME_NOREPLACE`, and a mounted bucket has neither. File systems report that
+                // with various errors, so any failure leads to a plain rename, which fails too if the cause was another.
+                if let Err(failure) = name.take()?.persist_noclobber(&self.path) {
+                    check_destination(&self.path, Existing::Keep)?;
+                    failure.path.persist(&self.path)?;
+                }
             }
             (Name::Temporary(name), Existing::Replace) => name.take()?.persist(&self.path)?,
         }

@@ -106,7 +106,8 @@ fn summary(cluster: &ClusterStatus) -> String {
         Some(1) => style("1 more voter may fail.".to_owned()).green(),
         Some(count) => style(format!("{count} more voters may fail.")).green(),
     };
-    format!("{leader} {tolerance}")
+    let version = cluster.local.cluster_version;
+    format!("{leader} {tolerance} The cluster's version is {version}.")
 }
 
 /// Returns what a membership change waits for. Only the leader knows whether it lacks a quorum.
@@ -148,6 +149,7 @@ fn to_json(cluster: &ClusterStatus) -> Value {
         "committed": local.committed,
         "applied": local.applied,
         "snapshot": local.snapshot,
+        "cluster_version": local.cluster_version,
         "healthy_majority": cluster.failure_tolerance.is_some(),
         "failure_tolerance": cluster.failure_tolerance.unwrap_or(0),
         "members": members.map(member_to_json).collect::<Value>(),

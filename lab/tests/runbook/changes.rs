@@ -16,8 +16,7 @@ use crate::queue::{
 use crate::site::{Site, procedure};
 
 /// The headings of the runbook that only this module follows.
-pub const HEADINGS: [&str; 5] =
-    ["Find the command", "Stop and review", "Go back", "Rehearse the fix", "Move to disk"];
+pub const HEADINGS: [&str; 4] = ["Find the command", "Go back", "Rehearse the fix", "Move to disk"];
 
 /// Limits each client to 50 writes per second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -39,7 +38,8 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
         let index = index_of_panic(site);
 
         let replay = site.run(
-            "stop_and_back_up
+            "./cluster --yes stop
+            ./cluster backup
             ! ./$name --local 1 --from latest.backup 2>&1",
         );
         assert!(replay.contains(&format!("has panicked at entry {index}")), "{replay}");
@@ -57,7 +57,7 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
 #[test]
 fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehearsal() {
     with_load(|site, load| {
-        site.run("cp latest.backup monday.backup; ctl 3 snapshot; back_up 3");
+        site.run("cp latest.backup monday.backup; ctl 3 snapshot; rm latest.backup; ctl 3 backup - >latest.backup");
         load.await_further_writes();
         let poison = Command::Enqueue { name: "poison".into(), delay_seconds: u64::MAX };
         let retrying_client = thread::spawn(move || propose_until_final(&client(SCRIPT), &poison));
@@ -65,19 +65,19 @@ fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehea
         let logs = poll("the caller", || logs(site), |logs| logs.contains(r#"caller="script""#));
         assert!(!logs.contains(r#"caller="shop""#), "{logs}");
 
-        let rehearsal = format!("index={index}\n{}", procedure("Rehearse the fix"));
+        let rehearsal = format!("index={index}\n{}", site.adapt(&procedure("Rehearse the fix")));
         stage_release(site, CORRECTED);
         // The other servers would apply commands from before the snapshot of server 3.
-        site.run_to_failure(&rehearsal);
-        site.run(&format!(
-            "test ! -e old.replay; ln -sf monday.backup latest.backup; cp '{WRONG_IDS}' $name"
-        ));
         let errors = site.run_to_failure(&rehearsal);
-        assert!(errors.contains("the programs respond differently"), "{errors}");
-        site.run("cp $name.old $name");
+        assert!(!errors.contains("rehearsing"), "{errors}");
+        site.run("ln -sf monday.backup latest.backup");
+        stage_release(site, WRONG_IDS);
+        let errors = site.run_to_failure(&rehearsal);
+        assert!(errors.contains("is the first with another response"), "{errors}");
+        site.run("cp $name next");
         let errors = site.run_to_failure(&rehearsal);
         assert!(errors.contains(&format!("panicked at entry {index}")), "{errors}");
-        site.run(&format!("cp '{CORRECTED}' $name"));
+        stage_release(site, CORRECTED);
         site.run(&rehearsal);
 
         site.follow("Install the fix");
@@ -90,7 +90,12 @@ fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehea
 fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
     with_load(|site, load| {
         // After this restore, the index of a command differs from its position in the log.
-        site.run("stop_and_back_up; restore; back_up 2; cp latest.backup monday.backup");
+        site.run(
+            "./cluster --yes stop
+            ./cluster backup
+            ./cluster --yes restore latest.backup
+            cp latest.backup monday.backup",
+        );
         load.await_further_writes();
         let script = client(SCRIPT);
         let id = script.new_id().unwrap();
@@ -99,15 +104,20 @@ fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
         let mistake = script.propose(&Command::Clear).unwrap();
         script.propose_once(id, &retried).unwrap();
         load.await_further_writes();
-        site.run("take_snapshots");
+        site.run("for machine in 1 2 3; do await $machine ready; ctl $machine snapshot; done");
+        site.run("./cluster backup");
 
-        let find =
-            r#"jq -r 'select(.command == "Clear" and .outcome == "applied").index' commands.jsonl"#;
+        // Neither a backup that lacks the command nor an operator who declines leaves the cluster stopped.
+        let errors = site.run_to_failure(&format!("./cluster --yes undo {mistake}"));
+        assert!(errors.contains("already includes entry"), "{errors}");
+        load.await_further_writes();
         site.follow("Find the command");
-        assert_eq!(site.run(find), "");
-        site.follow_with("Find the command", "base=monday.backup");
+        let find = r#"jq -r 'select(.command == "Clear").index' commands.jsonl"#;
         assert_eq!(site.run(find), format!("{mistake}\n"));
-        go_back(site, &format!("index={mistake} base=latest.backup"));
+        let errors = site.run_to_failure(&format!("printf 'y\\nn\\n' | ./cluster undo {mistake}"));
+        assert!(errors.contains(r#""command":"Clear""#), "{errors}");
+        load.await_further_writes();
+        go_back(site, &format!("index={mistake}"));
 
         let dropped = site.run("jq -r '.command | objects.Enqueue.name' dropped.jsonl");
         let dropped: BTreeSet<String> = dropped.lines().map(str::to_owned).collect();
@@ -124,11 +134,15 @@ fn a_move_to_disk_keeps_each_job_under_its_id() {
         stage_release(site, ON_DISK);
         site.run(&format!("install /dev/stdin copy-state <<'END'\n{COPY_STATE}END"));
         site.follow("Move to disk");
-        site.run("for pid in $(pids); do ssh server-$pid \"ls $data/*.database\"; done");
+        site.run("for pid in 1 2 3; do on $pid \"ls $data/*.database\"; done");
 
         // A cluster that began at index 1 would overwrite the old jobs now.
         load.await_further_writes();
         assert_eq!(load.missing_jobs(), BTreeSet::new());
+
+        // The rehearsal compares tables on disk too.
+        let report = site.run("./cluster rehearse $name");
+        assert!(report.contains("The rehearsal has passed"), "{report}");
     });
 }
 
@@ -150,14 +164,13 @@ fn index_of_panic(site: &Site) -> String {
 }
 
 fn logs(site: &Site) -> String {
-    site.run("for pid in $(pids); do ssh server-$pid journalctl -u $name; done")
+    site.run("for pid in 1 2 3; do on $pid journalctl -u $name; done")
 }
 
-/// Returns what the operator sees before the restore.
+/// Returns the first dropped command.
 fn go_back(site: &Site, setting: &str) -> String {
-    let review = site.follow_with("Stop and review", setting);
     site.follow_with("Go back", setting);
-    review
+    site.run("head -n 1 dropped.jsonl")
 }
 
 /// Repeats a command under one id until it gets a response, or until that id expires.

@@ -9,10 +9,13 @@ use crate::site::Site;
 fn status_names_the_server_that_a_first_start_lacks() {
     Site::with(|site| {
         site.run(
-            "for pid in $(pids); do set_up_machine $pid; done
-            create_keys
-            for pid in 1 2; do ssh server-$pid systemctl start raft-kv; done",
+            r"echo patience=3 >>settings
+            on 3 'mkdir /etc/systemd/system/raft-kv.service.d'
+            printf '[Service]\nExecStart=\nExecStart=/usr/bin/sleep infinity\n' \
+                >machine-3/etc/systemd/system/raft-kv.service.d/broken.conf",
         );
+        let errors = site.follow_to_failure("First start");
+        assert!(errors.contains("waited for 3 s in vain until server 1 is ready"), "{errors}");
         await_diagnosis(site, "no answer from server 3; a new cluster needs all");
     });
 }
@@ -24,7 +27,7 @@ fn status_names_a_lost_majority() {
         site.lose_disk(2);
         site.lose_disk(3);
         await_diagnosis(site, "no connection with servers 2 and 3");
-        site.run("for pid in 2 3; do ssh server-$pid systemctl start raft-kv; done");
+        site.run("for pid in 2 3; do on $pid systemctl start raft-kv; done");
         await_diagnosis(site, "server 3 has lost its data");
     });
 }
@@ -35,10 +38,10 @@ fn status_names_a_rejected_key() {
         site.follow("First start");
         // The operator replaces a key only in the files.
         site.run(
-            r#"./raftctl member update 3 --key $(new_key 3) --config config.json --file-only
-            copy_config
-            use_new_key 3
-            ssh server-3 systemctl restart raft-kv"#,
+            r#"key=$(on 3 "cd /etc/$name; rm secret.key; raftctl keygen --out secret.key; chown $name secret.key")
+            ./raftctl member update 3 --key $key --config config.json --file-only
+            ./cluster push
+            on 3 systemctl restart raft-kv"#,
         );
         await_diagnosis(site, "their key is not listed");
     });
@@ -47,9 +50,9 @@ fn status_names_a_rejected_key() {
 #[test]
 fn status_names_a_full_disk() {
     Site::with(|site| {
-        site.run("ssh server-3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
+        site.run("on 3 mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv");
         site.follow("First start");
-        site.run("ssh server-3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
+        site.run("on 3 '! cat /dev/zero >/var/lib/raft-kv/filler'");
         // The log preallocated some space.
         fill(48 << 20);
         let _load = Load::start();
@@ -62,11 +65,11 @@ fn status_names_a_cloned_server() {
     Site::with(|site| {
         site.follow("First start");
         site.run(
-            r#"set_up_machine 4
-            ssh server-3 systemctl stop raft-kv
-            ssh server-3 tar -c /etc/raft-kv /var/lib/raft-kv | ssh server-4 tar -x
-            ssh server-4 sed -i s/10.0.0.3/10.0.0.4/g $config
-            for pid in 3 4; do ssh server-$pid systemctl start raft-kv; done"#,
+            r#"on 4 useradd --system --user-group raft-kv
+            on 3 systemctl stop raft-kv
+            on 3 tar -c /{etc,var/lib,usr/local/bin}/raft-kv /etc/systemd/system/raft-kv.service | on 4 tar -x
+            on 4 sed -i s/10.0.0.3/10.0.0.4/g $config
+            for pid in 3 4; do on $pid systemctl start raft-kv; done"#,
         );
         await_diagnosis(site, "server 3 is cloned");
     });

@@ -1,27 +1,34 @@
-//! Checks that a procedure stops at a failed copy, before it touches a server.
+//! Checks that a procedure stops at a failed copy or a wrong file, before it touches a server.
 
 use crate::site::Site;
-
-const PROCESS_IDS: &str =
-    "for pid in 1 2 3; do ssh server-$pid systemctl show -P MainPID raft-kv; done";
 
 #[test]
 fn a_failed_copy_stops_a_procedure() {
     Site::with(|site| {
         site.follow("First start");
-        site.follow("Back up");
-        let processes = site.run(PROCESS_IDS);
-        let config = site.run("ssh server-2 cat $config");
+        let processes = site.processes();
+        let config = site.run("on 2 cat $config");
+
+        site.run("head -c 200 latest.backup >truncated.backup; echo no program >next/$name");
+        let errors = site.run_to_failure("./cluster --yes restore truncated.backup");
+        assert!(errors.contains("The cluster is untouched"), "{errors}");
+        let errors = site.run_to_failure("./cluster restore latest.backup");
+        assert!(errors.contains("cancelled"), "{errors}");
+        let errors = site.run_to_failure("./cluster upgrade next/$name --no-rehearsal");
+        assert!(errors.contains("cannot run"), "{errors}");
+        site.follow("After right results");
+        let errors = site.follow_to_failure("First start");
+        assert!(errors.contains("already has data"), "{errors}");
 
         for (heading, destination) in [
-            ("Restore", "server-1/var/backups/restore.backup"),
-            ("New addresses", "server-2$config.new"),
+            ("Restore", "machine-1/var/lib/$name/restore.backup.new"),
+            ("New addresses", "machine-2$config.new"),
         ] {
             site.run(&format!("ln -s /dev/full {destination}"));
             let errors = site.follow_to_failure(heading);
             assert!(errors.contains("No space left on device"), "{errors}");
-            assert_eq!(site.run(PROCESS_IDS), processes);
         }
-        assert_eq!(site.run("ssh server-2 cat $config"), config);
+        assert_eq!(site.processes(), processes);
+        assert_eq!(site.run("on 2 cat $config"), config);
     });
 }

@@ -4,9 +4,7 @@ use lab::process::bookings;
 
 use crate::site::Site;
 
-const GENERATE: &str = r#"
-    "$GENERATE" bookings 8080 '--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens'
-    openssl rand -hex 32 >clients/tokens"#;
+const INIT: &str = "./raftctl init bookings; openssl rand -hex 32 >clients/tokens";
 
 const NEW_CERTIFICATE: &str = "
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout clients/key.pem \
@@ -14,7 +12,7 @@ const NEW_CERTIFICATE: &str = "
 
 #[test]
 fn a_service_on_http_keeps_its_stock() {
-    let prepare = format!("{GENERATE}{NEW_CERTIFICATE}");
+    let prepare = format!("{INIT}{NEW_CERTIFICATE}");
     Site::with_program(&bookings().unwrap(), &prepare, |site| {
         let mut stock = 0;
         let mut follow = |headings: &[&str]| {
@@ -27,7 +25,8 @@ fn a_service_on_http_keeps_its_stock() {
             }
         };
         follow(&["First start"]);
-        follow(&["Rolling restart", "Roll out", "Finish"]);
+        site.run("cp $name next; echo another release >>next/$name");
+        follow(&["Rolling restart", "Rehearse", "Roll out"]);
         follow(&["Grow", "Shrink"]);
         site.lose_disk(3);
         follow(&["Lost disk"]);
@@ -36,6 +35,30 @@ fn a_service_on_http_keeps_its_stock() {
         site.run(NEW_CERTIFICATE);
         follow(&["Certificates and tokens"]);
         follow(&["Back up", "Restore"]);
+    });
+}
+
+#[test]
+fn a_new_machine_that_the_certificate_does_not_name_is_noticed_before_anything_changes() {
+    let with_names = |names| NEW_CERTIFICATE.replace("DNS:bookings.test", names);
+    let prepare = format!("{INIT}{}", with_names("IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3"));
+    Site::with_program(&bookings().unwrap(), &prepare, |site| {
+        site.follow("First start");
+        let errors = site.run_to_failure("./cluster add 4 10.0.0.4");
+        assert!(errors.contains("but not 10.0.0.4"), "{errors}");
+
+        site.run(&with_names("IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3,IP:10.0.0.4"));
+        site.run(
+            "./cluster add 4 10.0.0.4 --learner
+            for machine in 1 4; do
+                curl -fsS --retry 30 --retry-all-errors --cacert clients/chain.pem https://10.0.0.$machine:8080/ready
+            done
+            on 4 systemctl is-active $name-backup.timer
+            ./raftctl inspect machine-4/var/backups/$name/*.backup",
+        );
+        assert_eq!(site.status(4)["role"], "learner");
+        site.follow("Promote a learner");
+        assert_ne!(site.status(4)["role"], "learner");
     });
 }
 

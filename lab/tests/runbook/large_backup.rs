@@ -12,7 +12,7 @@ fn backup_of_one_gib_takes_little_memory_and_causes_no_election() {
     Site::with(|site| {
         site.follow("First start");
         fill(STATE_BYTES);
-        site.run("for pid in $(pids); do await $pid ready; ctl $pid snapshot; done");
+        site.run("for pid in 1 2 3; do await $pid ready; ctl $pid snapshot; done");
         let load = Load::start();
         let mut answered = load.take_answered();
         let before = site.status(1);
@@ -26,7 +26,7 @@ fn backup_of_one_gib_takes_little_memory_and_causes_no_election() {
         println!("{} writes were answered meanwhile", answered.len());
         Client::connect(1).unwrap().assert_applied_once(&answered);
         assert_eq!(site.status(1)["term"], before["term"]);
-        let bytes = site.run(&format!("wc -c <server-{leader}/var/backups/large"));
+        let bytes = site.run(&format!("wc -c <machine-{leader}/var/backups/large"));
         assert!(bytes.trim().parse::<usize>().unwrap() > STATE_BYTES);
     });
 }
@@ -34,11 +34,9 @@ fn backup_of_one_gib_takes_little_memory_and_causes_no_election() {
 /// Runs `raftctl`, prints its time, and checks its peak memory.
 fn measure(site: &Site, pid: u64, command: &str) {
     let started = Instant::now();
-    site.run(&format!(
-        "ssh server-{pid} /usr/bin/time -f %M -o /var/peak raftctl -d $data {command}"
-    ));
+    site.run(&format!("on {pid} /usr/bin/time -f %M -o /var/peak raftctl -d $data {command}"));
     let seconds = started.elapsed().as_secs_f64();
-    let peak_kib: u64 = site.run(&format!("cat server-{pid}/var/peak")).trim().parse().unwrap();
+    let peak_kib: u64 = site.run(&format!("cat machine-{pid}/var/peak")).trim().parse().unwrap();
     println!("{command}: {seconds:.2} s, {peak_kib} KiB");
     assert!(peak_kib < 64 << 10);
 }

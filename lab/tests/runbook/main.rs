@@ -1,4 +1,4 @@
-//! Runs the shell blocks of the runbook in `docs/operating/` against `raft-kv`, while clients write.
+//! Runs the script `./cluster` and the shell blocks in `docs/operating/` against real servers, while clients write.
 //!
 //! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory that contains them.
 
@@ -6,6 +6,8 @@ mod changes;
 mod diagnosis;
 mod failed_copies;
 mod http;
+mod interruptions;
+mod kubernetes;
 mod large_backup;
 mod load;
 mod queue;
@@ -13,10 +15,13 @@ mod scheduled_backups;
 mod site;
 mod upgrades;
 mod warnings;
+mod work;
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::sync::Arc;
 
+use lab::process::run;
 use load::{Client, Load};
 use site::Site;
 
@@ -24,7 +29,7 @@ use site::Site;
 fn only_a_restore_loses_answered_writes() {
     Site::with(|site| {
         let mut trial = Trial::new(site);
-        for heading in ["First start", "Rolling restart", "Roll out", "Finish", "Grow"] {
+        for heading in ["First start", "Rolling restart", "Grow"] {
             trial.follow_and_check(heading);
         }
         assert_eq!(voters(site), [1, 2, 3, 4]);
@@ -40,6 +45,7 @@ fn only_a_restore_loses_answered_writes() {
         for pid in 1..=3 {
             site.crash(pid);
         }
+        site.run("cp $name next");
         trial.follow_and_check("Install the fix");
 
         trial.repair_snapshots();
@@ -48,9 +54,9 @@ fn only_a_restore_loses_answered_writes() {
         trial.lose_the_majority();
         assert_eq!(voters(site), [1, 2, 3]);
 
-        // Each script begins with the first of these. The next tests follow the others.
-        trial.followed.extend(["Prepare", "Full disks", "Keys", "Scheduled backups"]);
-        trial.followed.insert("Return to the old key");
+        // Other tests follow these.
+        trial.followed.extend(["Full disks", "Keys", "Return to the old key"]);
+        trial.followed.extend(["Promote a learner", "Replace a server"]);
         trial.followed.extend(changes::HEADINGS);
         trial.followed.extend(upgrades::HEADINGS);
         // `Site` implements its own version of this one, for any program.
@@ -60,11 +66,18 @@ fn only_a_restore_loses_answered_writes() {
 }
 
 #[test]
+fn the_shipped_scripts_pass_shellcheck() {
+    let templates = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/raftctl/templates");
+    run(Command::new("shellcheck").args(["cluster", "NAME-backup"]).current_dir(templates))
+        .unwrap();
+}
+
+#[test]
 fn deleting_keys_cures_full_disks() {
     Site::with(|site| {
         for pid in 1..=3 {
             site.run(&format!(
-                "ssh server-{pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
+                "on {pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
             ));
         }
         let mut trial = Trial::new(site);
@@ -80,12 +93,14 @@ fn deleting_keys_cures_full_disks() {
 fn a_cluster_without_keys_can_get_them() {
     Site::with(|site| {
         site.run(
-            r#"for pid in $(pids); do
-                set_up_machine $pid
-                sed -i 's/--secret-key secret.key/--insecure-peers/' server-$pid/etc/systemd/system/$name.service
-                ssh server-$pid "systemctl daemon-reload && systemctl start $name"
+            r#"for pid in 1 2 3; do
+                on $pid "useradd --system --user-group $name; mkdir /etc/$name; echo OPTIONS=--pid $pid >/etc/$name/options"
+                cp $name machine-$pid/opt
             done
-            for pid in $(pids); do await $pid ready; done"#,
+            sed -i.generated 's/--secret-key secret.key/--insecure-peers/' $name.service
+            ./cluster push
+            ./cluster start
+            mv $name.service.generated $name.service"#,
         );
         let mut trial = Trial::new(site);
         trial.check();
@@ -101,19 +116,23 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
         trial.follow_and_check("First start");
         // During the rotation, another operator reconfigures the cluster with an older file, which revokes the new key.
         site.run(
-            r#"ssh server-1 cp $config /tmp/older.json
-            ctl 1 member update 3 --add-key $(new_key 3) --config $config
-            share_config 1
-            ctl 1 reconfigure /tmp/older.json
-            use_new_key 3
-            ssh server-3 systemctl restart $name"#,
+            r#"on 1 cp $config /tmp/older.json
+            printf '%s\n' '#!/bin/bash' "PATH='$PATH'" \
+                "[[ \$* != *'systemctl restart'* ]] || on 1 raftctl -d $data reconfigure /tmp/older.json" \
+                'exec ssh -F ssh_config "$@"' >racing-ssh
+            chmod +x racing-ssh
+            cp settings settings.saved
+            printf '%s\n' ssh=./racing-ssh patience=10 >>settings"#,
         );
+        let errors = site.follow_to_failure("Rotate a key");
+        assert!(errors.contains("in vain until server 3 is ready"), "{errors}");
+        site.run("mv settings.saved settings");
         diagnosis::await_diagnosis(site, "their key is not listed");
         // The recovery must work without a majority, because the cluster may need server 3 for one.
         site.crash(2);
         diagnosis::await_diagnosis(site, "no_quorum");
         trial.follow("Return to the old key");
-        site.run("ssh server-2 systemctl start $name && await 2 ready");
+        site.run("on 2 systemctl start $name && await 2 ready");
         trial.check();
         trial.follow_and_check("Rotate a key");
     });
@@ -144,10 +163,7 @@ impl<'a> Trial<'a> {
     fn reset_the_time(&mut self) {
         warnings::set_clocks_ahead_for_a_while(self.site);
         warnings::await_warning(self.site, "time_ahead");
-        self.check();
-        self.follow("Wrong clocks");
-        let _maybe_lost = self.load.take_answered();
-        self.check();
+        self.follow_and_check("Wrong clocks");
         warnings::await_no_warnings(self.site);
     }
 
@@ -155,25 +171,16 @@ impl<'a> Trial<'a> {
         self.follow("Back up");
         let _maybe_in_backup = self.load.take_answered();
         assert_eq!(Client::connect(1).unwrap().request(&["FLUSHALL"]).unwrap(), "+OK");
-        self.restore();
+        self.follow("Restore");
+        let _maybe_lost = self.load.take_answered();
+        self.check();
     }
 
     /// The last check read from server 2, so that server holds all writes in `answered`.
     fn lose_the_majority(&mut self) {
-        self.site.lose_disk(1);
+        self.site.reinstall(1);
         self.site.lose_disk(3);
         self.follow("After the loss of a majority");
-        // The keys of the lost machines are gone too.
-        self.site.run(
-            "jq 'del(.object.Servers[].public_key)' config.json >config.new
-            mv config.new config.json
-            create_keys",
-        );
-        self.restore();
-    }
-
-    fn restore(&mut self) {
-        self.follow("Restore");
         let _maybe_lost = self.load.take_answered();
         self.check();
     }

@@ -18,7 +18,7 @@ pub const ON_DISK: &str = env!("CARGO_BIN_EXE_jobs-on-disk");
 /// Runs a test with a new cluster of the first release.
 pub fn with_queue(test: impl FnOnce(&Site)) {
     let prepare = format!(
-        r#""$GENERATE" jobs 8080 '--insecure --tokens clients/tokens --drain 0'
+        r#"./raftctl init jobs --options '--insecure --tokens clients/tokens --drain 0'
         printf '%s\n' '{SHOP} name=shop' '{SCRIPT} name=script' >clients/tokens"#
     );
     Site::with_program(Path::new(env!("CARGO_BIN_EXE_jobs")), &prepare, |site| {
@@ -27,18 +27,13 @@ pub fn with_queue(test: impl FnOnce(&Site)) {
     });
 }
 
-/// Puts the next release into the working directory, and keeps the running one as `$name.old`.
+/// Puts the next release where the book expects it.
 pub fn stage_release(site: &Site, program: &str) {
-    site.run(&format!("mv $name $name.old; cp '{program}' $name"));
+    site.run(&format!("install '{program}' next/$name"));
 }
 
 pub fn client(token: &str) -> Client {
     Client::builder((1..=3).map(url)).token(token).build().unwrap()
-}
-
-/// Returns a client that calls only one server.
-pub fn client_of(pid: u32) -> Client {
-    Client::builder([url(pid)]).token(SHOP).build().unwrap()
 }
 
 fn url(pid: u32) -> String {

@@ -1,7 +1,7 @@
 //! Four machines, and the working directory of their operator.
 //!
-//! Each machine is a container with systemd, and all share one network namespace. The scripts in `bin/` start a
-//! container, and stand in for `ssh`, `scp` and `kubectl`.
+//! Each machine is a container with systemd and sshd, and all share one network namespace. The operator's commands reach
+//! them through ssh and sudo, as in production.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -12,8 +12,7 @@ use lab::process::{programs, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RUNBOOK: [&str; 9] = [
-    include_str!("../../../docs/operating/functions.md"),
+const RUNBOOK: [&str; 8] = [
     include_str!("../../../docs/operating/deploying.md"),
     include_str!("../../../docs/operating/upgrading.md"),
     include_str!("../../../docs/operating/move-to-disk.md"),
@@ -26,62 +25,113 @@ const RUNBOOK: [&str; 9] = [
 const KUBERNETES: &str = include_str!("../../../docs/operating/kubernetes.md");
 const LAB: &str = env!("CARGO_MANIFEST_DIR");
 pub const PASSWORD: &str = "the-password-of-the-clients";
-const SCRIPT_TIMEOUT: &str = "180s";
+const SCRIPT_TIMEOUT: &str = "30m";
+
+/// Begins the script of each test. These functions take the number of a machine, and bypass `./cluster`.
+const PRELUDE: &str = r#"set -euo pipefail
+    name=$(sed -n 's/^name=//p' settings)
+    data=/var/lib/$name/data
+    config=/etc/$name/config.json
+    ctl() { on "$1" raftctl -d $data "$(printf '%q ' "${@:2}")"; }
+    await() { until ctl "$@"; do sleep 1; done; }
+"#;
+
+/// Lets `./cluster` log in, and limits it to tools that a Mac has too, apart from jq.
+const ACCESS: &str = r#"
+    ssh-keygen -q -t ed25519 -N '' -f key
+    printf 'Host machine-%s\n HostName 10.0.0.%s\n' 1 1 2 2 3 3 4 4 >ssh_config
+    printf '%s\n' 'Host *' 'User admin' "IdentityFile $PWD/key" 'UserKnownHostsFile /dev/null' 'StrictHostKeyChecking no' \
+        'KexAlgorithms curve25519-sha256' 'BatchMode yes' 'LogLevel ERROR' >>ssh_config
+    mkdir tools next temporary
+    for tool in cat chmod cksum cmp cp date grep head jq ln mkdir mktemp mv openssl rm sed sh sleep ssh tar tr wc; do
+        ln -s "$(command -v $tool)" tools
+    done
+    printf '%s\n' "ssh='ssh -F ssh_config'" "PATH=$PWD/tools" patience=120 >>settings"#;
 
 /// Dropping this kills all servers.
 pub struct Site {
     directory: TempDir,
     machines: [Child; 4],
+    /// The name of the program.
+    name: String,
+    port: &'static str,
 }
 
 impl Site {
     /// Runs a test of raft-kv, with machines on which nothing is installed.
     pub fn with(test: impl FnOnce(&Self)) {
         let prepare = format!(
-            r#""$GENERATE" raft-kv 6379 '--password-file clients/password'
+            r#"./raftctl init raft-kv --port 6379 --options '--password-file clients/password'
             echo {PASSWORD} >clients/password"#
         );
         Self::with_program(&programs().unwrap().join("raft-kv"), &prepare, test);
     }
 
-    /// Runs a test of any program. The script `prepare` calls `$GENERATE`, and fills the folder `clients`.
+    /// Runs a test of any program. The script `prepare` calls `raftctl init`, and fills the folder `clients`.
     pub fn with_program(program: &Path, prepare: &str, test: impl FnOnce(&Self)) {
         let directory = working_directory(program, prepare);
         let network = Namespace::new().unwrap();
         // On the loopback interface, this adds every address of the subnet.
         network.run("ip address add 10.0.0.254/23 dev lo").unwrap();
         let result = network.enter(|| {
-            test(&Self::new(directory));
+            test(&Self::new(directory, program.file_name().unwrap().to_str().unwrap()));
             Ok(())
         });
         result.unwrap();
     }
 
-    fn new(directory: TempDir) -> Self {
-        let machines = [1, 2, 3, 4].map(|pid| {
+    fn new(directory: TempDir, name: &str) -> Self {
+        let machines = [1, 2, 3, 4].map(|number| {
             let mut boot = Command::new(format!("{LAB}/tests/runbook/bin/boot"));
-            boot.arg(directory.path().join(format!("server-{pid}")));
+            boot.arg(directory.path().join(format!("machine-{number}")));
+            boot.arg(number.to_string()).arg(directory.path().join("key.pub"));
             boot.stdin(Stdio::piped()).spawn().unwrap()
         });
-        let site = Self { directory, machines };
+        let port = if name == "raft-kv" { "6379" } else { "8080" };
+        let site = Self { directory, machines, name: name.to_owned(), port };
         site.run(
-            "for machine in server-{1..4}; do
-                until ssh $machine systemctl is-system-running --wait; do sleep 0.2; done
+            "for machine in 1 2 3 4; do
+                until on $machine systemctl is-active sshd; do sleep 0.2; done
             done",
         );
         site
     }
 
-    /// Kills a server, and keeps systemd from restarting it.
-    pub fn crash(&self, pid: u32) {
+    /// Kills the server on a machine, and keeps systemd from restarting it.
+    pub fn crash(&self, machine: u32) {
+        self.run(&format!("on {machine} \"systemctl kill -s KILL $name && systemctl stop $name\""));
+    }
+
+    pub fn lose_disk(&self, machine: u32) {
+        self.crash(machine);
+        self.run(&format!("on {machine} rm -r $data"));
+    }
+
+    /// Makes a machine unreachable for clients, servers and ssh.
+    pub fn lose_machine(&self, machine: u32) {
+        self.crash(machine);
+        self.run(&format!("on {machine} systemctl stop sshd"));
+    }
+
+    /// Leaves a machine as if its operating system had been installed again.
+    pub fn reinstall(&self, machine: u32) {
+        self.crash(machine);
         self.run(&format!(
-            "ssh server-{pid} \"systemctl kill -s KILL $name && systemctl stop $name\""
+            "on {machine} systemctl disable --now $name $name-backup.timer
+            on {machine} \"rm -r /var/lib/$name /etc/$name /etc/systemd/system/$name* /usr/local/bin/{{$name,raftctl}}\"
+            on {machine} systemctl daemon-reload"
         ));
     }
 
-    pub fn lose_disk(&self, pid: u32) {
-        self.crash(pid);
-        self.run(&format!("ssh server-{pid} rm -r $data"));
+    /// Returns the process id of each server, which shows whether any has restarted.
+    pub fn processes(&self) -> String {
+        self.run("for machine in 1 2 3; do on $machine systemctl show -P MainPID $name; done")
+    }
+
+    /// Adapts commands of the book to this site's program, and answers the questions of `./cluster` in advance.
+    pub fn adapt(&self, commands: &str) -> String {
+        let commands = commands.replace("board", &self.name).replace("8080", self.port);
+        commands.replace("./cluster ", "./cluster --yes ")
     }
 
     /// Runs the commands below a heading of the runbook, and returns their output.
@@ -92,24 +142,24 @@ impl Site {
     /// Works like [`follow`](Self::follow), but first runs a line that sets a variable.
     pub fn follow_with(&self, heading: &str, setting: &str) -> String {
         println!("== {heading}");
-        let output = self.run(&format!("{setting}\n{}", procedure(heading)));
+        let output = self.run(&format!("{setting}\n{}", self.adapt(&procedure(heading))));
         print!("{output}");
         output
     }
 
     /// Runs the commands below a heading, which must fail. Returns their errors.
     pub fn follow_to_failure(&self, heading: &str) -> String {
-        self.run_to_failure(&procedure(heading))
+        self.run_to_failure(&self.adapt(&procedure(heading)))
     }
 
-    /// Runs a script that must fail, and returns its errors.
+    /// Runs a script that must fail, and returns its output and its errors.
     pub fn run_to_failure(&self, script: &str) -> String {
         let output = self.execute(script);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    /// Runs a script with the functions of the runbook, and returns its output. The script must succeed.
+    /// Runs a script in the working directory, and returns its output. The script must succeed.
     pub fn run(&self, script: &str) -> String {
         let Output { status, stdout, stderr } = self.execute(script);
         let stdout = String::from_utf8(stdout).unwrap();
@@ -118,17 +168,20 @@ impl Site {
         stdout
     }
 
-    pub fn status(&self, pid: u32) -> Value {
-        serde_json::from_str(&self.run(&format!("ctl {pid} status --json"))).unwrap()
+    pub fn status(&self, machine: u32) -> Value {
+        serde_json::from_str(&self.run(&format!("ctl {machine} status --json"))).unwrap()
     }
 
     fn execute(&self, script: &str) -> Output {
+        let directory = self.directory.path().display();
         Command::new("timeout")
-            .args([SCRIPT_TIMEOUT, "bash", "-c", &(procedure("Prepare") + script)])
+            .args([SCRIPT_TIMEOUT, "bash", "-c", &format!("{PRELUDE}{script}")])
             .current_dir(&self.directory)
             .env("LAB", LAB)
             .env("MACHINES", self.directory.path())
-            .env("PATH", format!("{LAB}/tests/runbook/bin:/usr/local/bin:/usr/sbin:/usr/bin"))
+            .env("PATH", format!("{LAB}/tests/runbook/bin:{directory}:/usr/sbin:/usr/bin"))
+            .env("TMPDIR", format!("{directory}/temporary"))
+            .env("no_proxy", "*")
             .output()
             .unwrap()
     }
@@ -137,8 +190,8 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if thread::panicking() {
-            let script = "set +e; cat server-?/boot.log
-                for pid in $(pids); do ssh server-$pid journalctl -n 15; ctl $pid status; done";
+            let script = "set +e; cat machine-?/boot.log
+                for machine in 1 2 3 4; do on $machine journalctl -n 15; ctl $machine status; done";
             println!("{}", String::from_utf8_lossy(&self.execute(script).stdout));
         }
         for machine in &mut self.machines {
@@ -154,9 +207,8 @@ fn working_directory(program: &Path, prepare: &str) -> TempDir {
     for program in [program, &programs().unwrap().join("raftctl")] {
         fs::copy(program, directory.path().join(program.file_name().unwrap())).unwrap();
     }
-    fs::create_dir(directory.path().join("clients")).unwrap();
     let mut script = Command::new("bash");
-    script.args(["-ec", prepare]).env("GENERATE", format!("{LAB}/../deploy/generate"));
+    script.args(["-ec", &format!("{prepare}{ACCESS}")]);
     run(script.current_dir(&directory)).unwrap();
     directory
 }

@@ -1,145 +1,204 @@
-//! A good and a defective release, on systemd and on Kubernetes.
+//! Upgrades, and each kind of rollback, of a job queue under load.
 
-use lab::jobs::{Command, ID_ERROR, Jobs};
-
-use crate::queue::{CORRECTED, SHOP, WRONG_IDS, client, client_of, stage_release, with_queue};
-use crate::site::{kubernetes_procedure, procedure};
+use crate::site::Site;
 use crate::warnings::break_snapshots_of;
+use crate::work::{Work, assert_running, client, stage_release, with_work_queue};
 
-/// The headings of the runbook that only this module follows.
-pub const HEADINGS: [&str; 3] = ["Rehearse", "Roll back", "If most servers keep the wrong state"];
+/// The headings of the runbook that this module follows.
+pub const HEADINGS: [&str; 5] = [
+    "Rehearse",
+    "Roll out",
+    "After right results",
+    "After wrong results",
+    "After the state was destroyed",
+];
 
-const PROCESS_IDS: &str =
-    "for pid in 1 2 3; do ssh server-$pid systemctl show -P MainPID $name; done";
+const ALL: &[u32] = &[1, 2, 3];
 
 #[test]
-fn the_rehearsal_stops_a_defective_release_and_admits_a_good_one() {
-    with_queue(|site| {
-        let upgrade = procedure("Rehearse") + &procedure("Roll out");
-        let processes = site.run(PROCESS_IDS);
-        stage_release(site, WRONG_IDS);
-        site.follow("Back up");
-        let errors = site.run_to_failure(&upgrade);
-        assert!(errors.contains("there are no commands to compare"), "{errors}");
+fn nothing_restarts_after_a_failed_rehearsal_or_a_failed_snapshot() {
+    with_work_queue("", |site| {
+        let processes = site.processes();
+        stage_release(site, "renamed-field");
+        let errors = site.follow_to_failure("Roll out");
+        assert!(errors.contains("no-commands"), "{errors}");
 
         // After these snapshots, only the base of the backup leads to the commands.
-        let jobs = enqueue("early");
-        site.run("take_snapshots");
-        let errors = site.run_to_failure(&upgrade);
-        assert!(errors.contains("the programs respond differently"), "{errors}");
-        assert_eq!(site.run(PROCESS_IDS), processes);
+        Work::start(ALL).assert_intact(ALL);
+        site.run("for machine in 1 2 3; do ctl $machine snapshot; done");
+        let errors = site.follow_to_failure("Roll out");
+        assert!(errors.contains("--accept state.finished"), "{errors}");
 
-        site.run(&format!("install '{CORRECTED}' $name"));
-        let output = site.run(&upgrade);
-        assert_eq!(output.matches("replayed commands: 10,").count(), 2, "{output}");
-        assert_all_servers_answer(&jobs);
+        site.run("echo rehearsal_host=machine-4 >>settings");
+        stage_release(site, "wrong-event");
+        let errors = site.follow_to_failure("Rehearse");
+        assert!(errors.contains("on machine-4") && errors.contains("state.events:"), "{errors}");
+        site.run("./cluster rehearse next/$name --accept state.events; test -z \"$(ls -A machine-4/tmp)\"");
 
-        site.follow("Finish");
-        assert_eq!(site.run("./raftctl log latest.backup"), "");
-    });
-}
-
-#[test]
-fn a_defective_release_changes_no_earlier_job_and_a_rollback_heals_the_later_ones() {
-    with_queue(|site| {
-        let mut jobs = enqueue("early");
-        stage_release(site, WRONG_IDS);
-        site.follow("Roll out");
-        assert_all_servers_answer(&jobs);
-
-        jobs.extend(with_correct_ids(enqueue("late")));
-        site.run("ctl 3 snapshot");
-        assert_eq!(site.follow("Roll back"), "server 3 keeps the wrong state\n");
-        site.follow("Lost disk");
-        assert_all_servers_answer(&jobs);
-    });
-}
-
-#[test]
-fn a_restore_heals_a_cluster_whose_majority_has_saved_the_wrong_state() {
-    with_queue(|site| {
-        site.follow("Back up");
-        let mut jobs = enqueue("early");
-        stage_release(site, WRONG_IDS);
-        site.follow_to_failure("Rehearse");
-        site.follow("Roll out");
-        // A server that rejoins must not apply the early commands either.
-        site.run("set_data_aside 1; ssh server-1 systemctl start $name; await 1 ready");
-        assert_all_servers_answer(&jobs);
-
-        jobs.extend(with_correct_ids(enqueue("late")));
-        site.run("take_snapshots; back_up 1");
-        assert_eq!(site.follow("Roll back").matches("keeps the wrong state").count(), 3);
-        // Among equal logs, this picks the last server, whose history is complete.
-        site.follow("If most servers keep the wrong state");
-        assert_all_servers_answer(&jobs);
-    });
-}
-
-#[test]
-fn a_failed_snapshot_stops_a_rollout_before_any_restart() {
-    with_queue(|site| {
-        enqueue("early");
-        stage_release(site, WRONG_IDS);
+        stage_release(site, "added-field");
         break_snapshots_of(site, 3);
-        let processes = site.run(PROCESS_IDS);
-        site.follow_to_failure("Roll out");
-        assert_eq!(site.run(PROCESS_IDS), processes);
-        site.run("for pid in $(pids); do cmp $name.old server-$pid/opt/$name; done");
+        let errors = site.follow_to_failure("Roll out");
+        assert!(errors.contains("the snapshot cannot be written"), "{errors}");
+        assert_eq!(site.processes(), processes);
     });
 }
 
 #[test]
-fn on_kubernetes_a_defect_that_the_rehearsal_misses_changes_no_earlier_job() {
-    with_queue(|site| {
-        let functions = kubernetes_procedure("Upgrade");
-        let upgrade = functions.clone() + &kubernetes_procedure("Rehearse and roll out");
-        site.run(&format!("{functions}back_up 0"));
-        let mut jobs = enqueue("early");
-        stage_release(site, WRONG_IDS);
-        site.run("mkdir images; cp $name.old images/$name:0.1.0; cp $name images/$name:0.2.0");
-        site.run("sed -i s/:0.1.0/:0.2.0/ kubernetes.yaml");
+fn a_release_with_right_results_can_be_rolled_back_until_the_version_rises() {
+    with_work_queue("", |site| {
+        let work = Work::start(ALL);
+        stage_release(site, "added-field");
+        let output = site.run("./cluster upgrade next/$name 2>&1");
+        assert!(output.contains("send a command whose required_version is 1"), "{output}");
+        assert_running(site, ALL, "added-field");
+        work.await_progress();
 
-        let processes = site.run(PROCESS_IDS);
-        let errors = site.run_to_failure(&upgrade);
-        assert!(errors.contains("the programs respond differently"), "{errors}");
-        assert_eq!(site.run(PROCESS_IDS), processes);
+        // A server that the release has brought down must not block the rollback.
+        site.crash(3);
+        site.follow("After right results");
+        assert_running(site, ALL, "first");
 
-        // The operator rehearses another program than the one in the image.
-        site.run("cp $name.old $name");
-        site.run(&upgrade);
-        assert_all_servers_answer(&jobs);
-
-        jobs.extend(with_correct_ids(enqueue("late")));
-        site.run("ctl 3 snapshot; sed -i s/:0.2.0/:0.1.0/ kubernetes.yaml");
-        let verdict = site.run(&(functions + &kubernetes_procedure("Roll back")));
-        assert_eq!(verdict, "pod 2 may keep the wrong state\n");
-        assert_eq!(client_of(1).query(&()).unwrap(), jobs);
-        assert_eq!(client_of(2).query(&()).unwrap(), jobs);
+        site.follow("Roll out");
+        client(ALL).propose(&"Raise".into()).unwrap();
+        let processes = site.processes();
+        for heading in &HEADINGS[2..] {
+            let errors = site.follow_to_failure(heading);
+            assert!(errors.contains("Roll out a fix"), "{errors}");
+        }
+        assert_eq!(site.processes(), processes);
+        assert!(site.follow("Diagnose").contains("The cluster's version is 1."));
+        work.assert_intact(ALL);
     });
 }
 
-/// Enqueues ten jobs, and returns them under the ids in the responses.
-fn enqueue(prefix: &str) -> Jobs {
-    let client = client(SHOP);
-    let mut jobs = Jobs::new();
-    for number in 0..10 {
-        let name = format!("{prefix} {number}");
-        let command = Command::Enqueue { name: name.clone(), delay_seconds: 60 };
-        jobs.insert(client.propose(&command).unwrap(), name);
-    }
-    jobs
+/// Rolls out a release whose defect strikes only afterwards.
+pub fn roll_out_hidden_defect(site: &Site, machines: &[u32], release: &str) -> Work {
+    let work = Work::start(machines);
+    stage_release(site, release);
+    site.follow("Roll out");
+    assert_running(site, machines, release);
+    work.add_rare_jobs();
+    work
 }
 
-/// Returns the jobs of the defective release, as the first release would have stored them.
-fn with_correct_ids(jobs: Jobs) -> Jobs {
-    let correct = |id: u64| id.checked_sub(ID_ERROR).expect("the defective release does not run");
-    jobs.into_iter().map(|(id, name)| (correct(id), name)).collect()
+#[test]
+fn the_rollback_after_wrong_results_changes_no_answer_even_with_a_preferred_leader() {
+    let prefer_server_2 = "jq '.object.Servers[1].info.leader_priority = 9' config.json >edited
+        mv edited config.json";
+    with_work_queue(prefer_server_2, |site| {
+        let work = roll_out_hidden_defect(site, ALL, "forgetful");
+        assert!(work.refused_jobs() > 0);
+        site.follow("After wrong results");
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
 }
 
-#[track_caller]
-fn assert_all_servers_answer(jobs: &Jobs) {
-    for pid in 1..=3 {
-        assert_eq!(client_of(pid).query(&()).unwrap(), *jobs, "server {pid}");
-    }
+/// This also proves that the checks of these tests can fail.
+#[test]
+fn a_rolling_restart_after_wrong_results_would_reopen_finished_jobs() {
+    with_work_queue("", |site| {
+        let work = roll_out_hidden_defect(site, ALL, "forgetful");
+        site.follow("After right results");
+        let violations = work.violations(ALL).join(", ");
+        println!("{violations}");
+        assert!(violations.contains("jobs were finished again"), "{violations}");
+    });
+}
+
+/// Begins an upgrade, and lets it fail once the servers before this one run the release.
+fn roll_out_up_to(site: &Site, machine: u32, release: &str) {
+    stage_release(site, release);
+    site.run(&format!("mkdir machine-{machine}/opt/$name.next.new"));
+    site.follow_to_failure("Roll out");
+    site.run(&format!("rmdir machine-{machine}/opt/$name.next.new"));
+    assert_running(site, &[machine - 1], release);
+    assert_running(site, &[machine], "first");
+}
+
+#[test]
+fn a_minority_with_wrong_results_rejoins_while_the_others_keep_running() {
+    with_work_queue("", |site| {
+        let work = Work::start(&[2, 3]);
+        roll_out_up_to(site, 2, "forgetful");
+        work.add_rare_jobs();
+        // A restart with the old program would keep the wrong state now.
+        site.run("ctl 1 snapshot");
+        let processes = site.processes();
+        site.follow("After wrong results");
+        assert!(site.processes().lines().skip(1).eq(processes.lines().skip(1)));
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
+fn the_results_of_an_upgraded_majority_survive_although_an_old_server_leads() {
+    with_work_queue("", |site| {
+        let work = Work::start(&[1, 2]);
+        roll_out_up_to(site, 3, "forgetful");
+        site.run("await 3 transfer-leader 3");
+        work.add_rare_jobs();
+        site.follow("After wrong results");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
+fn an_undo_brings_back_a_destroyed_state_although_a_server_has_rejoined_since() {
+    with_work_queue("", |site| {
+        let work = roll_out_hidden_defect(site, ALL, "destructive");
+        let state = client(ALL).query(&None).unwrap();
+        assert!(state["finished"].as_array().unwrap().len() < 20, "the state is intact");
+        site.run("for machine in 1 2 3; do ctl $machine snapshot; done");
+        site.follow("Lost disk");
+
+        let question = site.run_to_failure("./cluster undo upgrade");
+        assert!(question.contains("Readers of feeds must start over"), "{question}");
+        site.follow("After the state was destroyed");
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
+fn procedures_work_with_any_pids_and_host_names_and_without_a_dead_machine() {
+    let rename = r#"sed -i -E 's/"mypid": (.)/"mypid": \10/; s/10\.0\.0\./machine-/g' config.json"#;
+    with_work_queue(rename, |site| {
+        let work = roll_out_hidden_defect(site, ALL, "forgetful");
+
+        // The script cannot stop a server that only ssh has lost.
+        site.run("on 1 systemctl stop sshd");
+        let errors = site.follow_to_failure("After wrong results");
+        assert!(errors.contains("server 10 is running"), "{errors}");
+
+        site.lose_machine(1);
+        site.run("./cluster status");
+        site.follow("Back up");
+        site.follow("After wrong results");
+        work.await_progress();
+        let errors = site.follow_to_failure("Roll out");
+        assert!(errors.contains("an upgrade needs all servers"), "{errors}");
+
+        site.run("./cluster replace 10 7 machine-4");
+        assert_eq!(site.run("./cluster pids"), "7\n20\n30\n");
+        site.run("./cluster restart; ./cluster rotate-key 7");
+        work.assert_intact(&[2, 3, 4]);
+    });
+}
+
+#[test]
+fn a_single_server_pauses_for_an_upgrade_and_a_rollback() {
+    let keep_one = "jq '.object |= (.total = 1 | .Servers |= .[:1])' config.json >edited
+        mv edited config.json";
+    with_work_queue(keep_one, |site| {
+        let work = Work::start(&[1]);
+        stage_release(site, "added-field");
+        let question = site.run_to_failure("./cluster upgrade next/$name");
+        assert!(question.contains("fewer than three voters"), "{question}");
+        site.follow("Roll out");
+        site.follow("After wrong results");
+        assert_running(site, &[1], "first");
+        work.assert_intact(&[1]);
+    });
 }

@@ -9,7 +9,7 @@ use crate::site::Site;
 /// The programs of the tests can serialize every state, so this puts broken links at the names of the next temporary files.
 pub fn break_snapshots_of(site: &Site, pid: u32) {
     site.run(&format!(
-        r#"for notes in server-{pid}$data/*.notes; do
+        r#"for notes in machine-{pid}$data/*.notes; do
             for number in {{0..99}}; do ln -s /missing/file "${{notes%.notes}}-$number.new"; done
         done
         if ctl {pid} snapshot; then exit 1; fi"#
@@ -20,13 +20,13 @@ pub fn break_snapshots_of(site: &Site, pid: u32) {
 pub fn set_clocks_ahead_for_a_while(site: &Site) {
     site.run(
         r#"cc -shared -fPIC -o clock_ahead.so "$LAB"/tests/runbook/clock_ahead.c
-        for pid in $(pids); do
-            scp clock_ahead.so server-$pid:/etc/raft-kv/
-            ssh server-$pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so
+        for pid in 1 2 3; do
+            cp clock_ahead.so machine-$pid/etc/raft-kv/
+            on $pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so
         done"#,
     );
     site.follow("Rolling restart");
-    site.run("for pid in $(pids); do ssh server-$pid systemctl unset-environment LD_PRELOAD; done");
+    site.run("for pid in 1 2 3; do on $pid systemctl unset-environment LD_PRELOAD; done");
     site.follow("Rolling restart");
 }
 

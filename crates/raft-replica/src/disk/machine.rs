@@ -22,6 +22,7 @@ use super::adapter::{Database, REQUESTS};
 use super::checkpoints::{Checkpoints, FrozenCheckpoint};
 use super::file::{Checkpoint, DatabaseFile};
 use crate::id::MachineKind;
+use crate::machine::codec::fields::{StateChecksums, part_name};
 use crate::machine::excerpt::TextExcerpt;
 use crate::machine::host::{Change, EncodedResponse, StateWriter, apply_encoded};
 use crate::machine::requests::StoredRequests;
@@ -381,6 +382,18 @@ impl DynMachine for SharedDatabase {
             drop(old);
         }
         Ok(())
+    }
+
+    fn checksums(&self) -> io::Result<StateChecksums> {
+        let database = self.database();
+        let checksums = database.read(|tx| -> Result<_, redb::Error> {
+            let mut checksums = StateChecksums::new();
+            for table in &self.tables {
+                checksums.insert(part_name(table.table_name()), table.checksum(tx)?);
+            }
+            Ok(checksums)
+        })?;
+        checksums.map_err(|error| database.explain(error))
     }
 }
 

@@ -19,6 +19,7 @@ impl Engine {
             committed: self.raft.commit().0,
             applied: self.applying.applied().0,
             snapshot: self.snapshots.compaction().latest_index().0,
+            cluster_version: self.applying.sessions().version(),
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
             members: self.member_statuses(),

@@ -131,7 +131,7 @@ impl Applier {
         }
     }
 
-    /// Adds the responses before an index to a rehearsal, and runs no deadlines from there on.
+    /// Adds the responses and the deadlines before an index to a rehearsal, and runs no deadlines from there on.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
         self.rehearsal = Some(rehearsal);
         self.backup_end = backup_end;
@@ -345,10 +345,8 @@ impl Applier {
                 };
                 let response =
                     MachineError::catch(|| writer.apply(command, &entry, buffer), on_panic)?;
-                if let Some(rehearsal) = &self.rehearsal {
-                    if index < self.backup_end {
-                        rehearsal.add_response(response.as_deref().unwrap_or(&[]));
-                    }
+                if let Some(rehearsal) = self.rehearsal_at(index) {
+                    rehearsal.add_response(entry.index, response.as_deref().unwrap_or(&[]));
                 }
                 response
             }
@@ -364,6 +362,10 @@ impl Applier {
         index: Index,
     ) -> Result<(), MachineError> {
         self.update_deadline(writer)?;
+        if let Some(rehearsal) = self.rehearsal_at(index) {
+            let deadline = self.deadline.map(Timestamp::to_system_time);
+            rehearsal.add_deadline(self.header.entry_index(index), deadline);
+        }
         if self.deadline().is_none_or(|deadline| deadline > self.header.time) {
             return Ok(());
         }
@@ -371,6 +373,11 @@ impl Applier {
         self.last_change = entry.index;
         let on_panic = || MachineError::OnDeadlinePanicked { index: entry.index };
         MachineError::catch(|| writer.on_deadline(&entry), on_panic)
+    }
+
+    /// Returns the rehearsal, if there is one and the index belongs to its backup.
+    fn rehearsal_at(&self, index: Index) -> Option<&Rehearsal> {
+        self.rehearsal.as_ref().filter(|_| index < self.backup_end)
     }
 
     /// Describes an index of the current entry to the application.

@@ -3,6 +3,7 @@
 //! It is serde's *human-readable* form, so a UUID or an address is the same text as in JSON. Tools can then show a command
 //! without its type. It is also the only form that works under `tag`, `untagged` and `flatten`.
 
+pub(crate) mod fields;
 mod fingerprint;
 mod guard;
 pub mod strict;

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec;
+use super::codec::fields::StateChecksums;
 use super::error::MachineError;
 use super::excerpt::TextExcerpt;
 use super::outcomes::NoResponse;
@@ -83,6 +84,9 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
 
     /// Replaces the state by that of a snapshot.
     fn load(&self, state: SnapshotContent) -> Result<(), MachineError>;
+
+    /// Implements [`Replica::state_checksums`](crate::Replica::state_checksums).
+    fn checksums(&self) -> io::Result<StateChecksums>;
 }
 
 pub(crate) type Change<'a> = dyn FnMut(&mut dyn StateWriter) -> Result<(), MachineError> + 'a;
@@ -192,6 +196,11 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
             io::copy(&mut file, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
             Ok(())
         })
+    }
+
+    fn checksums(&self) -> io::Result<StateChecksums> {
+        let checksums = self.read(Duration::MAX, M::checksums_of_parts);
+        checksums.map_err(|_| io::Error::other("the state machine has failed"))?
     }
 }
 

@@ -1,14 +1,18 @@
-//! Sums up how a program responds to the commands of a backup.
+//! Records how a program reacts to the commands of a backup, so that two releases can be compared.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Counts the commands that a server replays from a restored backup, and computes a checksum of their responses.
+/// Records the responses and the deadlines of a server that replays a restored backup.
 ///
-/// Two programs that reach the same checksum for a backup have responded alike to each of its commands. Clones share the
-/// result, which is complete once a [read](crate::Replica::read) succeeds.
+/// To find out whether a new release behaves like the old one, let each replay the same backup, and compare the records
+/// and the [checksums of the states](crate::Replica::state_checksums). `raftctl rehearse` does that for programs on
+/// `raft-service`.
+///
+/// Clones share the record, which is complete once a [read](crate::Replica::read) succeeds.
 ///
 /// ```no_run
 /// use raft_replica::backup::{self, Rehearsal};
@@ -22,17 +26,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// let rehearsal = Rehearsal::new();
 /// let copy = Replica::builder(&config, Pid::new(1), "copy").rehearsal(&rehearsal).start(machine)?;
 /// copy.read(|_| ())?;
-/// println!("{} commands, checksum {:x}", rehearsal.commands(), rehearsal.checksum());
+/// for (index, checksum) in rehearsal.responses() {
+///     println!("command {index}: {checksum:016x}");
+/// }
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Rehearsal(Arc<Mutex<Tally>>);
+pub struct Rehearsal(Arc<Mutex<Record>>);
 
 #[derive(Debug, Default)]
-struct Tally {
-    commands: u64,
-    checksum: u64,
+struct Record {
+    responses: Vec<(u64, u64)>,
+    deadlines: Vec<(u64, Option<SystemTime>)>,
 }
 
 impl Rehearsal {
@@ -41,19 +47,30 @@ impl Rehearsal {
         Self::default()
     }
 
-    /// Returns how many commands were applied. Retries and refused commands do not count.
-    pub fn commands(&self) -> u64 {
-        self.0.lock().commands
+    /// Returns the [`Entry::index`](crate::Entry::index) of each applied command, with a checksum of its response.
+    /// Retries and refused commands are left out, because they never reach `apply`.
+    pub fn responses(&self) -> Vec<(u64, u64)> {
+        self.0.lock().responses.clone()
     }
 
-    /// Returns a checksum of the encoded responses to these commands, in their order.
-    pub fn checksum(&self) -> u64 {
-        self.0.lock().checksum
+    /// Returns each new result of [`deadline`](crate::StateMachine::deadline), with the `Entry::index` of the first entry
+    /// that it applied to.
+    ///
+    /// This reveals a wrong timer even if it leaves no trace in the final state, such as the lease of a job that has
+    /// been finished since.
+    pub fn deadlines(&self) -> Vec<(u64, Option<SystemTime>)> {
+        self.0.lock().deadlines.clone()
     }
 
-    pub(super) fn add_response(&self, response: &[u8]) {
-        let mut tally = self.0.lock();
-        tally.commands += 1;
-        tally.checksum = xxh3_64_with_seed(response, tally.checksum);
+    pub(super) fn add_response(&self, index: u64, response: &[u8]) {
+        self.0.lock().responses.push((index, xxh3_64(response)));
+    }
+
+    pub(super) fn add_deadline(&self, index: u64, deadline: Option<SystemTime>) {
+        let deadlines = &mut self.0.lock().deadlines;
+        let previous = deadlines.last().and_then(|&(_, previous)| previous);
+        if deadline != previous {
+            deadlines.push((index, deadline));
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::codec::ChangedValue;
 use super::outcomes::Outcomes;
@@ -71,6 +72,26 @@ impl Snapshot {
     pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<WrittenState> {
         let changed = (self.write)(file)?;
         Ok(WrittenState { changed, check: self.check.map(SnapshotCheck) })
+    }
+
+    /// Returns a checksum of the bytes that the snapshot would write.
+    pub(super) fn checksum(self) -> io::Result<u64> {
+        let mut hasher = HashingWriter(Xxh3::new());
+        (self.write)(&mut hasher)?;
+        Ok(hasher.0.digest())
+    }
+}
+
+struct HashingWriter(Xxh3);
+
+impl Write for HashingWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -33,6 +33,7 @@ mod request_ids;
 mod restored_time;
 mod restores;
 mod rewinds;
+mod rollbacks;
 mod sessions;
 mod snapshots;
 mod space;

@@ -59,20 +59,20 @@ fn start_copy<const FEE: u64>(cluster: &Cluster, rehearsal: &Rehearsal) -> Vec<R
     cluster.config.pids().iter().map(start).collect()
 }
 
-/// Returns the number of commands and their checksum, after the copy applied a command of its own.
-fn rehearse<const FEE: u64>(own_amount: u64) -> (u64, u64) {
+/// Returns the checksums of the responses, after the copy applied a command of its own.
+fn rehearse<const FEE: u64>(own_amount: u64) -> Vec<u64> {
     let cluster = Cluster::new(1);
     let rehearsal = Rehearsal::new();
     start_copy::<FEE>(&cluster, &rehearsal)[0].propose(own_amount).unwrap();
-    (rehearsal.commands(), rehearsal.checksum())
+    rehearsal.responses().into_iter().map(|(_, checksum)| checksum).collect()
 }
 
 #[test]
-fn the_checksum_depends_only_on_the_responses_to_the_applied_commands_of_the_backup() {
-    let (commands, checksum) = rehearse::<0>(1);
-    assert_eq!(commands, 2);
-    assert_eq!(rehearse::<0>(2), (commands, checksum));
-    assert_ne!(rehearse::<1>(1).1, checksum);
+fn a_rehearsal_records_only_the_responses_to_the_applied_commands_of_the_backup() {
+    let responses = rehearse::<0>(1);
+    assert_eq!(responses.len(), 2);
+    assert_eq!(rehearse::<0>(2), responses);
+    assert_ne!(rehearse::<1>(1), responses);
 }
 
 #[test]

@@ -57,26 +57,6 @@ fn a_local_cluster_from_a_backup_reproduces_a_panic_or_stops_short_of_it() {
 }
 
 #[test]
-fn a_local_cluster_from_a_backup_sums_up_the_responses_to_its_commands() {
-    let site = Site::with_clients(1);
-    let [mut server] = site.start_service(example("bookings"), [1], &[]);
-    for count in [3, 4] {
-        command(&json!({"Restock": {"item": "seat", "count": count}})).send(&server.url).ok();
-    }
-    server.process.kill();
-    backup::from_directory(&site.data(1), File::create(site.path("backup")).unwrap()).unwrap();
-
-    let summary = |servers: &str| {
-        let mut bookings = site.command(example("bookings"));
-        bookings.args(["--local", servers, "--from=backup"]).env("TMPDIR", site.directory());
-        Process::spawn(&mut bookings).stdout.after("replayed commands: ")
-    };
-    let alone = summary("1");
-    assert!(alone.starts_with("2, checksum of their responses: "), "{alone}");
-    assert_eq!(summary("3"), alone);
-}
-
-#[test]
 fn a_server_logs_the_caller_of_a_command_that_panics() {
     let site = Site::with_clients(1);
     site.write("tokens", "token-of-a-writer name=ada");

@@ -47,6 +47,7 @@ fn each_line_says_whether_its_command_was_applied() {
 
     let outcomes: Vec<_> = lines(&site, "log 1").iter().map(|it| it["outcome"].clone()).collect();
     assert_eq!(outcomes, ["applied", "retry", "refused"]);
+    assert_eq!(lines(&site, "log 1 --applied"), lines(&site, "log 1")[..1]);
 }
 
 #[test]

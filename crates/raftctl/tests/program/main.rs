@@ -4,9 +4,11 @@ mod backup;
 mod compact;
 #[cfg(feature = "redb")]
 mod export;
+mod init;
 mod log;
 mod member;
 mod reconfigure;
+mod rehearse;
 mod status;
 mod support;
 

@@ -124,8 +124,10 @@ fn the_version_rises_with_the_first_new_command_after_the_last_upgrade() {
     deploy::<New>(&mut cluster, TWO);
     assert_eq!(run(&mut cluster, NewCommand::Cancel), Err(vec![THREE]));
     deploy::<New>(&mut cluster, THREE);
+    assert_eq!(cluster.status(ONE).unwrap().cluster_version, 1);
     let versions = [add(1), NewCommand::Cancel, add(2)].map(|command| run(&mut cluster, command));
     assert_eq!(versions, [Ok(1), Ok(2), Ok(2)]);
+    assert_eq!(cluster.status(ONE).unwrap().cluster_version, 2);
     assert_eq!(ALL.map(|pid| cluster.read(pid, |new| new.cancelled)), [Some(1); 3]);
 }
 

@@ -114,8 +114,8 @@ pub(super) fn run(random: &mut Rng) {
     requests.extend(batch);
 
     let mut cluster = Cluster::with_settings(1, random.u64(..), settings, Queue::default);
-    let checksum = rehearse(&mut cluster, &backup, index);
-    assert_eq!(rehearse(&mut cluster, &backup, index), checksum, "two rehearsals differ");
+    let responses = rehearse(&mut cluster, &backup, index);
+    assert_eq!(rehearse(&mut cluster, &backup, index), responses, "two rehearsals differ");
     // A later command may have reached no log, and is then new to the restored cluster.
     let logged = list(&backup);
     for request in
@@ -243,8 +243,8 @@ fn poison_cluster(
     panic!("no log contains the command that the error names: {cause}");
 }
 
-/// Restores a backup up to an index, and returns the checksum of the responses.
-fn rehearse(cluster: &mut Cluster<Queue>, backup: &[u8], before: u64) -> u64 {
+/// Restores a backup up to an index, and returns the index and the checksum of each response.
+fn rehearse(cluster: &mut Cluster<Queue>, backup: &[u8], before: u64) -> Vec<(u64, u64)> {
     cluster.wipe(FIRST);
     let options = RestoreOptions::new().before(before).time(RestoreTime::Keep);
     cluster.prepare_restore(FIRST, backup, options).unwrap().commit().unwrap();
@@ -256,9 +256,11 @@ fn rehearse(cluster: &mut Cluster<Queue>, backup: &[u8], before: u64) -> u64 {
     let is_kept = |command: &LoggedCommand| {
         command.index < before && command.outcome == CommandOutcome::Applied
     };
-    let kept = list(backup).into_iter().filter(is_kept).count();
-    assert_eq!(rehearsal.commands(), kept as u64, "a rehearsal applies other commands");
-    rehearsal.checksum()
+    let kept = list(backup).into_iter().filter(is_kept).map(|command| command.index);
+    let responses = rehearsal.responses();
+    let applied = responses.iter().map(|&(index, _)| index);
+    assert!(applied.eq(kept), "a rehearsal applies other commands");
+    responses
 }
 
 fn list(backup: &[u8]) -> Vec<LoggedCommand> {

@@ -1,4 +1,4 @@
-# Three servers of __NAME__. They need a ConfigMap and two Secrets, which docs/operating/deploying.md creates.
+# Three servers of __NAME__. They need a ConfigMap and two Secrets, as the chapter "Kubernetes" of the book explains.
 apiVersion: v1
 kind: Service
 metadata: {name: __NAME__-peers}

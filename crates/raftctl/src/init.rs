@@ -1,0 +1,76 @@
+//! `init`: writes the files of a deployment from the templates in this package.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use crate::args::Init;
+use crate::output::Outcome;
+
+macro_rules! templates {
+    ($($name:literal),* $(,)?) => {
+        [$(($name, include_str!(concat!("../templates/", $name)))),*]
+    };
+}
+
+/// The name and the content of each template. `NAME` in the name of a file stands for the program.
+const TEMPLATES: &[(&str, &str)] = &templates![
+    "cluster",
+    "settings",
+    "config.json",
+    "NAME.service",
+    "NAME-backup",
+    "NAME-backup.service",
+    "NAME-backup.timer",
+    "Dockerfile",
+    "kubernetes.json",
+    "kubernetes.yaml",
+    "kubernetes-backups.yaml",
+    "kubernetes-maintenance.yaml",
+];
+
+/// The names that `./cluster` uses in the working directory, where the program also lies under its own name.
+const RESERVED_NAMES: [&str; 7] =
+    ["backups", "clients", "cluster", "raftctl", "settings", "unfinished", "upgrade"];
+
+pub fn run(args: &Init) -> Result<Outcome> {
+    let name = &args.name;
+    ensure!(
+        !RESERVED_NAMES.contains(&name.as_str()),
+        "the deployment has a file or folder of its own with the name {name}; rename your program"
+    );
+    let files: Vec<String> = TEMPLATES.iter().map(|(file, _)| file.replace("NAME", name)).collect();
+    for file in &files {
+        ensure!(!Path::new(file).exists(), "{file} exists already; use an empty directory");
+    }
+    fs::create_dir_all("clients").context("cannot create the folder clients")?;
+    for (file, (_, template)) in files.iter().zip(TEMPLATES) {
+        write(file, &fill(template, args)).with_context(|| format!("cannot write {file}"))?;
+    }
+    let text = format!(
+        "The files for {name} are written. To deploy it under systemd:\n\n\
+         1. Copy your program and raftctl, both built for the servers, into this directory.\n\
+         2. Write the addresses of your machines into config.json, and check the file `settings`.\n\
+         3. Put the files that these options name into clients/: {}\n\
+         4. Run ./cluster install",
+        args.options
+    );
+    Ok(Outcome::new(text, json!({"files": files})))
+}
+
+fn fill(template: &str, args: &Init) -> String {
+    template
+        .replace("__NAME__", &args.name)
+        .replace("__PORT__", &args.port.to_string())
+        .replace("__OPTIONS__", &args.options)
+}
+
+fn write(path: &str, text: &str) -> Result<()> {
+    let mode = if text.starts_with("#!") { 0o777 } else { 0o666 };
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    Ok(file.write_all(text.as_bytes())?)
+}

@@ -1,0 +1,205 @@
+//! `rehearse`: lets two releases replay a backup, and names the differences.
+//!
+//! Each replay is a process of the user's program, which writes a [`Report`] and a backup of its final state. There are
+//! five of them, one after the other:
+//!
+//! 1. The old program replays the backup. Its report is the reference.
+//! 2. The new program replays the backup. Its responses and deadlines must equal the reference.
+//! 3. The old program loads the final state of step 2, which must equal the reference.
+//! 4. The new program loads the final state of step 1, as it will load a snapshot during the rollout.
+//! 5. The old program loads the final state of step 4, which must also equal the reference.
+//!
+//! Because the old program computes all checksums of the state, a field that the new release adds makes no difference,
+//! whereas one that it renames or loses does. Steps 3 and 5 also prove that the old program can read the new snapshots,
+//! which a rollback depends on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{self, Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+use serde_json::json;
+use signal_hook::consts::SIGINT;
+use tempfile::TempDir;
+
+use crate::args::Rehearse;
+use crate::output::{Outcome, escape, note};
+
+/// The file that a program on `raft-service` writes for `--replay-report`.
+#[derive(Deserialize)]
+struct Report {
+    /// The index of each applied command, and a checksum of its response.
+    responses: Vec<(u64, u64)>,
+    /// Each new result of `deadline`, and the index from which it held.
+    deadlines: Vec<(u64, Option<SystemTime>)>,
+    /// A checksum for each field or table.
+    state: BTreeMap<String, u64>,
+}
+
+struct Difference {
+    /// The value for `--accept`.
+    name: String,
+    description: String,
+}
+
+pub fn run(args: &Rehearse) -> Result<Outcome> {
+    // Ctrl-C also reaches the running replay. This process outlives it, in order to delete the copies of the state.
+    signal_hook::flag::register(SIGINT, Arc::default())?;
+    let stage = Stage::new(args)?;
+    let Rehearse { old, new, backup, before, .. } = args;
+    let old_state = stage.path("old.backup");
+    let new_state = stage.path("new.backup");
+
+    let reference = stage.run(
+        "the old program replays the backup",
+        Replay { program: old, from: backup, before: *before, save: Some(&old_state) },
+    )?;
+    let replayed = stage.run(
+        "the new program replays the backup",
+        Replay { program: new, from: backup, before: *before, save: Some(&new_state) },
+    )?;
+    let after_replay = stage.run(
+        "the old program loads the new one's result",
+        Replay { program: old, from: &new_state, before: None, save: None },
+    )?;
+    stage.run(
+        "the new program loads the old one's snapshot",
+        Replay { program: new, from: &old_state, before: None, save: Some(&new_state) },
+    )?;
+    let after_load = stage.run(
+        "the old program loads that state again",
+        Replay { program: old, from: &new_state, before: None, save: None },
+    )?;
+
+    let mut differences = compare_behaviour(&reference, &replayed);
+    for part in differing_parts(&reference, &after_replay) {
+        let description = "this part of the state differs after the last command".to_owned();
+        differences.push(Difference { name: part.to_owned(), description });
+    }
+    for part in differing_parts(&reference, &after_load) {
+        let description = "the new program changes this part when it loads a snapshot".to_owned();
+        differences.push(Difference { name: format!("loaded.{part}"), description });
+    }
+    Ok(describe(reference.responses.len(), &differences, &args.accept))
+}
+
+fn compare_behaviour(old: &Report, new: &Report) -> Vec<Difference> {
+    let mut differences = Vec::new();
+    let mut add = |name: &str, description: String| {
+        differences.push(Difference { name: name.to_owned(), description });
+    };
+    if old.responses.is_empty() {
+        let advice = "let the clients work for a while, and use a later backup";
+        add("no-commands", format!("the backup has no commands to compare; {advice}"));
+    }
+    if let Some(index) = first_difference(&old.responses, &new.responses) {
+        let advice = format!("`raftctl log BACKUP --from {index}` shows it");
+        add("responses", format!("command {index} is the first with another response; {advice}"));
+    }
+    if let Some(index) = first_difference(&old.deadlines, &new.deadlines) {
+        // The server asks for the deadline before each entry, so the entry before that one has set it.
+        let cause = index.saturating_sub(1);
+        add("deadlines", format!("the next deadline first differs after entry {cause}"));
+    }
+    differences
+}
+
+/// Returns the lowest index at which two records differ. Both are sorted by their indexes.
+fn first_difference<T: PartialEq>(old: &[(u64, T)], new: &[(u64, T)]) -> Option<u64> {
+    let common = old.iter().zip(new).take_while(|(old, new)| old == new).count();
+    let next = [old.get(common), new.get(common)];
+    next.into_iter().flatten().map(|&(index, _)| index).min()
+}
+
+fn differing_parts<'a>(old: &'a Report, new: &'a Report) -> BTreeSet<&'a str> {
+    // A field with `skip_serializing_if` can be missing on either side.
+    let parts = old.state.keys().chain(new.state.keys());
+    parts.filter(|&part| old.state.get(part) != new.state.get(part)).map(String::as_str).collect()
+}
+
+fn describe(commands: usize, differences: &[Difference], accepted: &[String]) -> Outcome {
+    let mut lines = vec![format!("Commands that both programs have applied: {commands}")];
+    let mut list = Vec::new();
+    let mut options = Vec::new();
+    for Difference { name, description } in differences {
+        let is_accepted = accepted.contains(name);
+        list.push(json!({"name": name, "description": description, "accepted": is_accepted}));
+        let name = escape(name);
+        if is_accepted {
+            lines.push(format!("{name} (accepted): {description}"));
+        } else {
+            lines.push(format!("{name}: {description}"));
+            options.push(format!("--accept {name}"));
+        }
+    }
+    let json = json!({"commands": commands, "differences": list});
+    if options.is_empty() {
+        lines.push("The rehearsal has passed.".to_owned());
+        return Outcome::new(lines.join("\n"), json);
+    }
+    let options = options.join(" ");
+    lines.push(format!("The rehearsal has failed. If you intend all of this, add: {options}"));
+    Outcome::new(lines.join("\n"), json).failed()
+}
+
+/// A temporary directory for the replays, and the options that all of them get.
+struct Stage<'a> {
+    directory: TempDir,
+    options: &'a [OsString],
+}
+
+#[derive(Clone, Copy)]
+struct Replay<'a> {
+    program: &'a Path,
+    from: &'a Path,
+    before: Option<u64>,
+    /// Where the program writes a backup of its final state.
+    save: Option<&'a Path>,
+}
+
+impl<'a> Stage<'a> {
+    fn new(args: &'a Rehearse) -> Result<Self> {
+        let private = Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new().permissions(private).tempdir();
+        let directory = directory.context("cannot create a temporary directory")?;
+        Ok(Self { directory, options: &args.options })
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Runs one replay to its end, and returns its report.
+    fn run(&self, description: &str, replay: Replay<'_>) -> Result<Report> {
+        let Replay { program, from, before, save } = replay;
+        note(format_args!("rehearsal: {description}"));
+        let report = self.path("report.json");
+        // A bare name would be looked up in `PATH`, and could run another release than the file of that name.
+        let mut command = Command::new(path::absolute(program)?);
+        command.args(self.options).arg("--local=1").arg("--replay-report").arg(&report);
+        command.arg("--from").arg(from);
+        if let Some(index) = before {
+            command.arg(format!("--before={index}"));
+        }
+        if let Some(path) = save {
+            command.arg("--replay-backup").arg(path);
+        }
+        command.env("TMPDIR", self.directory.path());
+        command.stdin(Stdio::null()).stdout(io::stderr());
+        let status =
+            command.status().with_context(|| format!("cannot run {}", program.display()))?;
+        ensure!(status.success(), "the rehearsal has failed while {description} ({status})");
+
+        let file = File::open(&report).context("the program has written no report")?;
+        // A later program that writes no report must not be judged by this one.
+        fs::remove_file(&report)?;
+        serde_json::from_reader(BufReader::new(file)).context("cannot read the program's report")
+    }
+}
