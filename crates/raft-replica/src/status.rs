@@ -37,6 +37,9 @@ pub struct Status {
     pub applied: LogPosition,
     /// The latest snapshot of this server contains all entries up to this position.
     pub snapshot: LogPosition,
+    /// The [version of the cluster](crate::Entry::version), as far as this server knows. A program with a lower
+    /// [`VERSION`](crate::StateMachine::VERSION) can no longer run in the cluster.
+    pub cluster_version: u32,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
     /// The approximate free space on the disk of the data directory in bytes, if its file system
@@ -113,6 +116,7 @@ impl Status {
             committed: LogPosition::default(),
             applied: LogPosition::default(),
             snapshot: LogPosition::default(),
+            cluster_version: 0,
             pending: 0,
             free_bytes: None,
             peers: Vec::new(),

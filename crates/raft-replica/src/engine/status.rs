@@ -19,6 +19,7 @@ impl Engine {
             committed: self.raft.commit().position(),
             applied: self.applying.applied().position(),
             snapshot: self.snapshots.compaction().latest_index().position(),
+            cluster_version: self.applying.sessions().version(),
             pending: self.proposer.pending(),
             free_bytes: self.space.free_bytes(),
             members: self.member_statuses(),
