@@ -91,12 +91,9 @@ impl PeerStates {
         peer.up = link.presence() == Presence::Up;
     }
 
-    /// Records that a frame was read.
-    pub(super) fn note_frame(&mut self, pid: Pid, process: ProcessId) {
-        let peer = self.peer(pid);
-        if peer.process == Some(process) {
-            peer.silence = Duration::ZERO;
-        }
+    /// Records that a frame of the peer's current process was read.
+    pub(super) fn note_frame(&mut self, pid: Pid) {
+        self.peer(pid).silence = Duration::ZERO;
     }
 
     /// Records that a peer was removed or added again. Only its processes are remembered.

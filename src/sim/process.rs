@@ -107,7 +107,7 @@ impl Process {
     /// Records that a frame reached the process.
     pub(super) fn note_arrival(&mut self, header: &Header) {
         if self.input.logic.is_some() {
-            self.unread.push_back((header.from, header.incarnation.to_wire()));
+            self.unread.push_back(*header);
         }
     }
 
@@ -182,8 +182,11 @@ impl Process {
         for link in input.links() {
             self.peer_states.note_process(link);
         }
-        for (peer, process) in self.unread.drain(..before - self.arrivals.len()) {
-            self.peer_states.note_frame(peer, process);
+        for header in self.unread.drain(..before - self.arrivals.len()) {
+            // A late frame from before a restart or a removal does not show that the peer is alive.
+            if input.links().any(|link| link.is_current(&header)) {
+                self.peer_states.note_frame(header.from);
+            }
         }
         let ended = was_open && !input.is_inbox_open();
         match next {

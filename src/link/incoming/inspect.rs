@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Incoming;
-use crate::link::frame::{Stamp, StreamId};
+use crate::link::frame::{Header, Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
 
 impl Incoming {
@@ -17,6 +17,13 @@ impl Incoming {
         let mut copy = self.clone();
         copy.schedule.request(AckTiming::Delayed);
         copy.poll_status()
+    }
+
+    /// Returns whether a frame is from the peer's current process, and was not overtaken by the
+    /// frame with which that process resumed the link after a removal.
+    pub(crate) fn is_current(&self, header: &Header) -> bool {
+        let Some(process) = &self.process else { return false };
+        process.incarnation == header.incarnation && !process.has_resumed_after(header)
     }
 
     /// Sets all times to `now`.

@@ -11,6 +11,7 @@ use super::feedback::FeedbackTap;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
+use crate::link::frame::Header;
 use crate::server::outboxes::Outboxes;
 use crate::sim::context::Context;
 use crate::sim::id::ProcessId;
@@ -40,8 +41,8 @@ pub(crate) struct Process {
     pub(super) events: Receiver<Event>,
     pub(crate) links: Vec<Connection>,
     pub(super) arrivals: Arrivals,
-    /// The senders of the frames that arrived but are not read yet.
-    pub(super) unread: VecDeque<(Pid, ProcessId)>,
+    /// The headers of the frames that arrived but are not read yet.
+    pub(super) unread: VecDeque<Header>,
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Duration,
     pub(crate) started: Duration,
