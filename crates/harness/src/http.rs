@@ -179,7 +179,12 @@ impl Connection {
         Self::try_open(url, timeout).unwrap()
     }
 
-    fn try_open(url: &str, write_timeout: Duration) -> io::Result<Self> {
+    /// Works like [`with_write_timeout`](Self::with_write_timeout), but does not panic.
+    ///
+    /// # Errors
+    ///
+    /// If the server refuses the connection, or closes it during the TLS handshake.
+    pub fn try_open(url: &str, write_timeout: Duration) -> io::Result<Self> {
         let (scheme, address) = url.split_once("://").unwrap();
         let mut socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;

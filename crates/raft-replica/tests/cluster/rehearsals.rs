@@ -63,7 +63,7 @@ fn start_copy<const FEE: u64>(cluster: &Cluster, rehearsal: &Rehearsal) -> Vec<R
 fn rehearse<const FEE: u64>(own_amount: u64) -> Vec<u64> {
     let cluster = Cluster::new(1);
     let rehearsal = Rehearsal::new();
-    start_copy::<FEE>(&cluster, &rehearsal)[0].propose(own_amount).unwrap();
+    start_copy::<FEE>(&cluster, &rehearsal)[0].propose(&own_amount).unwrap();
     rehearsal.responses().into_iter().map(|(_, checksum)| checksum).collect()
 }
 

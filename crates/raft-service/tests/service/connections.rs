@@ -10,7 +10,7 @@ use std::{env, thread};
 
 use fastrand::Rng;
 use harness::http::{Connection, command, get};
-use harness::{Site, example, wait_until};
+use harness::{BOUND, Site, example, wait_until};
 use serde_json::json;
 
 use crate::tally::create_certificate;
@@ -85,7 +85,7 @@ fn run_client(url: &str, seed: u64) -> Connection {
     let exchanges: Vec<_> =
         (0..random.usize(1..=4)).map(|_| random_exchange(&mut random)).collect();
     let mut bytes: Vec<u8> = exchanges.iter().flat_map(|exchange| exchange.bytes.clone()).collect();
-    let mut connection = Connection::open(url);
+    let mut connection = connect(url, BOUND);
     // The server may close the connection of a misbehaving client at any time, so its writes may fail.
     match random.u8(..8) {
         0 => {
@@ -102,9 +102,19 @@ fn run_client(url: &str, seed: u64) -> Connection {
     connection
 }
 
+/// Retries, because a server on a busy machine drops the handshakes that have waited for too long.
+fn connect(url: &str, write_timeout: Duration) -> Connection {
+    let mut connection = None;
+    wait_until(|| {
+        connection = Connection::try_open(url, write_timeout).ok();
+        connection.is_some()
+    });
+    connection.unwrap()
+}
+
 /// Repeats a request without reading any response.
 fn flood(url: &str, exchange: &Exchange) -> Connection {
-    let mut connection = Connection::with_write_timeout(url, FLOOD_PATIENCE);
+    let mut connection = connect(url, FLOOD_PATIENCE);
     let burst = exchange.bytes.repeat((64 << 10) / exchange.bytes.len());
     for _ in 0..MAX_FLOOD_BYTES / burst.len() {
         if connection.write(&burst).is_err() {

@@ -59,7 +59,7 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
 fn a_dry_run_tries_a_restore_beside_a_running_server_and_leaves_nothing_behind() {
     let site = Site::of(&[1]);
     let server = site.start(1);
-    server.propose(1).unwrap();
+    server.propose(&1).unwrap();
     site.expect("-d 1 backup file", 0, "written and verified");
     let files = || fs::read_dir(site.directory()).unwrap().count();
     let before = files();
@@ -69,7 +69,7 @@ fn a_dry_run_tries_a_restore_beside_a_running_server_and_leaves_nothing_behind()
     site.expect(&format!("{restore} --before 1"), 0, "This drops 1 applied command");
     site.expect(&format!("{restore} --before 1000"), 1, "has no entry 1000");
     assert_eq!(files(), before);
-    assert_eq!(server.propose(1).unwrap(), 2);
+    assert_eq!(server.propose(&1).unwrap(), 2);
 }
 
 #[test]

@@ -142,7 +142,7 @@ macro_rules! release {
                 };
                 while let Some(last) = worker.wait_as_leader(unannounced) {
                     // After a failure, the next round finds the same events again.
-                    let _ = worker.replica().propose(Command::Announced(last));
+                    let _ = worker.replica().propose(&Command::Announced(last));
                     worker.pause(Duration::from_millis(100));
                 }
             }

@@ -69,7 +69,8 @@ impl Rollback {
         self.work();
         self.cluster.run(seconds(1));
         let index = self.cluster.request_snapshot(leader).unwrap();
-        let is_written = |it: &Cluster<Old>| it.status(leader).unwrap().snapshot >= index.0;
+        let is_written =
+            |it: &Cluster<Old>| it.status(leader).unwrap().snapshot >= index.position();
         assert!(self.cluster.run_until(seconds(10), is_written));
         self.work();
         let status = self.cluster.status(leader).unwrap();
